@@ -105,7 +105,7 @@ x-raft-node: &raft-node
   image: ensemble/raft-node
   # With a service name, the check tests whether the node is ready, which needs a known leader.
   # `/role health` without a name tests whether the process is alive.
-  healthcheck: { <<: *health, test: [CMD, /role, health, ensemble.raft.v1.StoreService] }
+  healthcheck: { <<: *health, test: [CMD, /role, health, etcdserverpb.KV] }
 
 # ── chord: a registry, and six nodes of a hash ring ─────────────────────────────────────────────
 

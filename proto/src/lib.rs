@@ -13,6 +13,18 @@ pub mod compat {
     }
 }
 
+/// etcd's v3 API, as far as the Raft store serves it.
+#[allow(clippy::all)]
+pub mod etcdserverpb {
+    include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
+}
+
+/// The keys and events of etcd's API.
+#[allow(clippy::all)]
+pub mod mvccpb {
+    include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
+}
+
 /// `ensemble.*`: our own services.
 pub mod ensemble {
     macro_rules! packages {

@@ -8,7 +8,7 @@ from support import cli, manifests, rpc
 from support.wait import TIMEOUT, wait_until
 
 OVERLAY = pathlib.Path("k8s/overlays/raft")
-STORE = "ensemble.raft.v1.StoreService"
+STORE = "etcdserverpb.KV"
 CLUSTER = "ensemble.raft.v1.ClusterService"
 # The role of a member that votes, as GetStatus reports it.
 VOTER = 1
@@ -23,6 +23,18 @@ def test_manifests_are_valid(overlay_path, components):
     assert resources
     # A field that both the oldest and the newest version have is in all versions between them.
     assert manifests.problems(resources, [versions[0], versions[-1]]) == []
+
+
+def test_only_raft_and_the_console_have_their_own_certificates():
+    secrets = {
+        workload["metadata"]["name"]: volume["secret"]["secretName"]
+        for overlay in manifests.overlays()
+        for workload in manifests.workloads(manifests.render(overlay, "tls", "tls-optional"))
+        for volume in manifests.pod(workload)["volumes"]
+        if volume["name"] == "tls"
+    }
+    own = {name: secret for name, secret in secrets.items() if secret != "ensemble-tls"}
+    assert own == {"raft": "ensemble-tls-raft", "console": "ensemble-tls-console"}
 
 
 def test_no_resource_belongs_to_two_overlays():
@@ -47,13 +59,14 @@ def members(port: int) -> dict[int, int]:
 def put(port: int, key: str) -> None:
     """Writes a key. Waits for a leader if necessary."""
     fields = {"key": key.encode(), "value": b"1"}
-    wait_until(f"{key!r} is written", lambda: call(port, f"{STORE}/Put", **fields).done)
+    wait_until(f"{key!r} is written", lambda: call(port, f"{STORE}/Put", **fields).header.revision)
 
 
 def has_key(port: int, key: str) -> bool:
     """Whether a node finds a key. Waits for a leader if necessary."""
-    response = wait_until("the node responds", lambda: call(port, f"{STORE}/Get", key=key.encode()))
-    return response.HasField("item")
+    fields = {"key": key.encode()}
+    response = wait_until("the node responds", lambda: call(port, f"{STORE}/Range", **fields))
+    return response.count == 1
 
 
 def remove_member(port: int, ordinal: int) -> None:
@@ -73,7 +86,7 @@ def test_raft_pods_keep_their_keys_through_a_rolling_update_and_scaling(deploy):
     replicas = pods.workload["spec"]["replicas"]
     pods.start(0, 10)
     wait_until("the first pod is alive", lambda: pods.probe_passes(0, "livenessProbe"))
-    assert not pods.probe_passes(0, "readinessProbe"), "a pod is ready without a majority"
+    assert not pods.probe_passes(0, "readinessProbe"), "a pod is ready without the others"
     for ordinal in range(1, replicas):
         pods.start(ordinal, 10 + ordinal)
     for ordinal in range(replicas):
@@ -112,16 +125,16 @@ def test_raft_pods_change_to_tls_one_by_one_without_failed_writes(deploy, tmp_pa
     replicas = pods.workload["spec"]["replicas"]
     names = [f"{pods.name(ordinal)}.{pods.service}" for ordinal in range(replicas)]
     cli.ensemble("certs", "--out", str(tmp_path / "certs"), *names)
-    secret = pods.secret("ensemble-tls")
+    secret = pods.secret("ensemble-tls-raft")
     secret.mkdir()
-    for file in (tmp_path / "certs/client").iterdir():
+    for file in (tmp_path / "certs/raft-1").iterdir():
         (secret / file.name).write_bytes(file.read_bytes())
     for ordinal in range(replicas):
         pods.start(ordinal, 10 + ordinal)
     for ordinal in range(replicas):
         pods.wait_until_ready(ordinal)
     # Clients use clear text during the first update, and TLS after it.
-    updates = {("tls", "tls-optional"): [], ("tls",): ["--certs", str(secret)]}
+    updates = {("tls", "tls-optional"): [], ("tls",): ["--certs", str(tmp_path / "certs/client")]}
     for components, certs in updates.items():
         pods.apply(manifests.render(OVERLAY, *components))
         for ordinal in reversed(range(replicas)):

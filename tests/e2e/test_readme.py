@@ -17,7 +17,7 @@ import sys
 
 import pytest
 
-from support import cli, manifests, markdown, pods, topology
+from support import cli, manifests, markdown, pods, programs, topology
 from support.topology import ROOT
 from support.wait import TIMEOUT, wait_until
 
@@ -51,7 +51,7 @@ ADAPTED_TAGS = [
     "collector",
     "kubernetes",
 ]
-REQUIRED_TAGS = ["", "first", "faults", "docker", "tls", "grpcurl", *ADAPTED_TAGS]
+REQUIRED_TAGS = ["", "first", "etcd", "faults", "docker", "tls", "grpcurl", *ADAPTED_TAGS]
 # The blocks of a system's README start and stop the system themselves.
 SYSTEM_TAGS = [path.parent.name for path in SYSTEM_READMES]
 SYSTEM_DOCKER_TAGS = [f"{system}-docker" for system in SYSTEM_TAGS]
@@ -102,6 +102,10 @@ class Terminal:
         commands = re.sub(r"\b(ensemble (multicast|raft)) ", rf"\1 --timeout {TIMEOUT} ", commands)
         # The new leader has 300 ms to take over, which a busy machine may miss.
         commands = re.sub(r"(?m)^(ensemble raft .*transfer)$", r"\1 || \1 || \1", commands)
+        if re.search(r"\betcdctl ", commands):
+            timeouts = f"--dial-timeout={TIMEOUT}s --command-timeout={TIMEOUT}s"
+            etcdctl = f"ETCDCTL_API=3 {shlex.quote(programs.find('etcdctl'))} {timeouts}"
+            commands = f"alias etcdctl={shlex.quote(etcdctl)}\n{commands}"
         bash = [*self.prefix, "bash", "-euc", f"shopt -s expand_aliases\n{commands}"]
         if in_terminal:
             line = f"{shlex.join(bash)} 2>errors.log || {{ cat errors.log; exit 1; }}"
@@ -213,7 +217,7 @@ def test_commands_succeed_against_the_default_topology(new_terminal):
         process.wait(TIMEOUT)
 
 
-@pytest.mark.parametrize("tag", ["first", "faults", "tls", *filter(tagged, SYSTEM_TAGS)])
+@pytest.mark.parametrize("tag", ["first", "etcd", "faults", "tls", *filter(tagged, SYSTEM_TAGS)])
 def test_example_succeeds_on_one_machine(new_terminal, tag):
     """A block may leave processes running for the next block with the same tag."""
     terminal = new_terminal()

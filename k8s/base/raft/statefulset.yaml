@@ -9,7 +9,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: raft-nodes
-  # One node alone has no majority, so it would not become ready, and the second would never start.
+  # A new cluster starts only when all initial members run, so no pod may wait for another one.
   podManagementPolicy: Parallel
   # A member must never lose its votes and its log.
   persistentVolumeClaimRetentionPolicy:
@@ -43,6 +43,12 @@ spec:
               value: $(RAFT_ID).raft-nodes:50071
             - name: RAFT_DIRECTORY
               value: /data
+            # The quota. Keep the memory limit at four times this value, and the volume at eight.
+            - name: RAFT_STORE_MIB
+              value: "256"
+            # The log in memory, a quarter of the quota.
+            - name: RAFT_LOG_KIB
+              value: "65536"
           startupProbe: &probe
             grpc:
               port: 50071
@@ -54,7 +60,7 @@ spec:
             requests:
               cpu: 100m
               memory: 256Mi
-            # RAFT_STORE_MIB, RAFT_LOG_KIB, and a snapshot in transfer.
+            # A full store with its indexes, RAFT_LOG_KIB, and a snapshot in transfer.
             limits:
               memory: 1Gi
           volumeMounts:

@@ -1,5 +1,5 @@
-# Mutual TLS with certificates from the secret `ensemble-tls`. k8s/README.md explains how to create
-# the secret, and how to change a running system.
+# Mutual TLS with certificates from the secrets `ensemble-tls*`. k8s/README.md explains how to
+# create them, and how to change a running system.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
@@ -10,3 +10,12 @@ patches:
   - path: spans.yaml
     target:
       kind: StatefulSet
+  # Raft grants rights by certificate, so its nodes and the console have their own.
+  - path: raft.yaml
+    target:
+      kind: StatefulSet
+      name: raft
+  - path: console.yaml
+    target:
+      kind: Deployment
+      name: console

@@ -170,6 +170,8 @@ class Input {
         options.push(element("option", { selected: each === fallback }, text(each)));
       return element("select", shared, options);
     }
+    if (this.many && this.option)
+      return element("textarea", { ...shared, placeholder: "one per line", spellcheck: "false" });
     return element("input", {
       ...shared,
       placeholder: fallback || null,
@@ -182,8 +184,8 @@ class Input {
     if (this.kind === "flag") return this.input.checked ? [this.option] : [];
     const value = this.input.files ? this.input.files[0]?.name : this.input.value;
     if (!value) return [];
-    const values = this.many && !this.option ? value.split(/\s+/).filter(Boolean) : [value];
-    return this.option ? [this.option, ...values] : values;
+    const values = this.many ? value.split(this.option ? "\n" : /\s+/).filter(Boolean) : [value];
+    return this.option ? values.flatMap((each) => [this.option, each]) : values;
   }
 
   /** The chosen file, in base64 by its name. */

@@ -1,3 +1,4 @@
 # shellcheck shell=bash
-peer etcd-server etcd
-set -- --etcd "$PWD/target/peers/etcd" "$@"
+# Debian 12 has only etcd 3.4, and Debian 13 has 3.5.
+peer etcd-server etcd trixie
+set -- --etcd "$PWD/target/peers/trixie/etcd" "$@"

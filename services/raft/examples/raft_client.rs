@@ -6,28 +6,30 @@
 //! ```
 
 use chassis::client::channel::Connector;
-use proto::ensemble::raft::v1::{GetRequest, PutRequest};
-use raft::client::{Client, Options};
+use proto::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest};
+use raft::client::{Client, Options, prefix_end};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     // Any nodes will do: the client finds the leader, and follows it when it changes.
     let nodes = ["127.0.0.1:50071", "127.0.0.1:50072", "127.0.0.1:50073"];
     let client = Client::new(Connector::new(None), nodes, Options::default())?;
-    let mut watch = client.watch("example/", None).await?;
+    let (key, range_end) = ("example/".into(), prefix_end(b"example/"));
+    let mut watch = client.watch(WatchCreateRequest { key, range_end, ..<_>::default() }).await?;
 
     // A session executes the put only once, even if the client has to retry it.
     let mut session = client.session();
     let put = PutRequest { key: "example/colour".into(), value: "blue".into(), ..<_>::default() };
-    println!("put at version {}", session.send(put).await?.version);
+    println!("put at revision {}", session.send(put).await?.header.unwrap_or_default().revision);
     session.close().await?;
 
     // The read is linearizable, so it sees the put on whichever node serves it.
-    let get = GetRequest { key: "example/colour".into(), ..<_>::default() };
-    if let Some(item) = client.send_to_any(get).await?.item {
+    let get = RangeRequest { key: "example/colour".into(), ..<_>::default() };
+    for item in client.send_to_any(get).await?.kvs {
         println!("read {}", String::from_utf8_lossy(&item.value));
     }
 
-    println!("watched a change at version {}", watch.next().await?.version);
+    let changed = watch.next().await?.kv.unwrap_or_default();
+    println!("watched a change at revision {}", changed.mod_revision);
     Ok(())
 }

@@ -155,7 +155,9 @@ export class Drawing {
       this.facts,
       view
         ? `Committed ${count(view.commit)} of ${count(view.last)} entries, applied ` +
-            `${count(view.applied)}; ${some(view.keys, "key")} in the store.`
+            `${count(view.applied)}; ${some(view.keys, "key")} in the store, ` +
+            `at revision ${count(view.revision)}.` +
+            (view.isFull ? " The store is full, and rejects puts (alarm NOSPACE)." : "")
         : "Without a leader nothing can be committed.",
     );
   }

@@ -36,6 +36,8 @@ function read(node) {
     applied: number(view.applied),
     snapshot: number(view.snapshot),
     keys: number(record(view.store).keys),
+    revision: number(record(view.store).revision),
+    isFull: record(view.store).is_full === true,
     members: list(view.members).map(record),
     votes: list(view.votes).map((id) => text(id)),
     timeout: number(record(view.election).timeout_ms),

@@ -1,4 +1,4 @@
-//! The typed client of the store, which sends the protobuf requests of its services.
+//! The typed client of the store, which sends the protobuf requests of etcd's API and of ours.
 //!
 //! A [`Client`] knows some nodes, finds the leader, and follows leader changes. It retries
 //! idempotent requests until one deadline. A write without a [`Session`] is retried only if it was
@@ -19,16 +19,17 @@ use bytes::Bytes;
 use chassis::client::Backoff;
 use chassis::client::channel::{Connector, is_address, reason};
 use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb::{MemberListRequest, WatchCreateRequest};
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
 use self::error::{Failure, classify};
 use self::nodes::{Destination, Nodes, Target};
-use self::request::{LeaderRequest, Request};
+use self::request::{LeaderRequest, Request, route};
 
 pub use self::error::Error;
-pub use self::request::Command;
+pub use self::request::{Command, InSession};
 pub use self::session::Session;
 pub use self::watch::Watch;
 
@@ -38,6 +39,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// The number of redirects that one call follows without a backoff, because two nodes may name each
 /// other as leader.
 const REDIRECTS_LIMIT: u32 = 2;
+
+/// The chunks of a backup.
+pub type BackupStream = tonic::Streaming<pb::BackupResponse>;
 
 /// Timeouts of a client.
 #[derive(Clone, Copy, Debug)]
@@ -112,7 +116,7 @@ impl Client {
         Self { nodes: self.nodes.clone(), options: Options { deadline, ..self.options } }
     }
 
-    /// Sends a request to the leader. The client sets its route.
+    /// Sends a request to the leader.
     ///
     /// # Errors
     ///
@@ -122,7 +126,7 @@ impl Client {
     }
 
     /// Sends a read to any node, which spreads the load. The response is linearizable unless the
-    /// request accepts a stale one.
+    /// request is `serializable`.
     ///
     /// # Errors
     ///
@@ -131,7 +135,7 @@ impl Client {
         self.call(request, Destination::AnyNode, self.new_deadline()).await
     }
 
-    /// Sends a request once to the node at this address.
+    /// Sends a request once to the node at this address, which forwards it if necessary.
     ///
     /// # Errors
     ///
@@ -146,15 +150,16 @@ impl Client {
         let reached = self.nodes.reach_at(address, deadline).await;
         let (channel, target) = reached.map_err(Error::Unavailable)?;
         let mut progress = CallProgress::default();
-        let failure = match timeout_at(deadline, request.send(channel)).await {
-            Ok(Ok(response)) => return Ok(response.into_inner()),
+        let is_read = request.is_read();
+        let failure = match timeout_at(deadline, request.send(channel, route(true))).await {
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => self.handle_failure(&target, &status, &mut progress),
             Err(_) => self.handle_timeout(&target, false, &mut progress),
         };
         if let Failure::Permanent(error) = failure {
             return Err(error);
         }
-        progress.maybe_executed = !Q::IS_READ && failure.may_be_executed();
+        progress.maybe_executed = !is_read && failure.may_be_executed();
         Err(progress.error())
     }
 
@@ -196,18 +201,15 @@ impl Client {
         Ok(response.id.map(|id| Leader { id, address: response.address }))
     }
 
-    /// Subscribes to the changes of the keys with a prefix: those after the given version, or those
+    /// Subscribes to the changes of a range of keys: those from `start_revision` on, or else those
     /// after this call returns.
     ///
     /// # Errors
     ///
-    /// No node served the watch before the deadline, or the history was compacted.
-    pub async fn watch(
-        &self,
-        prefix: impl Into<Bytes>,
-        after: Option<u64>,
-    ) -> Result<Watch, Error> {
-        Watch::open(self.clone(), prefix.into(), after).await
+    /// The request was rejected, or no node served the watch before the deadline. [`Watch::next`]
+    /// reports if the start revision was compacted.
+    pub async fn watch(&self, request: WatchCreateRequest) -> Result<Watch, Error> {
+        Watch::open(self.clone(), request).await
     }
 
     /// Creates a session, in which a retried command is executed only once. The first command opens
@@ -220,14 +222,19 @@ impl Client {
         Instant::now() + self.options.deadline
     }
 
+    /// The time limit of the next attempt of an idempotent request.
+    fn attempt_limit(&self, progress: &CallProgress) -> Duration {
+        self.options.attempt * 2_u32.pow(progress.timeouts.min(10))
+    }
+
     /// Returns the leader that a node reports, if a linearizable read through that node succeeds.
     /// The report alone may be outdated during an election.
     async fn confirmed_leader(&self, address: &str) -> Result<Option<Leader>, Error> {
         if self.leader_of(address).await?.is_none() {
             return Ok(None);
         }
-        // Any key will do: a leader serves reads only while a majority follows it.
-        let read = pb::GetRequest { key: "leader".into(), ..<_>::default() };
+        // A leader serves reads only while a majority follows it. This one works during a restore.
+        let read = MemberListRequest { linearizable: true };
         match self.send_to(address, read).await {
             Ok(_) => self.leader_of(address).await,
             Err(_) => Ok(None),
@@ -238,31 +245,30 @@ impl Client {
     /// that is not idempotent may have been executed.
     async fn call<Q: LeaderRequest>(
         &self,
-        mut request: Q,
+        request: Q,
         destination: Destination,
         deadline: Instant,
     ) -> Result<Q::Response, Error> {
-        let is_idempotent = request.is_idempotent();
+        let (is_read, is_idempotent) = (request.is_read(), request.is_idempotent());
         let mut progress = CallProgress::default();
         loop {
             let reached = self.nodes.reach(destination, deadline).await;
             let (channel, target) = reached.map_err(|reason| progress.error_with(reason))?;
-            request.route(if target.forward { pb::Route::Forward } else { pb::Route::Redirect });
             let mut until = deadline;
             if is_idempotent {
-                let attempt = self.options.attempt * 2_u32.pow(progress.timeouts.min(10));
-                until = until.min(Instant::now() + attempt);
+                until = until.min(Instant::now() + self.attempt_limit(&progress));
             }
-            let failure = match timeout_at(until, request.clone().send(channel)).await {
+            let attempt = request.clone().send(channel, route(target.forward));
+            let failure = match timeout_at(until, attempt).await {
                 Ok(Ok(response)) => {
                     self.nodes.record_success(&target);
-                    return Ok(response.into_inner());
+                    return Ok(response);
                 }
                 Ok(Err(status)) => self.handle_failure(&target, &status, &mut progress),
                 Err(_) => self.handle_timeout(&target, until < deadline, &mut progress),
             };
             if failure.may_be_executed() {
-                progress.maybe_executed |= !Q::IS_READ;
+                progress.maybe_executed |= !is_read;
                 if !is_idempotent {
                     return Err(progress.error());
                 }
@@ -378,10 +384,15 @@ impl CallProgress {
     }
 }
 
-/// Converts a `DeleteResponse` into a `PutResponse`, which has the same fields.
-pub fn deleted(response: pb::DeleteResponse) -> pb::PutResponse {
-    let pb::DeleteResponse { done, version, previous, current } = response;
-    pb::PutResponse { done, version, previous, current }
+/// Returns the `range_end` that selects all keys with a prefix. For all keys of the store, the
+/// `key` must be one zero byte, because it cannot be empty.
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
+    let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
+        return Bytes::from_static(&[0]);
+    };
+    let mut end = prefix[..=last].to_vec();
+    end[last] += 1;
+    end.into()
 }
 
 fn check_address(address: &str) -> Result<(), Error> {

@@ -1,9 +1,15 @@
 //! `ensemble raft …`, in the terminal, the shell and the console.
 
+mod backup;
+mod backup_file;
+mod items;
 mod keys;
 mod leases;
+mod lock;
+mod maintenance;
 mod members;
 mod status;
+mod txn;
 
 use std::fmt::Display;
 
@@ -11,16 +17,24 @@ use chassis::client::channel::is_address;
 use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb::ResponseHeader;
 use serde_json::json;
 
+use self::backup::Backups;
 use self::keys::Keys;
 use self::leases::Leases;
+use self::lock::Lock;
+use self::maintenance::Maintenance;
 use self::members::Members;
+use self::txn::Txn;
 use crate::PANEL;
 use crate::client::{Client, Command, Error, Options};
 
 /// The commands of the replicated store.
 pub static COMMANDS: Commands = Commands::of::<Raft>();
+
+/// The exit code when a condition does not hold, and when a lock is not acquired or is lost.
+const CONDITION_FAILED: u8 = 3;
 
 /// Read and write the replicated store, and manage its nodes
 #[derive(Debug, Parser)]
@@ -34,11 +48,13 @@ pub static COMMANDS: Commands = Commands::of::<Raft>();
   ensemble raft range
   ensemble raft watch
 
-Exit codes: 0 done; 1 failed; 2 wrong usage; 3 the condition of put, delete or cas does not hold"
+Exit codes: 0 done; 1 failed; 2 wrong usage; 3 a condition does not hold, or no lock"
 )]
 enum Raft {
     #[command(flatten)]
     Keys(Keys),
+    Txn(Txn),
+    Lock(Lock),
     /// Show the state of every node; exit with 1 if one does not respond
     Status {
         /// Repeat at this interval
@@ -70,12 +86,16 @@ enum Raft {
         #[arg(value_parser = clap::value_parser!(u32).range(1..=600))]
         seconds: u32,
     },
-    /// Grant, keep, revoke and show leases
+    /// Grant, keep, revoke, show and list leases
     #[command(subcommand)]
     Lease(Leases),
     /// Add, promote, remove and list members
     #[command(subcommand)]
     Member(Members),
+    #[command(flatten)]
+    Maintenance(Maintenance),
+    #[command(flatten)]
+    Backups(Backups),
     Check(Check),
     /// Show which node leads, as the connected node sees it
     #[command(hide = true)]
@@ -101,6 +121,12 @@ impl Run for Raft {
     const USAGE: Usage = Usage { value: true, escaped: true, ..Usage::REQUEST };
 
     fn usage(&self) -> Usage {
+        if let Self::Backups(Backups::Recover { .. }) = self {
+            return Usage::LOCAL;
+        }
+        if let Self::Lock(lock) = self {
+            return lock.usage();
+        }
         let has_address = matches!(self,
             Self::Snapshot { node: Some(node) } | Self::Suspend { node: Some(node), .. }
                 if is_address(node));
@@ -110,7 +136,7 @@ impl Run for Raft {
                 self,
                 Self::Keys(Keys::Get { .. }) | Self::Leader | Self::Getval { .. }
             ),
-            escaped: matches!(self, Self::Keys(_)),
+            escaped: matches!(self, Self::Keys(_) | Self::Txn(_)),
             until_ctrl_c: matches!(
                 self,
                 Self::Keys(Keys::Watch { count: None, .. })
@@ -122,12 +148,18 @@ impl Run for Raft {
     }
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
+        if let Self::Backups(Backups::Recover { directory }) = &self {
+            // It needs no node, so there may be no address for a client.
+            return backup::recover(session, directory).await;
+        }
         let client = &session.client("raft", |addresses| {
             let options = Options { deadline: session.deadline(), ..Options::default() };
             Client::new(session.connector().clone(), addresses, options)
         })?;
         match self {
             Self::Keys(command) => command.run(session, client).await?,
+            Self::Txn(command) => command.run(session, client).await?,
+            Self::Lock(command) => command.run(session, client).await?,
             Self::Status { watch } => status::run(session, client, watch).await?,
             Self::Leader => {
                 let leader = client.leader().await.map_err(failure("leader"))?;
@@ -135,7 +167,7 @@ impl Run for Raft {
                 session.value(format!("{}\n", leader.id), text, &leader).await;
             }
             Self::Transfer { to } => {
-                let request = pb::TransferLeadershipRequest { to, ..<_>::default() };
+                let request = pb::TransferLeadershipRequest { to };
                 let leader = client.send(request).await.map_err(failure("transfer"))?.leader;
                 let text = format!("node {leader} is the leader");
                 session.respond(text, json!({ "leader": leader })).await;
@@ -153,6 +185,8 @@ impl Run for Raft {
             }
             Self::Lease(command) => command.run(session, client).await?,
             Self::Member(command) => command.run(session, client).await?,
+            Self::Maintenance(command) => command.run(session, client).await?,
+            Self::Backups(command) => command.run(session, client).await?,
             Self::Check(check) => check.run(session, &PANEL).await?,
             Self::Getleader => {
                 let leader = client.leader_of(&connected_address(session)?).await?;
@@ -209,6 +243,16 @@ fn failure(subject: impl Display) -> impl FnOnce(Error) -> Failure {
         let failure = Failure::new(format!("{subject}: {error}")).remedy(error.remedy());
         Failure { unreachable: matches!(error, Error::Unavailable(_)), ..failure }
     }
+}
+
+/// The revision of the store after a request.
+fn revision_of(header: Option<ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
+}
+
+/// Parses a revision.
+fn revision(argument: &str) -> Result<i64, &'static str> {
+    argument.parse().ok().filter(|revision| *revision >= 0).ok_or("use a whole number from 0 on")
 }
 
 /// Parses a duration in seconds.

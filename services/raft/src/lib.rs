@@ -1,4 +1,4 @@
-//! A key-value store that is replicated with Raft.
+//! A key-value store that is replicated with Raft, and runs etcd's clients.
 //!
 //! An acknowledged write survives the loss of any minority of the nodes, and a read sees every
 //! write that was acknowledged before it. Without a majority, the store accepts neither.
@@ -7,9 +7,9 @@
 //! |---|---|
 //! | `protocol/` | the algorithm and the store, without any I/O (crate `raft-protocol`) |
 //! | `role.rs`, `config.rs` | the process `raft-node`, its settings and its initial members |
-//! | `service.rs` | its gRPC services, and the transport between the nodes |
+//! | `service.rs` | etcd's API, our own services, and the links between the nodes |
 //! | `storage.rs` | the log, the term, the vote and the snapshots on disk |
-//! | `wire.rs` | the protocol's types as protobuf, for the network and the disk |
+//! | `wire.rs` | the protocol's types as protobuf, for the disk |
 //! | `client.rs` | the typed client, which finds the leader and retries idempotent requests |
 //! | `commands.rs` | `ensemble raft …`, which is also the form in the console |
 //! | `checks.rs` | the guarantees, checked by the console on the views of the nodes |
@@ -28,7 +28,10 @@ pub mod storage;
 mod wire;
 mod workload;
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use command::Panel;
+use raft_protocol::store::Revision;
 
 use self::checks::RaftChecks;
 pub use self::commands::COMMANDS;
@@ -51,3 +54,26 @@ pub static PANEL: Panel = Panel {
     ],
     checks: || Box::<RaftChecks>::default(),
 };
+
+/// The revision at which a store continues after it has lost the changes since `last`.
+///
+/// It must exceed every revision that a client has seen, also after earlier restores, and no node
+/// knows these. No store makes a million revisions per second, so the microseconds since 1970 do.
+fn revision_after_disaster(last: Revision) -> Revision {
+    let micros = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
+    let micros = Revision::try_from(micros).unwrap_or(0);
+    // A clock that is behind leaves only a guess.
+    if last < micros { micros } else { last + 1_000_000_000 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restore_of_an_old_backup_continues_above_earlier_recoveries() {
+        let twice = revision_after_disaster(revision_after_disaster(5) - 1);
+        assert!(twice <= revision_after_disaster(5));
+        assert!(1 << 60 < revision_after_disaster(1 << 60));
+    }
+}

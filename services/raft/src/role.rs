@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chassis::telemetry::view_metrics;
-use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, Switch, drive};
+use chassis::{Chassis, Environment, Inbox, Role, Settings as _, Switch, drive};
 use protocol::NodeId;
 use raft_protocol::{Config, Configuration, Raft};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use crate::config::{Members, parse_id};
-use crate::service::{Node, Service, metrics};
+use crate::service::rights::Rights;
+use crate::service::{Bootstrap, Node, Service, metrics};
 use crate::storage::{Owner, Storage};
 
 /// The default file of the initial members.
@@ -45,10 +46,21 @@ chassis::settings! {
         election_min_ms: u64 = "150",
         /// The longest election timeout, in milliseconds. Each timeout is random between the two.
         election_max_ms: u64 = "300",
-        /// The maximum size of keys and values, in mebibytes.
-        store_mib: u64 = "256",
-        /// The size of the log in memory that triggers a snapshot, in kibibytes.
-        log_kib: usize = "65536",
+        /// The quota for keys, values and history, in mebibytes. Beyond it the store raises the
+        /// alarm NOSPACE. The history is compacted when it exceeds an eighth of it.
+        store_mib: u64 = "2048",
+        /// The size of the log in memory that triggers a snapshot at the latest, in kibibytes.
+        log_kib: usize = "262144",
+        /// Which initial members must run for the first election of a new cluster: `all` or
+        /// `majority`. With `majority`, nodes that have lost their disks can form a second cluster.
+        bootstrap: Bootstrap = "all",
+        /// With TLS: the common names of the certificates of members, separated by commas. A `*` at
+        /// the end stands for any rest.
+        peers: String = "raft,raft-*",
+        /// With TLS: the certificates that may change the members, and back up and restore.
+        admins: String = "admin,console",
+        /// With TLS: the certificates that may read, write and watch keys.
+        clients: String = "client",
         /// `on` lets the leader serve reads without a round of heartbeats while its lease lasts.
         /// This is faster, but correct only if the clocks of all nodes drift by at most a tenth.
         /// All nodes need the same value.
@@ -146,7 +158,7 @@ fn protocol_config(settings: &Settings, me: NodeId) -> anyhow::Result<Config> {
         election_timeout: Duration::from_millis(min_ms)..=Duration::from_millis(max_ms),
         heartbeat_interval: Duration::from_millis(heartbeat),
         lease_reads: settings.lease_reads == Switch::On,
-        store_bytes: settings.store_mib << 20,
+        bootstraps: false,
         log_bytes: settings.log_kib << 10,
         ..Config::new(me)
     })
@@ -171,52 +183,48 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let (storage, records) = Storage::open(&directory, &owner)
         .with_context(|| format!("RAFT_DIRECTORY={}", directory.display()))?;
     let random = StdRng::seed_from_u64(chassis::seed());
-    let protocol = Raft::new(config, initial_members.clone(), records, random);
+    let heartbeat_interval = config.heartbeat_interval;
+    let protocol = Raft::new(config, initial_members, records, random);
     let (inbox, receiver) = Inbox::new();
     // The legacy client's `suspend` (see `docs/origin.md`) needs no setting on loopback, whose
     // clients can remove members anyway.
-    let faults_on = match chassis.environment.get("ENSEMBLE_FAULTS") {
+    let accepts_suspend = match chassis.environment.get("ENSEMBLE_FAULTS") {
         Some(_) => chassis.common.faults == Switch::On,
         None => chassis.address.ip().is_loopback(),
     };
-    let (service, rejected) = Service::new(
-        &chassis,
-        inbox.clone(),
-        Node {
-            id: identity.me,
-            address: identity.address.clone(),
-            owner,
-            storage,
-            faults: faults_on.then(|| chassis.faults.clone()),
-        },
-    );
-    let services = service.services(Services::default());
-    tokio::spawn(service.clone().transfer_leadership_on_shutdown());
-    tokio::spawn(service.clone().track_readiness());
-    tokio::spawn(service.clone().record_identities());
-    if !identity.is_initial_member() {
-        let seeds = identity.initial_members.0.into_values().collect();
-        tokio::spawn(service.clone().join(seeds, settings.learner == Switch::On));
-    }
-    let driver = drive(identity.me, protocol, service.clone(), receiver, chassis.faults.clone());
-    let driver = async {
-        tokio::select! {
-            result = driver => result,
-            Ok(reason) = rejected => Err(reason),
-        }
+    let Identity { me, initial_members, address } = identity;
+    let quota_bytes = settings.store_mib << 20;
+    let node = Node {
+        id: me,
+        address,
+        initial_members,
+        owner,
+        storage,
+        quota_bytes,
+        heartbeat_interval,
+        accepts_suspend,
     };
+    let service = Service::new(&chassis, inbox.clone(), node, &protocol).await;
+    let rights = Rights::new(&settings.peers, &settings.admins, &settings.clients);
+    let services = service.services().with_rights(move |name, path| rights.check(name, path));
+    service.spawn_tasks(settings.bootstrap, settings.learner == Switch::On);
+    let driver = drive(me, protocol, service.clone(), receiver, chassis.faults.clone());
     let parse_peer = |name: &str| parse_id(name).ok();
     let view_observer = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &[]);
-    let outcome = chassis
-        .serve_protocol(
-            &identity.me.0.to_string(),
-            services,
-            inbox,
-            parse_peer,
-            view_observer,
-            driver,
-        )
-        .await;
+    let serving = async {
+        // The protocol runs beside this, because it hands over after the port has closed.
+        let (name, no_driver) = (me.0.to_string(), std::future::pending());
+        chassis
+            .serve_protocol(&name, services, inbox, parse_peer, view_observer, no_driver)
+            .await?;
+        service.leave().await;
+        Ok(())
+    };
+    let outcome = tokio::select! {
+        outcome = serving => outcome,
+        Err(error) = driver => Err(error),
+        reason = service.rejected() => Err(reason),
+    };
     service.close().await;
     outcome
 }

@@ -1,19 +1,34 @@
 //! The gRPC services of a node, and the execution of the protocol's effects.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `etcd.rs` | etcd's API: keys, watches, leases, and the JSON gateway |
+//! | `store.rs` | how a request reaches the store; sessions |
+//! | `cluster.rs`, `backup.rs` | members, leadership, snapshots, backup and restore |
+//! | `peers.rs` | the links to the other members, and when a blank node may vote |
+//! | `rights.rs` | what each certificate allows |
+//! | `raft.rs`, `peer.rs`, `compat.rs` | the calls of the course document |
 
+mod backup;
 mod cluster;
 mod compat;
 mod error;
+mod etcd;
 pub(crate) mod metrics;
 mod peer;
+mod peers;
 mod raft;
+pub(crate) mod rights;
 mod spans;
 mod store;
-mod transport;
-mod watch;
 
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use chassis::client::channel::Connector;
+use chassis::peers::Peers;
 use chassis::{
     Chassis, EffectHandler, Events, Inbox, InjectedFaults, PendingRequests, Services, Shutdown,
 };
@@ -21,72 +36,88 @@ use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_server::ClusterServiceServer;
 use proto::ensemble::raft::v1::peer_service_server::PeerServiceServer;
 use proto::ensemble::raft::v1::raft_service_server::RaftServiceServer;
-use proto::ensemble::raft::v1::store_service_server::StoreServiceServer;
-use protocol::{NodeId, RequestId};
+use proto::ensemble::raft::v1::session_service_server::SessionServiceServer;
+use protocol::NodeId;
 use raft_protocol::store::StoreResponse;
 use raft_protocol::{
-    ConfChange, Configuration, Error, Index, Message, Notification, Raft, Record, Request, Route,
-    ServerEvent, View,
+    ConfChange, Error, Index, Message, Notification, Raft, Record, Request, ServerEvent, Term, View,
 };
-use tokio::sync::{oneshot, watch as signal};
-use tonic::Status;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_stream::Stream;
+use tonic::{Code, Status};
 
+use self::error::status_with_reason;
+use self::etcd::watch::EventLog;
 use self::metrics::Metrics;
+use self::peer::UnaryCallers;
+pub(crate) use self::peers::Bootstrap;
+use self::peers::Membership;
 use self::spans::CommandSpans;
-use self::transport::PeerTransport;
-use self::watch::Watchers;
+use self::store::Routing;
 use crate::client;
+use crate::config::Members;
 use crate::storage::{Owner, Storage};
 
-/// The size limit of a client's message: a key, a value and a condition, with room for the rest.
-const CLIENT_MESSAGE_LIMIT: usize = 4 << 20;
-/// The size limit of a member's message: entries of 1 MiB, or a larger single entry.
-const PEER_MESSAGE_LIMIT: usize = 16 << 20;
-/// The time limit of a request without a deadline of its own.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stopping leader waits for another node to take over.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The size limit of a client's message. The store has a lower one, with etcd's error.
+const MESSAGE_LIMIT: usize = 4 << 20;
+/// How long a stopping leader waits for another node to take over, and then for its requests.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Short, because a node that misses its own membership would join again after a removal.
-const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a restarted member waits for a leader before it requests to be added again.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node whose sync takes longer stops its heartbeats, so that a leader with a dead disk is
+/// replaced.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// The settings and the data directory of this node.
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) address: String,
+    pub(crate) initial_members: Members,
     pub(crate) owner: Owner,
     pub(crate) storage: Storage,
-    /// `None` if fault injection is disabled.
-    pub(crate) faults: Option<InjectedFaults>,
+    pub(crate) quota_bytes: u64,
+    pub(crate) heartbeat_interval: Duration,
+    /// Whether the course's client may suspend the node.
+    pub(crate) accepts_suspend: bool,
 }
-
-/// The response of the store and its applied index; `None` for a request that is not for the store.
-type Outcome = Option<(StoreResponse, Index)>;
 
 /// All services of one node. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Service(Arc<Shared>);
 
 struct Shared {
-    node: Node,
+    node: Arc<Node>,
     inbox: Inbox<Raft>,
-    transport: PeerTransport,
-    watchers: Watchers,
+    peers: Peers<Raft>,
+    membership: Arc<Membership>,
+    connector: Connector,
+    faults: InjectedFaults,
+    event_log: EventLog,
     events: Events,
     shutdown: Shutdown,
     metrics: Metrics,
     command_spans: CommandSpans,
-    pending_requests: PendingRequests<Raft, Result<Outcome, Error>>,
-    /// Whether a leader is known.
-    has_leader: signal::Sender<bool>,
-    /// Whether the store service is ready: see `track_readiness`.
-    is_ready: signal::Sender<bool>,
-    /// Committed configurations that `record_identities` has not processed yet.
-    committed: signal::Sender<Vec<Arc<Configuration>>>,
-    /// Whether a stopping node has finished its leadership transfer.
-    leadership_transferred: signal::Sender<bool>,
+    unary_callers: UnaryCallers,
+    /// The response is `None` for a request that is not for the store.
+    pending_requests: PendingRequests<Raft, Result<Option<StoreResponse>, Error>>,
+    leadership: watch::Sender<Leadership>,
+    has_data: AtomicBool,
+    is_ready: watch::Sender<bool>,
+    /// Whether this node cannot confirm that it is up to date. Each watch stream subscribes.
+    is_cut_off: watch::Sender<bool>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Leadership {
+    term: Term,
+    leader: Option<NodeId>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -94,99 +125,112 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Service {
-    /// Creates the services. The receiver gets an error if this node is rejected at its start.
-    pub(crate) fn new(
+    /// Creates the services for a protocol that has read its records.
+    pub(crate) async fn new(
         chassis: &Chassis,
         inbox: Inbox<Raft>,
         node: Node,
-    ) -> (Self, oneshot::Receiver<anyhow::Error>) {
-        let (transport, rejected) = PeerTransport::new(chassis, &node, inbox.clone());
-        let shared = Shared {
-            metrics: Metrics::new(&chassis.telemetry.meter()),
-            command_spans: CommandSpans::new(&chassis.telemetry),
-            transport,
+        raft: &Raft,
+    ) -> Self {
+        let (node, stats) = (Arc::new(node), raft.stats());
+        let membership = Membership::new(node.clone(), chassis.events.clone(), stats.last).await;
+        Self(Arc::new(Shared {
+            peers: membership.open_links(chassis, inbox.clone()),
+            membership,
             node,
-            pending_requests: PendingRequests::new(inbox.clone(), Request::Cancel),
-            inbox,
-            watchers: Watchers::default(),
+            connector: chassis.connector.clone(),
+            faults: chassis.faults.clone(),
+            event_log: EventLog::new(raft.state()),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
-            has_leader: signal::Sender::new(false),
-            is_ready: signal::Sender::new(false),
-            committed: signal::Sender::new(Vec::new()),
-            leadership_transferred: signal::Sender::new(false),
-        };
-        (Self(Arc::new(shared)), rejected)
+            metrics: Metrics::new(&chassis.telemetry.meter()),
+            command_spans: CommandSpans::new(&chassis.telemetry),
+            unary_callers: UnaryCallers::default(),
+            pending_requests: PendingRequests::new(inbox.clone(), Request::Cancel),
+            inbox,
+            leadership: watch::Sender::new(Leadership { term: stats.term, leader: None }),
+            has_data: AtomicBool::new(Index(0) < stats.applied),
+            is_ready: watch::Sender::new(false),
+            is_cut_off: watch::Sender::new(false),
+        }))
     }
 
-    /// Registers the services. All but the store are always ready.
-    pub(crate) fn services(&self, services: Services) -> Services {
-        let peer = PeerServiceServer::new(self.clone());
-        let raft = RaftServiceServer::new(self.clone());
-        let store = StoreServiceServer::new(self.clone());
+    /// Registers the services. All but etcd's `KV` are always ready.
+    pub(crate) fn services(&self) -> Services {
         let cluster = ClusterServiceServer::new(self.clone());
-        services
-            .with(peer.max_decoding_message_size(PEER_MESSAGE_LIMIT))
-            .with(raft.max_decoding_message_size(CLIENT_MESSAGE_LIMIT))
-            .with_ready(
-                store.max_decoding_message_size(CLIENT_MESSAGE_LIMIT),
-                self.0.is_ready.subscribe(),
-            )
-            .with(cluster)
-            .with(compat::server(self.clone()))
+        let services = etcd::add_services(self, Services::default())
+            .with(self.0.peers.service())
+            .with(SessionServiceServer::new(self.clone()))
+            .with(cluster.max_decoding_message_size(MESSAGE_LIMIT))
+            .with(RaftServiceServer::new(self.clone()))
+            .with(compat::server(self.clone()));
+        // These calls take the word of the caller for who it is.
+        match self.0.connector.tls() {
+            Some(_) => services,
+            None => services.with(PeerServiceServer::new(self.clone())),
+        }
     }
 
-    /// Keeps the store ready while a leader is known and most voters accept this node. A leader may
-    /// send heartbeats to a node whose responses it rejects.
-    pub(crate) async fn track_readiness(self) {
-        let mut has_leader = self.0.has_leader.subscribe();
-        let mut is_rejected = self.0.transport.is_rejected();
+    /// Starts the tasks that run beside the protocol. They end with the process.
+    pub(crate) fn spawn_tasks(&self, bootstrap: Bootstrap, is_learner: bool) {
+        tokio::spawn(self.clone().track_readiness());
+        tokio::spawn(self.clone().maintain_links(bootstrap));
+        tokio::spawn(self.clone().announce_address());
+        tokio::spawn(self.clone().hand_over_on_shutdown());
+        tokio::spawn(self.clone().trim_event_log());
+        tokio::spawn(self.clone().confirm_up_to_date());
+        let is_initial = self.0.node.initial_members.0.contains_key(&self.0.node.id);
+        tokio::spawn(self.clone().join(is_initial, is_learner));
+    }
+
+    fn has_leader(&self) -> bool {
+        self.0.leadership.borrow().leader.is_some()
+    }
+
+    /// Keeps the node ready while it has a leader and the data of the cluster.
+    async fn track_readiness(self) {
+        let mut leadership = self.0.leadership.subscribe();
         loop {
-            let ready = *has_leader.borrow_and_update() & !*is_rejected.borrow_and_update();
-            self.0
-                .is_ready
-                .send_if_modified(|is_ready| std::mem::replace(is_ready, ready) != ready);
-            // Neither wait fails, because `self` keeps the senders.
-            tokio::select! {
-                _ = has_leader.changed() => (),
-                _ = is_rejected.changed() => (),
+            let has_leader = leadership.borrow_and_update().leader.is_some();
+            let is_ready = has_leader && self.has_data().await.unwrap_or(false);
+            self.0.is_ready.send_if_modified(|was| std::mem::replace(was, is_ready) != is_ready);
+            if has_leader && !is_ready {
+                sleep(POLL_INTERVAL).await;
+            } else if leadership.changed().await.is_err() {
+                return;
             }
         }
     }
 
-    async fn submit(
-        &self,
-        route: Route,
-        request: impl FnOnce(RequestId) -> Request,
-    ) -> Result<Outcome, Status> {
-        self.check_membership()?;
-        match tokio::time::timeout(REQUEST_TIMEOUT, self.0.pending_requests.call(request)).await {
-            Ok(Some(outcome)) => outcome.map_err(|error| self.error_status(error, route)),
-            Ok(None) => Err(shutting_down()),
-            Err(_) => Err(Status::deadline_exceeded(
-                "no response in time; the request may have been executed",
-            )),
+    /// Whether the store has applied an entry or a snapshot. Until then it only looks empty.
+    async fn has_data(&self) -> Result<bool, Status> {
+        if !self.0.has_data.load(Ordering::Relaxed) && Index(0) < self.view().await?.applied {
+            self.0.has_data.store(true, Ordering::Relaxed);
         }
+        Ok(self.0.has_data.load(Ordering::Relaxed))
     }
 
-    async fn change_cluster(&self, change: ConfChange, route: Route) -> Result<(), Status> {
-        self.submit(route, |request_id| Request::ConfChange(request_id, change, route))
-            .await
-            .map(drop)
+    /// Why this node is not ready; empty if it is.
+    fn problem(&self) -> String {
+        match self.has_leader() {
+            true if self.0.has_data.load(Ordering::Relaxed) => String::new(),
+            true => "it has not received the data yet".to_owned(),
+            false => self.0.membership.problem().unwrap_or_else(|| "it has no leader".to_owned()),
+        }
     }
 
     async fn view(&self) -> Result<View, Status> {
         self.0.inbox.view().await.ok_or_else(shutting_down)
     }
 
-    /// Waits for the shutdown request, and then transfers leadership so that the cluster needs no
-    /// election timeout.
-    pub(crate) async fn transfer_leadership_on_shutdown(self) {
+    /// After a shutdown request, transfers leadership so that the cluster needs no election
+    /// timeout, and lets the pending requests finish. The links stay open until then.
+    async fn hand_over_on_shutdown(self) {
         self.0.shutdown.clone().requested().await;
-        let is_leader = self.view().await.is_ok_and(|view| view.leader == Some(view.id));
+        let is_leader = self.0.leadership.borrow().leader == Some(self.0.node.id);
         if is_leader {
-            let transfer = self.change_cluster(ConfChange::Transfer(None), Route::Redirect);
-            match tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await {
+            let transfer = self.change_cluster(ConfChange::Transfer(None), Routing::Redirect);
+            match timeout(HANDOVER_TIMEOUT, transfer).await {
                 Ok(Ok(())) => (),
                 Ok(Err(status)) => {
                     tracing::warn!(reason = status.message(), "the transfer of leadership failed");
@@ -194,18 +238,38 @@ impl Service {
                 Err(_) => tracing::warn!("the transfer of leadership timed out"),
             }
         }
-        self.0.leadership_transferred.send_replace(true);
+        let deadline = Instant::now() + HANDOVER_TIMEOUT;
+        while !self.0.pending_requests.is_empty() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+        self.0.membership.has_handed_over.send_replace(true);
     }
 
-    /// Sends the cluster requests to add this node, until it is a member.
-    pub(crate) async fn join(self, seeds: Vec<String>, learner: bool) {
+    /// Waits for the end of the handover and of the links, after a shutdown request.
+    pub(crate) async fn leave(&self) {
+        let _ = self.0.membership.has_handed_over.subscribe().wait_for(|done| *done).await;
+        self.0.peers.close().await;
+    }
+
+    /// Returns why this node must exit: it has just started, and the others reject it.
+    pub(crate) async fn rejected(&self) -> anyhow::Error {
+        tokio::select! {
+            reason = self.0.peers.rejected() => reason,
+            reason = self.0.membership.rejected() => reason,
+        }
+    }
+
+    /// Sends the cluster requests to add this node, until it is a member. An initial member does
+    /// so only if it is blank and its cluster is not new.
+    async fn join(self, is_initial: bool, learner: bool) {
         let (id, address) = (self.0.node.id, self.0.node.address.clone());
         let options = client::Options { deadline: JOIN_TIMEOUT, ..<_>::default() };
-        let client = match client::Client::new(self.0.transport.connector(), seeds, options) {
+        let seeds = self.0.node.initial_members.0.values();
+        let client = match client::Client::new(self.0.connector.clone(), seeds, options) {
             Ok(client) => client,
             Err(error) => return tracing::error!(%error, "cannot reach the cluster to join it"),
         };
-        let started = tokio::time::Instant::now();
+        let started = Instant::now();
         let mut retry_at = started;
         loop {
             let Ok(view) = self.view().await else { return };
@@ -215,51 +279,21 @@ impl Service {
             }
             // A member that was removed while it was down still finds itself in its log, but hears
             // from no leader.
-            let must_join = !is_member || started.elapsed() > LEADER_TIMEOUT;
-            if must_join && retry_at <= tokio::time::Instant::now() {
-                let request = pb::AddMemberRequest {
-                    id: id.0,
-                    address: address.clone(),
-                    learner,
-                    ..<_>::default()
-                };
+            let must_join = (!is_member || started.elapsed() > LEADER_TIMEOUT)
+                && (!is_initial || self.0.membership.is_accepted_latecomer());
+            if is_initial && Index(0) < view.last {
+                return;
+            }
+            if must_join && retry_at <= Instant::now() {
+                let request = pb::AddMemberRequest { id: id.0, address: address.clone(), learner };
                 match client.send(request).await {
                     Ok(_) => return tracing::info!(%address, "joined the cluster"),
                     Err(error) => tracing::warn!(%error, "not a member yet; retrying"),
                 }
-                retry_at = tokio::time::Instant::now() + JOIN_RETRY_INTERVAL;
+                retry_at = Instant::now() + JOIN_RETRY_INTERVAL;
             }
-            tokio::time::sleep(JOIN_POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
-    }
-
-    /// Keeps the recorded identities in line with the committed configurations: records members
-    /// that were linked before they were added, and forgets removed members.
-    pub(crate) async fn record_identities(self) {
-        let mut committed = self.0.committed.subscribe();
-        while committed.changed().await.is_ok() {
-            let mut configurations = Vec::new();
-            self.0.committed.send_if_modified(|committed| {
-                configurations = std::mem::take(committed);
-                false
-            });
-            for configuration in configurations {
-                if let Err(error) = self.record_identities_of(&configuration).await {
-                    tracing::error!(reason = format!("{error:#}"), "storing identities of members");
-                }
-            }
-        }
-    }
-
-    async fn record_identities_of(&self, configuration: &Configuration) -> anyhow::Result<()> {
-        let members = configuration.members.keys().copied().collect();
-        self.0.node.storage.retain_peers(&members).await?;
-        for (id, identity) in self.0.transport.identities() {
-            if members.contains(&id) {
-                self.0.node.storage.record_peer(id, identity).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Closes the storage after its pending writes.
@@ -269,34 +303,46 @@ impl Service {
         }
     }
 
+    /// Tells the leader, or as leader all members, that this node is alive and waits for its disk.
+    fn send_syncing(&self) {
+        let Leadership { term, leader } = *self.0.leadership.borrow();
+        let receivers = match leader {
+            Some(leader) if leader == self.0.node.id => self.0.membership.other_members(),
+            leader => leader.into_iter().collect(),
+        };
+        for to in receivers.into_iter().filter(|to| self.0.faults.allows_sending_to(*to)) {
+            self.0.peers.send(to, &Message::Syncing { term });
+        }
+    }
+
     fn publish_event(&self, event: ServerEvent) {
-        let (has_leader, text) = match event {
+        let me = self.0.node.id;
+        let (leadership, text) = match event {
             ServerEvent::BecameCandidate(term) => {
-                (Some(false), format!("is a candidate in term {}", term.0))
+                (Some((term, None)), format!("is a candidate in term {}", term.0))
             }
             ServerEvent::BecameLeader(term) => {
-                (Some(true), format!("became leader in term {}", term.0))
+                (Some((term, Some(me))), format!("became leader in term {}", term.0))
             }
             ServerEvent::SteppedDown(term) => {
-                (Some(false), format!("stepped down in term {}", term.0))
+                (Some((term, None)), format!("stepped down in term {}", term.0))
             }
             ServerEvent::BecameFollower(leader, term) => {
-                (Some(true), format!("follows {} in term {}", leader.0, term.0))
+                (Some((term, Some(leader))), format!("follows {} in term {}", leader.0, term.0))
             }
             ServerEvent::LostLeader(term) => {
-                (Some(false), format!("has no leader in term {}", term.0))
+                (Some((term, None)), format!("has no leader in term {}", term.0))
             }
             ServerEvent::SnapshotTaken(index) => (None, format!("snapshot up to {index}")),
             ServerEvent::SnapshotInstalled(index) => {
-                self.0.watchers.disconnect_all();
                 (None, format!("snapshot up to {index} received"))
             }
             // This event may come from replaying old entries. A removed node soon reports
             // `LostLeader`.
             ServerEvent::Removed => (None, "removed from the cluster".to_owned()),
         };
-        if let Some(has_leader) = has_leader {
-            self.0.has_leader.send_replace(has_leader);
+        if let Some((term, leader)) = leadership {
+            self.0.leadership.send_replace(Leadership { term, leader });
         }
         self.0.events.publish(&text);
     }
@@ -305,8 +351,8 @@ impl Service {
 impl EffectHandler<Raft> for Service {
     fn notify(&mut self, notification: Notification) {
         match notification {
-            Notification::Response(request_id, response, index) => {
-                self.0.pending_requests.complete(request_id, Ok(Some((response, index))));
+            Notification::Response(request_id, response, _) => {
+                self.0.pending_requests.complete(request_id, Ok(Some(response)));
             }
             Notification::Failed(request_id, error) => {
                 self.0.metrics.count_error(&error);
@@ -319,48 +365,54 @@ impl EffectHandler<Raft> for Service {
                 self.0.command_spans.appended(index, trace)
             }
             Notification::CommandCommitted(index) => self.0.command_spans.committed(index),
-            Notification::History(request_id, history, applied) => {
-                self.0.watchers.send_history(request_id, history, applied);
-            }
-            Notification::KeysChanged(events) => self.0.watchers.send_events(&events),
-            Notification::ConfigurationChanged(configuration) => {
-                self.0.transport.update_members(configuration)
-            }
+            Notification::Changed(changes) => self.0.event_log.append(changes),
+            Notification::StateReplaced(store) => self.0.event_log.replace(&store),
+            Notification::ConfigurationChanged(configuration) => self.update_members(configuration),
             Notification::ConfigurationCommitted(configuration) => {
-                self.0.committed.send_modify(|committed| committed.push(configuration));
+                self.0.membership.on_committed(configuration);
             }
             Notification::Event(event) => self.publish_event(event),
         }
     }
 
     async fn persist(&mut self, records: Vec<Record>) -> anyhow::Result<()> {
-        let started = tokio::time::Instant::now();
+        let started = Instant::now();
         let spans = self.0.command_spans.start_appends(&records);
-        self.0.node.storage.persist(records).await?;
+        if records.iter().any(|record| !matches!(record, Record::HardState(..))) {
+            self.0.membership.on_entries();
+        }
+        let mut written = pin!(self.0.node.storage.persist(records));
+        loop {
+            match timeout(self.0.node.heartbeat_interval, &mut written).await {
+                Ok(outcome) => break outcome?,
+                Err(_) if started.elapsed() < SYNC_TIMEOUT => self.send_syncing(),
+                Err(_) => {
+                    tracing::error!(timeout = ?SYNC_TIMEOUT, "the disk does not respond");
+                    let before = *self.0.leadership.borrow();
+                    self.0.leadership.send_replace(Leadership { leader: None, ..before });
+                    written.await?;
+                    self.0.leadership.send_replace(before);
+                    break;
+                }
+            }
+        }
         drop(spans);
         self.0.metrics.record_sync(started.elapsed());
         Ok(())
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
-        self.0.command_spans.sent(to, &message);
-        if !self.0.transport.send(to, &message) {
+        if !self.0.unary_callers.respond(to, &message) && !self.0.peers.send(to, &message) {
             self.0.metrics.count_lost_message(to);
         }
     }
 }
 
 fn shutting_down() -> Status {
-    Status::unavailable("this node is stopping; try another")
+    let message = "this node is stopping; nothing was done, try another".to_owned();
+    status_with_reason(Code::Unavailable, "STOPPING", message, [])
 }
 
 fn unexpected_response() -> Status {
     Status::internal("the store returned a response of another kind")
-}
-
-fn route(route: pb::Route) -> Route {
-    match route {
-        pb::Route::Unspecified | pb::Route::Forward => Route::Forward,
-        pb::Route::Redirect => Route::Redirect,
-    }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use fault_test::{Mutation, SharedObserver, Steppable};
 use protocol::{NodeId, Protocol as _, RequestId};
-use raft_protocol::store::{Action, Condition, Query};
+use raft_protocol::store::{Operation, Query};
 use raft_protocol::{
     ConfChange, Config, Configuration, Member, MemberRole, Message, Raft, Record, Request, Route,
     Timer, View,
@@ -103,23 +103,21 @@ impl Algorithm for SimulatedRaft {
     }
 
     fn request(&mut self, id: RequestId, words: &[&str]) -> Result<Request, String> {
-        let propose = |action: Action| Request::Propose(id, action.into(), Route::Forward);
-        let (condition, key) = (Condition::Always, |key: &str| key.as_bytes().into());
+        let propose = |it: Operation| Request::Propose(id, it.into(), Route::Forward);
         let usage =
             || "write put KEY VALUE, get KEY, delete KEY, snapshot, or transfer NODE".to_owned();
         Ok(match *words {
             ["put", name, value] => {
                 self.invariants.on_write(id, name);
-                let (key, value) = (key(name), value.as_bytes().into());
-                propose(Action::Put { key, value, lease: None, condition })
+                propose(Operation::put(name, value))
             }
             ["delete", name] => {
                 self.invariants.on_write(id, name);
-                propose(Action::Delete { key: key(name), condition })
+                propose(Operation::delete(name))
             }
             ["get", name] => {
                 self.invariants.on_read(id, name);
-                Request::Read(id, Query::Get(key(name)), Route::Forward)
+                Request::Read(id, Query::get(name), Route::Forward)
             }
             ["snapshot"] => Request::Compact(id),
             ["transfer", node] => {

@@ -22,6 +22,7 @@
 mod directory;
 mod frame;
 mod meta;
+mod recovery;
 mod replay;
 mod segment;
 mod snapshot;
@@ -42,18 +43,13 @@ use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use self::directory::Directory;
 use self::frame::Origin;
 use self::meta::Meta;
+pub use self::recovery::{Recovered, recover};
 use self::replay::{LogState, ReplayedLog};
 use self::segment::Segment;
-use self::writer::{Job, Progress, SharedWriter, Writer, run};
+use self::writer::{Job, Progress, Writer};
 
 /// The maximum number of jobs that wait for the writer thread.
 const JOBS_LIMIT: usize = 64;
-/// The maximum number of records, and of entries in a record, that are written without the writer
-/// thread.
-const SMALL_BATCH: usize = 4;
-/// The number of yields before a blocking write, so that queued messages are sent first. A message
-/// passes through three tasks: a link, a stream and a connection.
-const YIELDS: usize = 3;
 
 /// The owner of a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,10 +64,11 @@ pub struct Owner {
 
 /// The data directory of one node. Only one process can use it at a time.
 pub struct Storage {
+    /// The size of the incomplete write that was truncated when it was opened.
+    torn_bytes: u64,
     identity: u64,
     meta: Mutex<Meta>,
     jobs: mpsc::Sender<Job>,
-    writer: SharedWriter,
     progress: watch::Receiver<Progress>,
 }
 
@@ -90,17 +87,23 @@ impl Storage {
     /// Another process uses the directory, it has another owner, it is damaged, or the disk fails.
     /// The error says which, and what to do.
     pub fn open(directory: &Path, owner: &Owner) -> anyhow::Result<(Self, Vec<Record>)> {
-        let directory = Arc::new(Directory::open(directory)?);
-        let failed = |error| directory.io_error("open", &error);
-        directory.clear_unfinished(is_data_file).map_err(failed)?;
+        let directory = Directory::open(directory)?;
         let meta = match Meta::read(&directory)? {
             Some(meta) => meta,
             None => initialize(&directory, owner)?,
         };
         meta.check_owner(&directory, owner)?;
-        let origin = Origin { node: owner.node.0, identity: meta.identity };
+        Self::load(directory, meta)
+    }
+
+    /// Reads the log and the snapshot, and starts the writer.
+    fn load(directory: Directory, mut meta: Meta) -> anyhow::Result<(Self, Vec<Record>)> {
+        let failed = |error| directory.io_error("open", &error);
+        directory.clear_unfinished(is_data_file).map_err(failed)?;
+        let origin = Origin { node: meta.node.0, identity: meta.identity };
         let mut replayed = replay::read(&directory, origin)?;
-        if replayed.torn > 0 {
+        let torn_bytes = replayed.torn;
+        if torn_bytes > 0 {
             let (torn, path) = (replayed.torn, directory.path.display());
             tracing::warn!(
                 bytes = torn, directory = %path,
@@ -109,21 +112,20 @@ impl Storage {
         }
         let records = recovered_records(&directory, origin, &mut replayed)?;
         remove_obsolete_files(&directory, &mut replayed)?;
+        meta.upgrade(&directory).map_err(|error| directory.io_error("write meta", &error))?;
 
         let snapshot = replayed.state.snapshot.index;
         let (progress_sender, progress) = watch::channel(Progress { snapshot, failure: None });
         let (jobs, job_receiver) = mpsc::channel(JOBS_LIMIT);
-        let writer = Writer::new(directory.clone(), replayed, progress_sender, jobs.downgrade());
+        let writer = Writer::new(Arc::new(directory), replayed, progress_sender, jobs.downgrade());
         let thread = thread::Builder::new().name("raft-storage".into());
-        let writer = Arc::new(std::sync::Mutex::new(Some(writer)));
-        let shared = writer.clone();
-        thread.spawn(move || run(&shared, job_receiver)).context("start the writer thread")?;
-        let identity = meta.identity;
-        let storage = Self { identity, meta: Mutex::new(meta), jobs, writer, progress };
+        thread.spawn(move || writer.run(job_receiver)).context("start the writer thread")?;
+        let identity = meta.recovered_identity.unwrap_or(meta.identity);
+        let storage = Self { torn_bytes, identity, meta: Mutex::new(meta), jobs, progress };
         Ok((storage, records))
     }
 
-    /// The random identity of this directory.
+    /// The random identity of this directory. [`recover`] replaces it.
     pub fn identity(&self) -> u64 {
         self.identity
     }
@@ -135,17 +137,6 @@ impl Storage {
     ///
     /// The disk fails or is full. Every later call fails too, so the process must restart.
     pub async fn persist(&self, records: Vec<Record>) -> anyhow::Result<()> {
-        if is_small(&records) {
-            // The write below blocks this thread, so other tasks first send what is queued.
-            for _ in 0..YIELDS {
-                tokio::task::yield_now().await;
-            }
-            if let Ok(mut guard) = self.writer.try_lock()
-                && let Some(writer) = guard.as_mut()
-            {
-                return writer.persist(records);
-            }
-        }
         self.submit(|done| Job::Persist(records, done)).await
     }
 
@@ -195,6 +186,19 @@ impl Storage {
         self.write_meta(&mut meta, updated).await
     }
 
+    /// Whether this node may form a new cluster, if [`Self::set_bootstrap`] has recorded it.
+    pub async fn bootstrap(&self) -> Option<bool> {
+        self.meta.lock().await.bootstrap
+    }
+
+    /// Durably records whether this node may form a new cluster.
+    pub async fn set_bootstrap(&self, bootstraps: bool) -> anyhow::Result<()> {
+        let mut meta = self.meta.lock().await;
+        let mut updated = meta.clone();
+        updated.bootstrap = Some(bootstraps);
+        self.write_meta(&mut meta, updated).await
+    }
+
     /// Finishes pending writes and snapshots, and unlocks the directory.
     pub async fn close(&self) -> anyhow::Result<()> {
         self.submit(Job::Close).await
@@ -214,17 +218,6 @@ impl Storage {
         self.jobs.send(job(done)).await.map_err(|_| writer_stopped())?;
         outcome.await.map_err(|_| writer_stopped())?
     }
-}
-
-/// Whether writing these records directly is faster than waking the writer thread and waiting for
-/// it.
-fn is_small(records: &[Record]) -> bool {
-    let is_small_record = |record: &Record| match record {
-        Record::HardState(..) => true,
-        Record::Append(entries) => entries.len() <= SMALL_BATCH,
-        Record::Compact(_) | Record::Install(_) => false,
-    };
-    records.len() <= SMALL_BATCH && records.iter().all(is_small_record)
 }
 
 /// Whether the storage creates files with this name.

@@ -3,11 +3,14 @@
 //!
 //! | file | its client |
 //! |---|---|
-//! | `watch.rs` | watches the shared keys |
+//! | `transactions.rs` | moves money between accounts, and reads all of them, now and in the past |
+//! | `watch.rs` | watches the shared keys and the accounts, also from old revisions |
 //! | `leases.rs` | holds short leases, which expire or are revoked |
 //! | `sessions.rs` | writes keys once in one session, and repeats its commands |
 //! | `members.rs` | removes and adds members, forces snapshots, and transfers leadership |
 //! | `copies.rs` | reads each node's own copy in the end |
+//!
+//! The operations on the shared keys call a key's `mod_revision` its version, as their model does.
 
 pub(crate) mod bugs;
 mod calls;
@@ -19,22 +22,25 @@ mod limits;
 mod members;
 mod progress;
 mod sessions;
+mod transactions;
 mod watch;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd::request_op::Request;
+use etcd::response_op::Response;
 use fault_test::{
     CheckResult, Client, Failure, FaultKind, History, NemesisConfig, SequentialModel, Timing,
     Workload,
 };
-use pb::condition::Condition as WireCondition;
-use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb as etcd;
+use proto::mvccpb::KeyValue;
 use rand::Rng as _;
 use serde_json::{Value, json};
 
-use self::calls::connect;
-use crate::client::{Error, deleted};
+use self::calls::{connect, has_revision, operation, ranges, revision, text};
+use crate::client::{self, Error, Session};
 
 /// Few keys, so that the clients contend for them.
 const KEYS: u32 = 5;
@@ -44,8 +50,9 @@ const WATCHES: usize = 2;
 /// The fault test of the replicated store.
 pub static WORKLOAD: Workload = Workload {
     system: "raft",
-    about: "Clients read, set and delete five shared keys. Others watch the changes, hold leases, \
-            repeat the commands of a session, and remove and add members.",
+    about: "Clients read, set and delete five shared keys. Others run transactions over several \
+            keys, watch the changes, hold leases, repeat the commands of a session, and remove and \
+            add members.",
     client: |client| match client.number {
         0 => Box::pin(run_all_kinds(client)),
         _ => Box::pin(read_and_write(client)),
@@ -54,11 +61,15 @@ pub static WORKLOAD: Workload = Workload {
     check: |history| {
         vec![
             check_linearizability(history),
+            transactions::check(history),
             copies::check(history),
             progress::check(history),
             sessions::check(history),
             watch::check_order(history),
-            watch::check_progress(history),
+            watch::check_atomicity(history),
+            watch::check_resumption(history),
+            watch::check_notifications(history),
+            watch::check_delay(history),
             leases::check_duration(history),
             leases::check_end(history),
             members::check_listings(history),
@@ -119,11 +130,14 @@ async fn run_all_kinds(mut client: Client) -> Result<(), Failure> {
     }
     let (leases, sessions) = (leases::run(client.fork()), sessions::run(client.fork()));
     let (members, registers) = (members::run(client.fork()), read_and_write(client.fork()));
+    let replays = watch::replay_repeatedly(client.fork());
+    // Two clients, so that their transactions conflict.
+    let (first, second) = (transactions::run(client.fork()), transactions::run(client.fork()));
     let until_stopped = async {
-        let both = async { tokio::try_join!(leases, sessions) };
-        client.wait_for(both).await.transpose()
+        let all = async { tokio::try_join!(leases, sessions, replays) };
+        client.wait_for(all).await.transpose()
     };
-    tokio::try_join!(members, registers, until_stopped).map(drop)
+    tokio::try_join!(members, registers, first, second, until_stopped).map(drop)
 }
 
 /// Restores the members, completes what a short run has left unchecked, and reads every node.
@@ -131,7 +145,8 @@ async fn finish(mut client: Client) -> Result<(), Failure> {
     let needs_snapshot = !copies::has_forced_snapshot(&client.history());
     // The checkers report a cluster that stays incomplete, so the other steps still run.
     let restored = members::restore(&client, needs_snapshot).await;
-    watch::finish(&client).await?;
+    transactions::finish(&mut client).await?;
+    watch::finish(&mut client).await?;
     leases::finish(&client).await?;
     let writer = sessions::finish(&mut client).await?;
     if restored.is_ok() {
@@ -154,40 +169,30 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
         let name = format!("{}/{key}", client.run());
         let expected =
             client.random.random_bool(0.3).then(|| last_versions.get(&key).copied().unwrap_or(0));
-        let condition = expected.map(|version| match version {
-            0 => WireCondition::Absent(pb::Empty {}),
-            version => WireCondition::Version(version),
-        });
-        let condition = condition.map(|kind| pb::Condition { condition: Some(kind) });
         let choice = client.random.random_range(0..10);
         let (call, result) = if choice < 4 {
             let call = client.begin("get", json!({ "key": key }));
-            let request = pb::GetRequest { key: name.into(), ..<_>::default() };
-            let found =
-                |response: pb::GetResponse| json!({ "found": response.item.map(item_json) });
+            let request = etcd::RangeRequest { key: name.into(), ..<_>::default() };
+            let found = |it: etcd::RangeResponse| json!({ "found": it.kvs.first().map(item_json) });
             (call, store.send_to_any(request).await.map(found))
         } else if choice < 5 {
             let call = client.begin("delete", json!({ "key": key, "if_version": expected }));
-            let request = pb::DeleteRequest { key: name.into(), condition, ..<_>::default() };
-            (call, store.send(request).await.map(|response| write_json(deleted(response))))
+            (call, delete(&store, name, expected).await)
         } else {
             // Every value is written once, so that a read shows which write it saw.
             serial += 1;
             let value = format!("{}.{serial}", client.number);
             let input = json!({ "key": key, "value": value, "if_version": expected });
             let call = client.begin("put", input);
-            let (key, value) = (name.into(), value.into());
-            let put = pb::PutRequest { key, value, condition, ..<_>::default() };
             // A command of a session is retried until it has a response, and takes effect once.
-            let in_session = client.number.is_multiple_of(2);
-            let outcome = if in_session { session.send(put).await } else { store.send(put).await };
-            (call, outcome.map(write_json))
+            let session = client.number.is_multiple_of(2).then_some(&mut session);
+            (call, put(&store, session, (name, value), expected).await)
         };
         match result {
             Ok(response) => {
                 let version = [&response, &response["found"], &response["condition_failed"]]
                     .map(|it| &it["version"]);
-                last_versions.insert(key, version.into_iter().find_map(Value::as_u64).unwrap_or(0));
+                last_versions.insert(key, version.into_iter().find_map(Value::as_i64).unwrap_or(0));
                 call.succeeded(response);
             }
             Err(error) => {
@@ -204,15 +209,79 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
     Ok(())
 }
 
-fn write_json(outcome: pb::PutResponse) -> Value {
-    match outcome.done {
-        true => json!({ "version": outcome.version, "previous": outcome.previous }),
-        false => json!({ "condition_failed": outcome.current.map(item_json) }),
+async fn put(
+    store: &client::Client,
+    session: Option<&mut Session>,
+    (key, value): (String, String),
+    expected: Option<i64>,
+) -> Result<Value, Error> {
+    let (name, value) = (key.clone().into(), value.into());
+    let put = etcd::PutRequest { key: name, value, prev_kv: true, ..<_>::default() };
+    let Some(expected) = expected else {
+        let response = match session {
+            Some(session) => session.send(put).await?,
+            None => store.send(put).await?,
+        };
+        return Ok(change_json(revision(&response.header), response.prev_kv.as_ref()));
+    };
+    let txn = conditional(key, expected, Request::RequestPut(put));
+    Ok(conditional_json(&match session {
+        Some(session) => session.send(txn).await?,
+        None => store.send(txn).await?,
+    }))
+}
+
+async fn delete(
+    store: &client::Client,
+    key: String,
+    expected: Option<i64>,
+) -> Result<Value, Error> {
+    let delete =
+        etcd::DeleteRangeRequest { key: key.clone().into(), prev_kv: true, ..<_>::default() };
+    let Some(expected) = expected else {
+        let response = store.send(delete).await?;
+        return Ok(deletion_json(revision(&response.header), &response));
+    };
+    let txn = conditional(key, expected, Request::RequestDeleteRange(delete));
+    Ok(conditional_json(&store.send(txn).await?))
+}
+
+/// Executes the write if the key has the expected `mod_revision`, and reads the key otherwise.
+fn conditional(key: String, expected: i64, write: Request) -> etcd::TxnRequest {
+    let read = etcd::RangeRequest { key: key.clone().into(), ..<_>::default() };
+    etcd::TxnRequest {
+        compare: vec![has_revision(key, expected)],
+        success: vec![operation(write)],
+        failure: vec![operation(Request::RequestRange(read))],
     }
 }
 
-fn item_json(pb::Item { value, version, created, .. }: pb::Item) -> Value {
-    json!({ "value": String::from_utf8_lossy(&value), "version": version, "created": created })
+fn conditional_json(txn: &etcd::TxnResponse) -> Value {
+    let version = revision(&txn.header);
+    match txn.responses.first().and_then(|first| first.response.as_ref()) {
+        Some(Response::ResponsePut(put)) => change_json(version, put.prev_kv.as_ref()),
+        Some(Response::ResponseDeleteRange(deletion)) => deletion_json(version, deletion),
+        Some(Response::ResponseRange(_) | Response::ResponseTxn(_)) | None => {
+            json!({ "condition_failed": ranges(txn).next().map(item_json) })
+        }
+    }
+}
+
+fn deletion_json(version: i64, deletion: &etcd::DeleteRangeResponse) -> Value {
+    match deletion.deleted {
+        // It is no change, and has no revision of its own.
+        0 => json!({ "found": null }),
+        _ => change_json(version, deletion.prev_kvs.first()),
+    }
+}
+
+fn change_json(version: i64, previous: Option<&KeyValue>) -> Value {
+    json!({ "version": version, "previous": previous.map(|item| item.mod_revision) })
+}
+
+fn item_json(item: &KeyValue) -> Value {
+    let (version, created) = (item.mod_revision, item.create_revision);
+    json!({ "value": text(&item.value), "version": version, "created": created })
 }
 
 /// Checks that each operation takes effect at one instant between its invocation and its response.

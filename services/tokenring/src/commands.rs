@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use chassis::platform::shim::Cause;
 use clap::Parser;
 use command::bytes::escape;
-use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage};
+use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, exit_result};
 use serde_json::{Value, json};
 
 use crate::PANEL;
@@ -186,11 +186,7 @@ async fn run_locked(
         return Err(lost(&reason));
     }
     unlock(session, guard).await;
-    match (u8::try_from(exit.code).unwrap_or(u8::MAX), exit.failure) {
-        (0, _) => Ok(()),
-        (code, Some(failure)) => Err(Failure::new(failure).code(code)),
-        (code, None) => Err(Failure::silent(code)),
-    }
+    exit_result(exit)
 }
 
 async fn unlock(session: &Session, guard: Guard) {

@@ -19,7 +19,9 @@ use super::Context;
 
 pub(crate) const DIRECTORY: &str = "certs";
 /// The name of the certificate for clients.
-pub(crate) const CLIENT: &str = "client";
+const CLIENT: &str = "client";
+/// The name of the certificate for administrators, who may also change the members of a cluster.
+const ADMIN: &str = "admin";
 
 /// The issuer name in every certificate.
 const AUTHORITY: &str = "Ensemble authority";
@@ -30,9 +32,10 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Create a certificate authority, and a certificate for every service of compose.yaml
 ///
-/// Writes ca.crt and ca.key, and a directory with tls.crt, tls.key and ca.crt for every service and
-/// for clients (`client`). ENSEMBLE_TLS_DIR names such a directory. An existing authority is used
-/// again.
+/// Writes ca.crt and ca.key, and a directory with tls.crt, tls.key and ca.crt for every service,
+/// for clients (`client`) and for administrators (`admin`). ENSEMBLE_TLS_DIR names such a
+/// directory. Its name is the common name of the certificate, which a service may use to decide
+/// about rights. An existing authority is used again.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble certs && ensemble up --tls
@@ -59,7 +62,7 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     let existed = out.join("ca.crt").exists() && !arguments.force;
     let existing = existed.then(|| Authority::read(&out)).transpose()?;
     let mut services: Vec<&str> = topology.role_services().collect();
-    services.push(CLIENT);
+    services.extend([CLIENT, ADMIN]);
     if !arguments.force {
         check_replaceable(&out, &services, existing.as_ref())?;
     }
@@ -79,6 +82,12 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     writeln!(stdout, "{count} certificates for {days} days, signed by {signer}, in {out}")?;
     writeln!(stdout, "use them with `ensemble up --certs {out}`, and keep {out}/ca.key private")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The directory of the certificate that commands use: that of administrators if there is one.
+pub(crate) fn for_commands(certs: &Path) -> PathBuf {
+    let admin = certs.join(ADMIN);
+    if admin.exists() { admin } else { certs.join(CLIENT) }
 }
 
 /// Fails if a key or a certificate that is not from this authority would be replaced.

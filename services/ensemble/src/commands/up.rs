@@ -93,7 +93,7 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
     // If this fails, only commands in other directories are affected.
     let _entry = Registry::of(&context.environment).add(&directory);
     let supervisor = Supervisor {
-        client_certs: certs.map(|certs| certs.join(super::certs::CLIENT)),
+        client_certs: certs.as_deref().map(super::certs::for_commands),
         plan,
         host: arguments.host,
         directory,

@@ -233,6 +233,24 @@ fn services_use_the_created_certificates() {
     sandbox.succeed(&["health", &address, "--tls-dir", "certs/client"]);
 }
 
+#[test]
+fn commands_use_the_certificate_of_administrators_if_there_is_one() {
+    let mut sandbox = Sandbox::new();
+    let succeeds = |sandbox: &Sandbox, command: &[&str]| {
+        eventually("the command succeeds", || sandbox.run(command).status.success().then_some(()));
+    };
+    sandbox.succeed(&["certs"]);
+    sandbox.up(&["raft", "--tls"]);
+    succeeds(&sandbox, &["raft", "put", "key", "value"]);
+    succeeds(&sandbox, &["raft", "snapshot", "1"]);
+    sandbox.succeed(&["down"]);
+    fs::remove_dir_all(sandbox.path().join("certs/admin")).expect("removed");
+    sandbox.up(&["raft", "--tls"]);
+    succeeds(&sandbox, &["raft", "get", "key"]);
+    let error = sandbox.fail(&["raft", "--timeout", "60", "snapshot", "1"], 1);
+    assert!(error.contains("RAFT_ADMINS"), "{error}");
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 fn each_host_runs_its_processes_at_its_address() {

@@ -8,6 +8,7 @@ use std::process::{Output, Stdio};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::raft_cluster::Cluster;
 use crate::sandbox::{Sandbox, eventually, send};
 
 fn start() -> Sandbox {
@@ -37,9 +38,9 @@ fn output_for_scripts_has_raw_values_json_lines_and_exit_codes() {
     let bytes = (0..=255).collect::<Vec<u8>>();
     assert!(run_with_input(&sandbox, &["put", "all", "-"], &bytes).status.success());
     assert_eq!(sandbox.run(&["raft", "get", "all"]).stdout, bytes);
-    let long = run_with_input(&sandbox, &["put", "long", "-"], &vec![b'x'; (1 << 20) + 1]);
+    let long = run_with_input(&sandbox, &["put", "long", "-"], &vec![b'x'; 3 << 19]);
     assert_eq!(long.status.code(), Some(1));
-    assert!(text(&long.stderr).contains("more than 1 MiB"), "{}", text(&long.stderr));
+    assert!(text(&long.stderr).contains("more than 1.5 MiB"), "{}", text(&long.stderr));
 
     sandbox.succeed(&["raft", "put", "--escaped", r"\xff\n", r"a\\b"]);
     let table = sandbox.succeed(&["raft", "range", "--escaped", r"\xff"]);
@@ -53,7 +54,7 @@ fn output_for_scripts_has_raw_values_json_lines_and_exit_codes() {
     assert_eq!(error, "ensemble: none: there is no such key\n");
     assert_eq!(text(&sandbox.run(&["raft", "get", "none", "--json"]).stdout), "null\n");
     sandbox.fail(&["raft", "cas", "none", "a", "b"], 3);
-    sandbox.fail(&["raft", "put", "k", "1", "--if-absent", "--if-version", "1"], 2);
+    sandbox.fail(&["raft", "put", "k", "1", "--if-absent", "--if-revision", "1"], 2);
 }
 
 #[test]
@@ -151,4 +152,67 @@ fn failures_name_the_remedy() {
         let error = sandbox.fail(&[&["raft"], arguments].concat(), code);
         assert!(error.contains(expected), "{arguments:?}: {error}");
     }
+}
+
+#[test]
+fn transaction_runs_one_branch_at_one_revision() {
+    let cluster = Cluster::start(1);
+    let txn = |arguments: &[&str]| {
+        let output = cluster.command(&[&["txn", "--json"], arguments].concat()).output().unwrap();
+        (output.status.code(), serde_json::from_slice::<Value>(&output.stdout).unwrap())
+    };
+    let (code, first) = txn(&["--then", "put a one two", "--then", "put f(x) 1"]);
+    assert_eq!((code, &first["revision"]), (Some(0), &json!(2)));
+    let branches = ["--then", "delete a", "--then", "get a", "--else", "get a"];
+    let both =
+        |other| txn(&[&["--if", "value(a) = one two", "--if", other], &branches[..]].concat());
+    for fails in ["mod(f(x)) > 2", "create(none) != 0", "version(a)<1", "value(none) != x"] {
+        let (code, response) = both(fails);
+        assert_eq!((code, &response["revision"]), (Some(3), &json!(2)), "{fails}");
+        assert_eq!(response["responses"][0]["item"]["value"], "one two");
+    }
+    let (code, response) = both("mod(f(x)) = 2");
+    assert_eq!((code, &response["revision"]), (Some(0), &json!(3)));
+    let responses = &response["responses"];
+    assert_eq!([&responses[0]["deleted"], &responses[1]["item"]], [&json!(1), &Value::Null]);
+    for wrong in [["--if", "value(a) <= 1"], ["--if", "mod(a) = x"], ["--then", "put a"]] {
+        assert!(cluster.fail(&[&["txn"], &wrong[..]].concat(), 2).contains(wrong[1]));
+    }
+}
+
+#[test]
+fn earlier_revision_is_read_until_it_is_compacted() {
+    let cluster = Cluster::start(1);
+    // More keys than the first page has.
+    let puts: Vec<_> = (0..100).map(|number| format!("--then=put k/{number:02} v")).collect();
+    cluster.succeed(&["txn"].into_iter().chain(puts.iter().map(|it| &**it)).collect::<Vec<_>>());
+    cluster.succeed(&["put", "k0", "stays"]);
+    assert_eq!(cluster.json(&["delete", "k/", "--prefix"])[0]["deleted"], 100);
+    assert_eq!(cluster.json(&["range"]).len(), 1);
+    let keys = cluster.json(&["range", "--revision", "2", "--after", "k/09", "--limit", "80"]);
+    let keys: Vec<_> = keys.iter().map(|item| item["key"].as_str().unwrap()).collect();
+    assert_eq!(keys, (10..90).map(|number| format!("k/{number}")).collect::<Vec<_>>());
+    assert_eq!(cluster.succeed(&["get", "k/00", "--revision", "3"]), "v");
+    cluster.succeed(&["compact", "4"]);
+    let error = cluster.fail(&["get", "k/00", "--revision", "3"], 1);
+    assert!(error.contains("before revision 4 was compacted"), "{error}");
+    assert!(cluster.fail(&["get", "k0", "--revision", "5"], 1).contains("future revision"));
+}
+
+#[test]
+fn full_store_accepts_puts_after_the_remedy() {
+    let mut cluster = Cluster::new(1);
+    cluster.sandbox.variables.push(("RAFT_STORE_MIB".into(), "1".into()));
+    cluster.start_all();
+    let value = "x".repeat(100_000);
+    let put = |number| cluster.command(&["put", &format!("k{number}"), &value]).output().unwrap();
+    let rejected = (0..100).map(put).find(|output| !output.status.success()).expect("it fills");
+    assert!(text(&rejected.stderr).contains("`alarm disarm`"), "{}", text(&rejected.stderr));
+    assert_eq!(cluster.json(&["alarm", "list"]), [json!({ "alarm": "NOSPACE" })]);
+    assert!(cluster.succeed(&["status"]).contains("alarm NOSPACE"));
+    let revision = cluster.json(&["delete", "k", "--prefix"])[0]["revision"].to_string();
+    cluster.succeed(&["compact", &revision]);
+    cluster.fail(&["put", "k", "v"], 1);
+    assert_eq!(cluster.json(&["alarm", "disarm"])[0]["cleared"], true);
+    cluster.succeed(&["put", "k", "v"]);
 }

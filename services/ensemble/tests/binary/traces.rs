@@ -25,7 +25,7 @@ fn trace(console: &Console, id: &str, condition: impl Fn(&[Value]) -> bool) -> V
 /// The span of a commit, and that of its request. The client opens a session first, which is
 /// committed too, and may have asked other nodes before.
 fn committed_put(spans: &[Value]) -> Option<(&Value, &Value)> {
-    let puts = || spans.iter().filter(|it| it["name"] == "ensemble.raft.v1.StoreService/Put");
+    let puts = || spans.iter().filter(|it| it["name"] == "etcdserverpb.KV/Txn");
     let commits = spans.iter().filter(|span| span["name"] == "raft commit");
     let mut pairs = commits.flat_map(|commit| puts().map(move |put| (commit, put)));
     pairs.find(|(commit, put)| commit["parent_id"] == put["span_id"])

@@ -30,7 +30,7 @@ const SCREENS: [(u32, u32); 3] = [(360, 740), (1400, 900), (3840, 2160)];
 /// A command of each system, and a part of its output.
 const COMMANDS: [(&str, &str, &str); 3] = [
     ("overlay", "overlay forward hello", "processed"),
-    ("raft", "raft put greeting hello", "version"),
+    ("raft", "raft put greeting hello", "revision"),
     ("chord", "chord save --overwrite Minsk Belarus", "is saved"),
 ];
 

@@ -36,7 +36,7 @@ fn run_commands(cluster: &Cluster, page: &Page) {
         "/([0-9]+) keys? in the store/.exec(document.getElementById('raft-facts').textContent)";
     let one_more =
         page.wait_until("the page counts the keys", &format!("return Number({keys}[1]) + 1;"), &[]);
-    page.command("raft put colour ultramarine", "version");
+    page.command("raft put colour ultramarine", "revision");
     let got = raft(&["get", "colour"]);
     assert!(String::from_utf8_lossy(&got.stdout).contains("ultramarine"), "{got:?}");
     assert!(raft(&["put", "colour", "sepia"]).status.success());
@@ -50,7 +50,7 @@ fn run_commands(cluster: &Cluster, page: &Page) {
     assert!(!raft(&["get", "colour"]).status.success(), "the key is deleted");
     page.command("raft get colour", "no such key");
     let text = untrusted::quoted();
-    page.command(&format!("raft put {text} {text}"), "version");
+    page.command(&format!("raft put {text} {text}"), "revision");
     page.command(&format!("raft get {text}"), untrusted::TEXT);
     page.expect_text("#raft-feed", &format!("get {}", untrusted::TEXT));
     untrusted::assert_not_executed(page);

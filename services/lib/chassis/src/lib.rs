@@ -25,8 +25,6 @@ pub use self::driver::event_loop::{EffectHandler, drive};
 pub use self::driver::faults::{Delivery, Flow, InjectedFaults, NetworkFaults};
 pub use self::driver::inbox::{Inbox, InboxReceiver};
 pub use self::driver::pending_requests::PendingRequests;
-pub use self::peers::one_way::OneWayLink;
-pub use self::peers::queue::Outgoing;
 pub use self::process::context::Chassis;
 pub use self::process::host::HOST;
 pub use self::process::random::{secret, seed};
@@ -38,6 +36,7 @@ pub use self::process::settings::{
 pub use self::process::shutdown::Shutdown;
 pub use self::process::tls::Tls;
 pub use self::server::deadline::time_left;
+pub use self::server::middleware::LargeResponse;
 pub use self::server::services::Services;
 pub use self::telemetry::events::Events;
 pub use self::telemetry::traffic::{Counter, Traffic};

@@ -31,7 +31,6 @@
 //! - `handshake.rs`: accepts or rejects a node that opens a link.
 //! - `installation.rs`: distinguishes this installation's nodes from those of another.
 //! - `link.rs`: the state of the link to one peer.
-//! - `one_way.rs`: a simpler link, for a system with its own gRPC service.
 //! - `queue.rs`: the bounded send queue of a link.
 //! - `reconnect.rs`: the backoff between connection attempts.
 
@@ -39,8 +38,7 @@ mod codec;
 mod handshake;
 mod installation;
 mod link;
-pub(crate) mod one_way;
-pub(crate) mod queue;
+mod queue;
 mod reconnect;
 #[cfg(test)]
 mod tests;
@@ -136,6 +134,23 @@ pub trait Hooks<P: Protocol>: Send + Sync + 'static {
         Ok(())
     }
 
+    /// What this node adds to its handshake with another one.
+    fn details(&self, _to: NodeId) -> Bytes {
+        Bytes::new()
+    }
+
+    /// Checks the [`Hooks::details`] of another node, whichever of the two opens the link. An error
+    /// comes from [`rejection`].
+    async fn check_details(&self, _peer: &Peer, _details: &[u8]) -> Result<(), Status> {
+        Ok(())
+    }
+
+    /// Called when a link to this peer is rejected, with the reason as a constant and as a text.
+    fn on_rejected(&self, _peer: &Peer, _code: &str, _reason: &str) {}
+
+    /// Called when this process must stop. The links stay open until it returns.
+    async fn before_close(&self) {}
+
     /// Called when a node with another id listens at the address of this peer. Returns a request
     /// that informs the protocol.
     fn on_wrong_node(&self, _peer: &Peer) -> Option<P::Request> {
@@ -226,7 +241,10 @@ where
         let (mut shutdown, closing) = (chassis.shutdown.clone(), peers.clone());
         tokio::spawn(async move {
             tokio::select! {
-                () = shutdown.requested() => closing.close().await,
+                () = shutdown.requested() => {
+                    closing.0.hooks.before_close().await;
+                    closing.close().await;
+                }
                 () = closing.close_idle_links() => (),
             }
         });
@@ -308,11 +326,33 @@ where
         let mut links = self.links();
         let Some(link) = links.get_mut(&to) else { return false };
         let is_queued = link.push(message);
+        self.dial_if_closed(link);
+        is_queued
+    }
+
+    /// Opens a link to a known node if there is none, without sending a message.
+    pub fn connect(&self, to: NodeId) {
+        if let Some(link) = self.links().get_mut(&to) {
+            link.used.store(true, Ordering::Relaxed);
+            self.dial_if_closed(link);
+        }
+    }
+
+    fn dial_if_closed(&self, link: &mut PeerLink) {
         if link.is_closed() && !self.is_closing() {
             link.is_dialing = true;
-            tokio::spawn(self.clone().dial(to));
+            tokio::spawn(self.clone().dial(link.peer.id));
         }
-        is_queued
+    }
+
+    /// Whether a link to this node is open.
+    pub fn is_linked(&self, node: NodeId) -> bool {
+        self.links().get(&node).is_some_and(PeerLink::is_open)
+    }
+
+    /// The address at which this node dials another one.
+    pub fn address(&self, node: NodeId) -> Option<String> {
+        self.links().get(&node).map(|link| link.peer.address.clone())
     }
 
     fn is_closing(&self) -> bool {
@@ -398,6 +438,8 @@ where
             }
         };
         let remote = read_handshake(response.metadata()).unwrap_or_default();
+        let checked = self.0.hooks.check_details(peer, &remote.details).await;
+        checked.map_err(|status| DialError::from_status(&status))?;
         let queue =
             self.links().get_mut(to).and_then(|link| link.end_handshake(stream, remote.epoch));
         self.record_link(*to, &remote);
@@ -427,6 +469,7 @@ where
             fingerprints: self.installation().fingerprints(),
             seeds: Vec::new(),
             is_probe: false,
+            details: self.0.hooks.details(to),
         }
     }
 
@@ -476,6 +519,9 @@ where
         match code.is_empty() || !is_new {
             true => debug!(to = peer.name, reason, "no link"),
             false => warn!(to = peer.name, reason, code, "rejected by another node"),
+        }
+        if !code.is_empty() {
+            self.0.hooks.on_rejected(peer, &code, &reason);
         }
         if code == OTHER_INSTALLATION {
             self.installation().mark_contacted(peer.id);
@@ -548,7 +594,8 @@ where
     }
 }
 
-fn rejection(reason: &str, message: String) -> Status {
+/// The status with which a node rejects a link. `reason` is a constant such as `OTHER_CLUSTER`.
+pub fn rejection(reason: &str, message: String) -> Status {
     status_with_reason("ensemble.peers", Code::FailedPrecondition, reason, message, [])
 }
 
@@ -557,6 +604,9 @@ impl DialError {
         match status.get_details_error_info() {
             Some(info) if status.code() == Code::FailedPrecondition => {
                 Self::Rejected { code: info.reason, reason: status.message().to_owned() }
+            }
+            _ if status.code() == Code::PermissionDenied => {
+                Self::Rejected { code: "NO_RIGHT".into(), reason: status.message().to_owned() }
             }
             Some(_) | None => Self::Unreachable(reason(status)),
         }
@@ -601,6 +651,7 @@ where
         let peer = Peer { id: from, name: remote.name.clone(), address: remote.address.clone() };
         self.check_identity(&remote).await.inspect_err(log_rejection)?;
         self.0.hooks.verify(&peer).await.inspect_err(log_rejection)?;
+        self.0.hooks.check_details(&peer, &remote.details).await.inspect_err(log_rejection)?;
         if self.is_closing() {
             return Err(Status::unavailable("this node accepts no more links"));
         }

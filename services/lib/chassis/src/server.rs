@@ -5,6 +5,7 @@
 //! - `entry_points.rs`: the `serve*` methods that a role calls. Start here.
 //! - `listener.rs`: binds a port and accepts connections.
 //! - `connection.rs`: TLS and HTTP for one connection.
+//! - `rights.rs`: what the client's certificate allows.
 //! - `middleware.rs`: metrics, traces and the deadline of each call.
 //! - `routes.rs`: selects the gRPC method or the page.
 //! - `services.rs`: the services of the role.
@@ -17,11 +18,13 @@
 //!
 //! The other files:
 //!
+//! - `authority.rs`: accepts the invalid `:authority` of an old etcd client.
 //! - `body_limits.rs`: limits for request bodies.
 //! - `clear_text.rs`: rejects unencrypted ports on public addresses.
 //! - `deadline.rs`: parses `grpc-timeout`.
 //! - `status.rs`: errors with machine-readable details.
 
+mod authority;
 mod body_limits;
 pub(crate) mod clear_text;
 mod connection;
@@ -30,8 +33,9 @@ mod entry_points;
 mod fault_service;
 mod health;
 mod listener;
-mod middleware;
+pub(crate) mod middleware;
 mod observe;
+mod rights;
 mod routes;
 pub(crate) mod services;
 pub mod status;

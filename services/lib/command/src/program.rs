@@ -7,6 +7,8 @@ use std::time::Instant;
 use chassis::platform::shim::{CommandExit, ShimRequest, TerminalShim, clock_ms};
 use chassis::platform::{StopSignal, StopSignals};
 
+use crate::Failure;
+
 /// The time between SIGTERM and SIGKILL, in milliseconds, if the lease lasts that long.
 const GRACE_MS: u64 = 5_000;
 
@@ -60,6 +62,19 @@ impl Program {
     /// Sends SIGTERM to the process group of the program, and SIGKILL after the grace period.
     pub fn terminate(&mut self) {
         self.shim.send(&ShimRequest::Stop);
+    }
+}
+
+/// Makes the exit of a program the result of the command that has started it.
+///
+/// # Errors
+///
+/// The program could not be started, or its exit code is not 0. The failure has that code.
+pub fn exit_result(exit: CommandExit) -> Result<(), Failure> {
+    match (u8::try_from(exit.code).unwrap_or(u8::MAX), exit.failure) {
+        (0, _) => Ok(()),
+        (code, Some(failure)) => Err(Failure::new(failure).code(code)),
+        (code, None) => Err(Failure::silent(code)),
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -119,6 +120,11 @@ pub trait Frontend: Send + Sync + 'static {
 
     /// The content of a file that the user named. May block.
     fn read(&self, name: &OsStr) -> io::Result<Vec<u8>>;
+
+    /// Whether the command runs on the user's machine, so that it may use any path.
+    fn is_local(&self) -> bool {
+        false
+    }
 
     /// The next part of what the user types. Empty at the end. May block.
     fn input(&self) -> io::Result<Vec<u8>> {
@@ -367,6 +373,18 @@ impl Session {
     /// A setting of the nodes, such as a token that they require.
     pub fn setting(&self, name: &str) -> Option<String> {
         self.frontend.setting(name)
+    }
+
+    /// Returns the path of a file or directory that is too large to be read at once, or that the
+    /// command writes.
+    ///
+    /// # Errors
+    ///
+    /// The command runs in the console, whose users must not reach its files.
+    pub fn local_path<'a>(&self, path: &'a Path) -> Result<&'a Path, Failure> {
+        let failure =
+            || Failure::new("this command uses local files").remedy("run it in a terminal");
+        self.frontend.is_local().then_some(path).ok_or_else(failure)
     }
 
     /// The content of a file argument.

@@ -1,6 +1,6 @@
 //! The model of a key-value store with versions, like etcd: get, put and delete of one key, with
-//! conditions. All keys are absent at first. Versions are indexes of one log, so each change has a
-//! higher version than all changes before it, for any keys.
+//! conditions. All keys are absent at first. Versions are what etcd calls revisions: each change
+//! has a higher version than all changes before it, for any keys.
 //!
 //! Each key is checked on its own, which is sufficient (Herlihy and Wing 1990, locality). The
 //! version of a change without a response stays open in the state until a later response reports
@@ -42,7 +42,7 @@ pub enum Condition {
 /// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// The result of a get.
+    /// The result of a get, or of a delete that has found nothing to delete.
     Found(Option<Item>),
     /// The result of a put or a delete that took effect.
     Changed {
@@ -121,6 +121,9 @@ impl Model for Key {
         let (value, condition) = match (input, output) {
             (Input::Get, Some(Output::Found(item))) => return state.with_item(item.as_ref()),
             (Input::Get, _) => return None,
+            (Input::Delete(condition), Some(Output::Found(None))) => {
+                return state.with_item(None)?.satisfying(condition);
+            }
             (Input::Put(value, condition), _) => (Some(value), condition),
             (Input::Delete(condition), _) => (None, condition),
         };

@@ -4,18 +4,23 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use bytes::Bytes;
+use proto::etcdserverpb::TxnRequest;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use testing::bench::load::Tally;
 use tokio::task::JoinSet;
 
-use super::connection::{Connection, Operation};
+use super::connection::{Connection, Operation, put_operation};
 
 /// The number of keys, so large that two clients seldom use the same one.
 pub(super) const KEYS: u64 = 10_000;
 /// The number of clients that write the keys before anything is measured.
-const FILL_CLIENTS: usize = 64;
-const FILL_DEADLINE: Duration = Duration::from_secs(300);
+const FILL_CLIENTS: usize = 6;
+/// The puts in each of their transactions.
+const FILL_BATCH: usize = 100;
+/// How often one of them repeats a transaction, which an election can make fail.
+const FILL_RETRIES: u64 = 1000;
+const FILL_DEADLINE: Duration = Duration::from_secs(900);
 
 /// The connections that all clients of a cluster share.
 #[derive(Debug)]
@@ -35,23 +40,43 @@ impl Clients {
             // The same keys in every run.
             let mut random = StdRng::seed_from_u64(client as u64);
             let keys = std::iter::repeat_with(move || random.random_range(0..KEYS));
-            running.spawn(send(self.0.clone(), client, operation, keys, Some(end)));
+            running.spawn(send(self.0.clone(), client, operation, keys, end));
         }
         Tally::collect(running, duration).await
     }
 
-    /// Puts this many keys, each once.
-    pub(super) async fn fill(&self, keys: u64) -> anyhow::Result<()> {
+    /// Puts the keys of all numbers below this one.
+    pub(super) async fn fill(&self, keys: u64, value: Bytes) -> anyhow::Result<()> {
         let mut running = JoinSet::new();
-        for client in 0..FILL_CLIENTS {
-            let keys = (client as u64..keys).step_by(FILL_CLIENTS);
-            running.spawn(send(self.0.clone(), client, Operation::Put, keys, None));
+        for (client, connection) in self.0.iter().cycle().take(FILL_CLIENTS).enumerate() {
+            let (mut connection, value) = (connection.clone(), value.clone());
+            running.spawn(async move {
+                let mut tally = Tally::default();
+                for first in (0..keys).step_by(FILL_BATCH).skip(client).step_by(FILL_CLIENTS) {
+                    let put = |number| put_operation(key(number), value.clone());
+                    let success = (first..keys).take(FILL_BATCH).map(put).collect();
+                    let request = TxnRequest { success, ..TxnRequest::default() };
+                    while let Err(status) = connection.kv.txn(request.clone()).await {
+                        tally.fail(status).await;
+                        if tally.failed > FILL_RETRIES {
+                            return tally;
+                        }
+                    }
+                    tally.completed += request.success.len() as u64;
+                }
+                tally
+            });
         }
-        let tally = Tally::collect(running, FILL_DEADLINE).await?;
-        let reason = tally.failure.unwrap_or_default();
-        ensure!(tally.failed == 0, "{} of {keys} puts failed: {reason}", tally.failed);
+        let Tally { completed, failure, .. } = Tally::collect(running, FILL_DEADLINE).await?;
+        let reason = failure.unwrap_or_default();
+        ensure!(completed == keys, "only {completed} of {keys} keys were written: {reason}");
         Ok(())
     }
+}
+
+/// A value of this many bytes.
+pub(super) fn value(bytes: usize) -> Bytes {
+    StdRng::seed_from_u64(0).random_iter::<u8>().take(bytes).collect()
 }
 
 /// The key of a number: 16 bytes.
@@ -65,7 +90,7 @@ async fn send(
     client: usize,
     operation: Operation,
     keys: impl Iterator<Item = u64>,
-    end: Option<Instant>,
+    end: Instant,
 ) -> Tally {
     let mut tally = Tally::default();
     let count = connections.len();
@@ -73,7 +98,7 @@ async fn send(
         let sent = Instant::now();
         let outcome = connections[(client + turn) % count].request(operation, key(number)).await;
         let received = Instant::now();
-        if end.is_some_and(|end| received >= end) {
+        if received >= end {
             break;
         }
         match outcome {

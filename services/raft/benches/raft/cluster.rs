@@ -6,19 +6,22 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use bytes::Bytes;
 use rustix::fs::statfs;
 use tempfile::TempDir;
 use testing::bench::process::{POLL_INTERVAL, Process, free_addresses};
+use tokio::task::JoinSet;
 
 use super::Cli;
 use super::clients::{Clients, key};
 use super::connection::{Connection, NodeStatus};
 
 pub(super) const NODES: usize = 3;
+pub(super) const ALL_NODES: [usize; NODES] = [0, 1, 2];
 
-/// The deadline of one put while a node may be dead or without a leader; many times what a put
-/// takes.
-const ATTEMPT_DEADLINE: Duration = Duration::from_millis(25);
+/// The time between two attempts to put while a node may be dead or without a leader. It grows to
+/// a thirtieth of the wait, because the nodes hold every attempt.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(5);
 /// The deadline for a first put, and for agreement on a leader.
 const AGREEMENT_DEADLINE: Duration = Duration::from_secs(30);
 const STATUS_DEADLINE: Duration = Duration::from_secs(1);
@@ -31,9 +34,10 @@ const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 pub(super) enum Kind {
     /// `raft-node` with its default settings.
     Ours,
-    /// etcd with its default settings.
+    /// etcd with its default settings, except for a larger quota.
     Etcd,
-    /// etcd with a heartbeat of 50 ms and an election timeout of 300 ms.
+    /// etcd with our election timeout of 150 to 300 ms. Its heartbeat is 30 ms instead of our 50,
+    /// because etcd demands five heartbeats per timeout.
     TunedEtcd,
 }
 
@@ -42,7 +46,7 @@ impl Kind {
         match self {
             Self::Ours => "ours",
             Self::Etcd => "etcd",
-            Self::TunedEtcd => "etcd at 50/300 ms",
+            Self::TunedEtcd => "etcd with our timeouts",
         }
     }
 }
@@ -77,7 +81,7 @@ pub(super) struct Cluster<'a> {
     /// Declared before the directory, so that the nodes are killed before it is removed.
     pub(super) processes: Vec<Process>,
     /// Where the nodes serve clients.
-    addresses: [SocketAddr; NODES],
+    pub(super) addresses: [SocketAddr; NODES],
     /// Where nodes of etcd serve each other.
     peers: [SocketAddr; NODES],
     connections: Vec<Connection>,
@@ -90,19 +94,31 @@ impl<'a> Cluster<'a> {
     pub(super) async fn start(setup: &'a Setup, kind: Kind) -> anyhow::Result<(Self, Duration)> {
         let (addresses, peers) = (free_addresses(), free_addresses());
         let directory = tempfile::tempdir_in(setup.data.path()).context("creating a directory")?;
-        let connections = addresses.map(|address| Connection::lazy(kind, address)).into();
+        let connections = addresses.map(Connection::lazy).into();
         let processes = Vec::new();
         let mut cluster = Self { kind, setup, processes, addresses, peers, connections, directory };
         let started = Instant::now();
         for index in 0..NODES {
             cluster.processes.push(cluster.start_node(index)?);
         }
-        let acknowledged = cluster.put_acknowledged(&[0, 1, 2]).await?;
+        let acknowledged = cluster.put_acknowledged(&ALL_NODES, key(0)).await?;
         cluster.agreed_leader().await?;
         Ok((cluster, acknowledged - started))
     }
 
     fn start_node(&self, index: usize) -> anyhow::Result<Process> {
+        Process::start(format!("node {}", index + 1), self.command(index))
+    }
+
+    /// Starts a fourth node of ours, which asks the others to add it.
+    pub(super) fn start_new_member(&self) -> anyhow::Result<(Process, SocketAddr)> {
+        let [address] = free_addresses();
+        let mut command = self.command(NODES);
+        command.env("RAFT_ADDRESS", address.to_string());
+        Ok((Process::start("the new member", command)?, address))
+    }
+
+    fn command(&self, index: usize) -> Command {
         // The kernel kills the node if this program dies without cleaning up.
         let mut command = Command::new("setpriv");
         command.env_clear().args(["--pdeathsig", "KILL", "--"]);
@@ -112,10 +128,10 @@ impl<'a> Cluster<'a> {
             Kind::Etcd => self.etcd(index, &directory, &mut command),
             Kind::TunedEtcd => {
                 self.etcd(index, &directory, &mut command);
-                command.args(["--heartbeat-interval", "50", "--election-timeout", "300"]);
+                command.args(["--heartbeat-interval", "30", "--election-timeout", "150"]);
             }
         }
-        Process::start(format!("node {}", index + 1), command)
+        command
     }
 
     fn ours(&self, index: usize, directory: &Path, command: &mut Command) {
@@ -138,30 +154,40 @@ impl<'a> Cluster<'a> {
         command.arg("--initial-advertise-peer-urls").arg(format!("http://{peers}"));
         command.arg("--initial-cluster").arg(members);
         command.args(["--initial-cluster-state", "new"]);
+        command.arg("--quota-backend-bytes").arg((8_u64 << 30).to_string());
     }
 
     pub(super) fn clients(&self, nodes: &[usize]) -> Clients {
-        let connection = |&node: &usize| Connection::lazy(self.kind, self.addresses[node]);
+        let connection = |&node: &usize| Connection::lazy(self.addresses[node]);
         Clients(nodes.iter().map(connection).collect())
     }
 
-    /// Sends a put to these nodes in turn until one acknowledges it. Returns the time of the
-    /// acknowledgement.
-    pub(super) async fn put_acknowledged(&mut self, nodes: &[usize]) -> anyhow::Result<Instant> {
+    /// Sends puts to these nodes in turn until one is acknowledged. Returns the time of the
+    /// acknowledgement. An attempt does not wait for earlier ones, which may have gone to a dead
+    /// leader.
+    pub(super) async fn put_acknowledged(
+        &mut self,
+        nodes: &[usize],
+        key: Bytes,
+    ) -> anyhow::Result<Instant> {
         let started = Instant::now();
         let mut last_failure = String::from("no response");
-        for &node in nodes.iter().cycle() {
-            match tokio::time::timeout(ATTEMPT_DEADLINE, self.connections[node].put(key(0))).await {
-                Ok(Ok(())) => return Ok(Instant::now()),
-                Ok(Err(status)) => {
-                    last_failure = status.to_string();
+        let mut attempts = JoinSet::<Result<(), tonic::Status>>::new();
+        let mut ticks = tokio::time::interval(ATTEMPT_INTERVAL);
+        let mut turns = nodes.iter().cycle();
+        while started.elapsed() < AGREEMENT_DEADLINE {
+            tokio::select! {
+                Some(outcome) = attempts.join_next() => match outcome? {
+                    Ok(()) => return Ok(Instant::now()),
+                    Err(status) => last_failure = status.to_string(),
+                },
+                _ = ticks.tick() => {
+                    ticks.reset_after(ATTEMPT_INTERVAL.max(started.elapsed() / 30));
+                    let &node = turns.next().context("no node to put to")?;
                     self.processes[node].ensure_running()?;
-                    tokio::time::sleep(POLL_INTERVAL).await;
+                    let (mut connection, key) = (self.connections[node].clone(), key.clone());
+                    attempts.spawn(async move { connection.put(key).await });
                 }
-                Err(_) => (),
-            }
-            if started.elapsed() >= AGREEMENT_DEADLINE {
-                break;
             }
         }
         let name = self.kind.name();
@@ -182,7 +208,7 @@ impl<'a> Cluster<'a> {
                     let newest = all.iter().map(|one| one.applied).max().unwrap_or_default();
                     let target = *target.get_or_insert(newest);
                     let caught_up = all.iter().all(|one| one.applied >= target);
-                    let leader = all.iter().position(|one| Some(one.id) == one.leader);
+                    let leader = all.iter().position(|one| one.id == one.leader);
                     match leader.filter(|_| caught_up) {
                         Some(at) if all.iter().all(|one| one.leader == all[at].leader) => {
                             return Ok(at);
@@ -199,9 +225,15 @@ impl<'a> Cluster<'a> {
         anyhow::bail!("{name}: the nodes do not agree in {AGREEMENT_DEADLINE:?}: {last_failure}")
     }
 
-    async fn status(&mut self) -> Result<Vec<NodeStatus>, tonic::Status> {
+    /// Waits until the nodes agree, and returns their term. Each election adds one.
+    pub(super) async fn term(&mut self) -> anyhow::Result<u64> {
+        let leader = self.agreed_leader().await?;
+        Ok(self.connections[leader].status().await?.term)
+    }
+
+    async fn status(&self) -> Result<Vec<NodeStatus>, tonic::Status> {
         let mut statuses = Vec::with_capacity(NODES);
-        for connection in &mut self.connections {
+        for connection in &self.connections {
             statuses.push(connection.status().await?);
         }
         Ok(statuses)

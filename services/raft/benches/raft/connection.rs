@@ -1,22 +1,20 @@
-//! A connection to one node, ours or etcd's.
+//! A connection to one node. Our nodes and etcd's get the same requests from the same code.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::ensemble::raft::v1 as pb;
-use proto::ensemble::raft::v1::cluster_service_client::ClusterServiceClient;
-use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::watch_client::WatchClient;
 use tonic::Status;
-use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 
-use super::cluster::Kind;
-use super::etcd;
-
-/// The value of every key: 64 bytes.
-const VALUE: &[u8] = b"sixty-four bytes that three nodes write to disk before they ack:";
-const _: () = assert!(VALUE.len() == 64);
+/// The value of most keys: 64 bytes.
+pub(super) const VALUE: Bytes =
+    Bytes::from_static(b"sixty-four bytes that three nodes write to disk before they ack:");
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -31,88 +29,65 @@ pub(super) enum Operation {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeStatus {
     pub(super) id: u64,
-    pub(super) leader: Option<u64>,
+    /// 0 if the node knows no leader.
+    pub(super) leader: u64,
+    pub(super) term: u64,
     /// The index of the last log entry that was applied.
     pub(super) applied: u64,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Connection {
-    Ours { store: StoreServiceClient<Channel>, cluster: ClusterServiceClient<Channel> },
-    Etcd(Grpc<Channel>),
+pub(super) struct Connection {
+    pub(super) kv: KvClient<Channel>,
+    channel: Channel,
 }
 
 impl Connection {
     /// Connects at the first request, and again after the connection is lost.
-    pub(super) fn lazy(kind: Kind, address: SocketAddr) -> Self {
+    pub(super) fn lazy(address: SocketAddr) -> Self {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint.expect("an address makes a URI");
         let channel = endpoint.tcp_nodelay(true).connect_timeout(CONNECT_DEADLINE).connect_lazy();
-        match kind {
-            Kind::Ours => Self::Ours {
-                store: StoreServiceClient::new(channel.clone()),
-                cluster: ClusterServiceClient::new(channel),
-            },
-            Kind::Etcd | Kind::TunedEtcd => Self::Etcd(Grpc::new(channel)),
-        }
+        Self { kv: KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX), channel }
+    }
+
+    pub(super) fn watches(&self) -> WatchClient<Channel> {
+        WatchClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX)
     }
 
     pub(super) async fn request(&mut self, operation: Operation, key: Bytes) -> Result<(), Status> {
         match operation {
             Operation::Put => self.put(key).await,
-            Operation::Get => self.get(key).await,
+            Operation::Get => self.get(pb::RangeRequest { key, ..Default::default() }).await,
         }
     }
 
     pub(super) async fn put(&mut self, key: Bytes) -> Result<(), Status> {
-        let value = Bytes::from_static(VALUE);
-        match self {
-            Self::Ours { store, .. } => {
-                let request = pb::PutRequest { key, value, ..pb::PutRequest::default() };
-                match store.put(request).await?.get_ref().done {
-                    true => Ok(()),
-                    false => Err(Status::internal("a put without a condition was not done")),
-                }
-            }
-            Self::Etcd(client) => {
-                etcd::call(client, etcd::PUT, etcd::PutRequest { key, value }).await
-            }
-        }
+        self.kv.put(pb::PutRequest { key, value: VALUE, ..Default::default() }).await.map(drop)
     }
 
-    async fn get(&mut self, key: Bytes) -> Result<(), Status> {
-        let value = match self {
-            Self::Ours { store, .. } => {
-                let request = pb::GetRequest { key, ..pb::GetRequest::default() };
-                store.get(request).await?.into_inner().item.map(|item| item.value)
-            }
-            Self::Etcd(client) => {
-                let request = etcd::RangeRequest { key };
-                let response: etcd::RangeResponse =
-                    etcd::call(client, etcd::RANGE, request).await?;
-                response.kvs.into_iter().next().map(|pair| pair.value)
-            }
-        };
-        match value {
-            Some(value) if value == VALUE => Ok(()),
+    /// Fails unless the key has the value that [`Self::put`] writes.
+    pub(super) async fn get(&mut self, request: pb::RangeRequest) -> Result<(), Status> {
+        match self.kv.range(request).await?.get_ref().kvs.first() {
+            Some(pair) if pair.value == VALUE => Ok(()),
             _ => Err(Status::internal("a key does not have the value that was put")),
         }
     }
 
-    pub(super) async fn status(&mut self) -> Result<NodeStatus, Status> {
-        Ok(match self {
-            Self::Ours { cluster, .. } => {
-                let status = cluster.get_status(pb::GetStatusRequest {}).await?.into_inner();
-                NodeStatus { id: status.id, leader: status.leader, applied: status.applied }
-            }
-            Self::Etcd(client) => {
-                let status: etcd::StatusResponse = etcd::call(client, etcd::STATUS, ()).await?;
-                NodeStatus {
-                    id: status.header.unwrap_or_default().member_id,
-                    leader: Some(status.leader).filter(|&leader| leader != 0),
-                    applied: status.raft_applied_index,
-                }
-            }
+    pub(super) async fn status(&self) -> Result<NodeStatus, Status> {
+        let mut client = MaintenanceClient::new(self.channel.clone());
+        let status = client.status(pb::StatusRequest {}).await?.into_inner();
+        Ok(NodeStatus {
+            id: status.header.unwrap_or_default().member_id,
+            leader: status.leader,
+            term: status.raft_term,
+            applied: status.raft_applied_index,
         })
     }
+}
+
+/// A put in a transaction.
+pub(super) fn put_operation(key: Bytes, value: Bytes) -> pb::RequestOp {
+    let put = pb::PutRequest { key, value, ..Default::default() };
+    pb::RequestOp { request: Some(Request::RequestPut(put)) }
 }

@@ -1,18 +1,20 @@
 //! Measures the replicated store: three real nodes, beside three of etcd with their data on the
 //! same disk.
 //!
-//! Bare tonic clients in this process send requests to both. Each client sends its next request as
-//! soon as it has the last response, and uses the nodes in turn, as etcd's own client does. All
-//! clients share one connection to each node, which is best for etcd.
+//! The same bare tonic clients in this process send the same requests to both. Each client sends
+//! its next request as soon as it has the last response, and uses the nodes in turn, as etcd's own
+//! client does. All clients share one connection to each node, which is best for etcd.
 
 mod clients;
 mod cluster;
 mod connection;
-mod etcd;
 mod failover;
+mod large;
 mod memory;
+mod range;
 mod start;
 mod throughput;
+mod watchers;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -25,7 +27,7 @@ use self::cluster::Setup;
 
 /// Measure the replicated store, and print each figure beside that of etcd in the same run
 ///
-/// It needs etcd 3.4 or later. All nodes listen on loopback and exit with the benchmark, which
+/// It needs etcd 3.5 or later. All nodes listen on loopback and exit with the benchmark, which
 /// removes their data. It fails only when something cannot be measured, whatever the results.
 #[derive(Debug, Parser)]
 struct Cli {
@@ -44,8 +46,14 @@ struct Cli {
 enum Part {
     /// Puts and gets per second, their latency and their cost
     Throughput,
-    /// The time without a leader after the leader is killed
+    /// Kubernetes' compare-and-put, with watchers
+    Watchers,
+    /// The time until the next put after the leader is killed or frozen
     FailOver,
+    /// A million keys: memory, a restart, and a new member. Needs 8 GiB of memory and 15 of disk
+    Large,
+    /// Elections and the latency of puts during large ranges
+    Range,
     /// The time from the start of three empty nodes to the first put
     Start,
     /// The memory of a node, idle and with keys
@@ -58,13 +66,15 @@ struct Schedule {
     rounds: usize,
     round: Duration,
     warm_up: Duration,
-    kills: usize,
+    failovers: usize,
     /// How often three empty nodes are started.
     starts: usize,
     /// How long a cluster idles before its memory is read.
     idle: Duration,
-    /// The number of keys when the memory is read again.
+    /// The number of keys when the memory is read again, and in a range.
     keys: u64,
+    /// The number of keys in a large store.
+    large_keys: u64,
 }
 
 impl Schedule {
@@ -72,19 +82,21 @@ impl Schedule {
         rounds: 5,
         round: Duration::from_secs(3),
         warm_up: Duration::from_secs(1),
-        kills: 20,
+        failovers: 20,
         starts: 10,
         idle: Duration::from_secs(5),
         keys: 100_000,
+        large_keys: 1_000_000,
     };
     const QUICK: Self = Self {
         rounds: 3,
         round: Duration::from_millis(500),
         warm_up: Duration::from_millis(200),
-        kills: 3,
+        failovers: 3,
         starts: 2,
         idle: Duration::from_secs(1),
         keys: 10_000,
+        large_keys: 20_000,
     };
 }
 
@@ -98,7 +110,10 @@ fn main() -> ExitCode {
         let setup = Setup::new(&cli)?;
         let measure = async |part| match part {
             Part::Throughput => throughput::measure(&setup, schedule).await,
+            Part::Watchers => watchers::measure(&setup, schedule).await,
             Part::FailOver => failover::measure(&setup, schedule).await,
+            Part::Large => large::measure(&setup, schedule).await,
+            Part::Range => range::measure(&setup, schedule).await,
             Part::Start => start::measure(&setup, schedule).await,
             Part::Memory => memory::measure(&setup, schedule).await,
         };

@@ -4,7 +4,8 @@ use testing::bench::figures::{Figure, Goal, Section, number};
 use testing::bench::usage::{Memory, largest_memory};
 
 use super::Schedule;
-use super::cluster::{Cluster, Kind, Setup};
+use super::cluster::{ALL_NODES, Cluster, Kind, Setup};
+use super::connection::VALUE;
 
 /// The goal and the stretch goal for an idle node, in MiB.
 const IDLE_GOALS: [f64; 2] = [12.0, 8.0];
@@ -16,7 +17,7 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
     let mut section = Section::new("memory of the node that uses most", "etcd");
     let ours = idle_and_full(setup, Kind::Ours, schedule).await?;
     let peer = idle_and_full(setup, Kind::Etcd, schedule).await?;
-    let full = format!("after {} puts of distinct keys", number(schedule.keys as f64));
+    let full = format!("with {} keys of 64 bytes", number(schedule.keys as f64));
     for (index, (when, [goal, stretch_goal])) in
         [("idle", IDLE_GOALS), (&full, FULL_GOALS)].into_iter().enumerate()
     {
@@ -38,7 +39,7 @@ async fn idle_and_full(
     let (mut cluster, _) = Cluster::start(setup, kind).await?;
     tokio::time::sleep(schedule.idle).await;
     let idle = largest_memory(&cluster.processes)?;
-    cluster.clients(&[0, 1, 2]).fill(schedule.keys).await?;
+    cluster.clients(&ALL_NODES).fill(schedule.keys, VALUE).await?;
     cluster.agreed_leader().await?;
     Ok([idle, largest_memory(&cluster.processes)?])
 }

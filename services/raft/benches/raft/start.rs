@@ -1,13 +1,12 @@
 //! Three empty nodes start: the time until the first put is acknowledged.
+//!
+//! There is no goal, because blank nodes wait on purpose for a cluster that may exist already.
 
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::spread::Spread;
 
 use super::Schedule;
 use super::cluster::{Cluster, Kind, Setup};
-
-const GOAL: Goal = Goal::AtMost(500.0);
-const STRETCH_GOAL: Goal = Goal::AtMost(350.0);
 
 /// The clusters take turns, and none runs while another starts.
 pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
@@ -25,6 +24,6 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
         median
     });
     let figure = Figure::new(format!("median of {}", schedule.starts), "ms", ours).against(peer);
-    section.add(figure.goal(GOAL).stretch_goal(STRETCH_GOAL));
+    section.add(figure);
     Ok(vec![section])
 }

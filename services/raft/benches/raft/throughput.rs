@@ -6,8 +6,8 @@ use testing::bench::rounds::Rounds;
 
 use super::Schedule;
 use super::clients::{Clients, KEYS};
-use super::cluster::{Cluster, Kind, Setup};
-use super::connection::Operation;
+use super::cluster::{ALL_NODES, Cluster, Kind, Setup};
+use super::connection::{Operation, VALUE};
 
 /// The operation, the number of clients, and the goal and the stretch goal for the ratio to etcd's
 /// rate when clients use all nodes.
@@ -15,11 +15,13 @@ const LOADS: [(Operation, usize, f64, f64); 4] = [
     (Operation::Put, 1, 1.5, 2.0),
     (Operation::Put, 64, 2.0, 4.0),
     (Operation::Put, 256, 2.0, 4.0),
-    (Operation::Get, 64, 3.0, 6.0),
+    (Operation::Get, 64, 2.0, 4.0),
 ];
 /// The stretch goal for the ratio of our better rate to etcd's rate with its leader alone.
 const BEST_STRETCH_GOAL: Goal = Goal::RatioAtLeast(2.0);
 const PERCENTILES: [(&str, f64); 2] = [("p50", 0.5), ("p99", 0.99)];
+/// The limit of a rate that saturates no core.
+pub(super) const OTHER_LIMIT: &str = "limited by the disk and the network's round trips";
 
 /// The nodes that clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +47,7 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
         let mut clusters = Vec::new();
         for kind in [Kind::Ours, Kind::Etcd] {
             let (mut cluster, _) = Cluster::start(setup, kind).await?;
-            cluster.clients(&[0, 1, 2]).fill(KEYS).await?;
+            cluster.clients(&ALL_NODES).fill(KEYS, VALUE).await?;
             let leader = cluster.agreed_leader().await?;
             clusters.push((cluster, leader));
         }
@@ -53,7 +55,7 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
         for target in [Target::All, Target::Leader] {
             for (cluster, leader) in &clusters {
                 let clients = match target {
-                    Target::All => cluster.clients(&[0, 1, 2]),
+                    Target::All => cluster.clients(&ALL_NODES),
                     Target::Leader => cluster.clients(&[*leader]),
                 };
                 let (kind, rounds) = (cluster.kind, Rounds::new(&cluster.processes));
@@ -88,25 +90,8 @@ fn section(title: String, sides: &[Side], (goal, stretch_goal): (f64, f64)) -> S
     };
     for (target, name) in [(Target::All, "to all"), (Target::Leader, "to the leader")] {
         let pair = [rounds(Kind::Ours, target), rounds(Kind::Etcd, target)];
-        let figure = pair[0].compare_with(pair[1], &format!("{name}: rate"));
-        section.add(match target {
-            Target::All => {
-                figure.goal(Goal::RatioAtLeast(goal)).stretch_goal(Goal::RatioAtLeast(stretch_goal))
-            }
-            Target::Leader => figure,
-        });
-        let quantiles = PERCENTILES.map(|(_, share)| share);
-        let latencies = pair.map(|rounds| rounds.sum().latency_ms(quantiles));
-        for (index, (share, _)) in PERCENTILES.iter().enumerate() {
-            let [ours, peer] = latencies.map(|all| all[index]);
-            section.add(Figure::new(format!("{name}: {share}"), "ms", ours).against(peer));
-        }
-        let costs = pair.map(Rounds::cost_us);
-        for (index, who) in ["the nodes", "the client"].iter().enumerate() {
-            let [ours, peer] = costs.map(|all| all[index]);
-            let what = format!("{name}: CPU time per request, {who}");
-            section.add(Figure::new(what, "µs", ours).against(peer));
-        }
+        let goals = (target == Target::All).then(|| [goal, stretch_goal].map(Goal::RatioAtLeast));
+        compare(&mut section, name, pair, goals);
     }
     let [all, leader] = [Target::All, Target::Leader].map(|it| rounds(Kind::Ours, it).rate());
     let peer = rounds(Kind::Etcd, Target::Leader).rate();
@@ -114,8 +99,35 @@ fn section(title: String, sides: &[Side], (goal, stretch_goal): (f64, f64)) -> S
     let figure = Figure::new("our better rate over that of its leader", "per second", best);
     section.add(figure.against(peer).stretch_goal(BEST_STRETCH_GOAL));
     for Side { kind, target, rounds, .. } in sides {
-        let note = rounds.note("limited by the disk and the network's round trips");
+        let note = rounds.note(OTHER_LIMIT);
         section.note(format!("{} to {target:?}: {note}", kind.name()));
     }
     section
+}
+
+/// Adds the rate, latency and cost of our rounds beside etcd's. The goal and the stretch goal are
+/// for the rate.
+pub(super) fn compare(
+    section: &mut Section,
+    name: &str,
+    pair: [&Rounds; 2],
+    goals: Option<[Goal; 2]>,
+) {
+    let figure = pair[0].compare_with(pair[1], &format!("{name}: rate"));
+    section.add(match goals {
+        Some([goal, stretch_goal]) => figure.goal(goal).stretch_goal(stretch_goal),
+        None => figure,
+    });
+    let quantiles = PERCENTILES.map(|(_, share)| share);
+    let latencies = pair.map(|rounds| rounds.sum().latency_ms(quantiles));
+    for (index, (share, _)) in PERCENTILES.iter().enumerate() {
+        let [ours, peer] = latencies.map(|all| all[index]);
+        section.add(Figure::new(format!("{name}: {share}"), "ms", ours).against(peer));
+    }
+    let costs = pair.map(Rounds::cost_us);
+    for (index, who) in ["the nodes", "the client"].iter().enumerate() {
+        let [ours, peer] = costs.map(|all| all[index]);
+        let what = format!("{name}: CPU time per request, {who}");
+        section.add(Figure::new(what, "µs", ours).against(peer));
+    }
 }

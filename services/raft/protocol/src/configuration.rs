@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::NodeId;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The members of the cluster.
-#[derive(Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
     /// The members by id.
     pub members: BTreeMap<NodeId, Member>,
 }
 
 /// One member of the cluster.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Member {
     /// Its address, as `host:port`.
     pub address: Arc<str>,
@@ -23,7 +23,7 @@ pub struct Member {
 }
 
 /// The role of a member in elections and commits.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberRole {
     /// Votes, and counts towards majorities.
@@ -35,11 +35,13 @@ pub enum MemberRole {
 }
 
 /// A membership change or a leadership transfer.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ConfChange {
     /// Adds a member or updates its address. A new member votes once it has caught up, unless it is
     /// a learner.
     Add(NodeId, Arc<str>, MemberRole),
+    /// Updates the address of a member.
+    SetAddress(NodeId, Arc<str>),
     /// Makes a learner a voter, if it has caught up.
     Promote(NodeId),
     /// Removes a member.

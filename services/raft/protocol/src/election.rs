@@ -8,15 +8,15 @@ use rand::Rng as _;
 
 use crate::leader::Leader;
 use crate::{
-    ElectionTimer, Error, Message, Notification, Payload, Raft, Record, RequestVote,
-    RequestVoteResponse, Role, ServerEvent, Term, Timer,
+    ElectionTimer, EntryId, Error, Message, Notification, Payload, Raft, Record, RequestVote,
+    RequestVoteResponse, Role, ServerEvent, StateMachine, Term, Timer,
 };
 
 /// The election timeout grows after this many terms without a committed entry. A few such terms are
 /// normal, for example after a split vote.
 const FAILED_TERMS: u64 = 2;
 
-impl Raft {
+impl<S: StateMachine> Raft<S> {
     pub(crate) fn reset_election_timeout(&mut self, out: &mut Outbox<Self>) {
         self.election_timeout = self.random.random_range(self.config.election_timeout.clone());
         self.restart_election_timer(out);
@@ -47,7 +47,7 @@ impl Raft {
             self.last_heard = None;
         }
         self.reset_election_timeout(out);
-        if !self.can_be_candidate() {
+        if !self.can_be_candidate() || self.is_blank() {
             self.role = Role::Follower;
             return;
         }
@@ -76,6 +76,12 @@ impl Raft {
         }
     }
 
+    /// Whether this server may have lost its disk. Its vote could then elect a leader that lacks
+    /// committed entries.
+    fn is_blank(&self) -> bool {
+        !self.config.bootstraps && self.log.last() == EntryId::default()
+    }
+
     /// Whether this server knows of a live leader, so that it rejects votes for others (4.2.3).
     fn has_live_leader(&self) -> bool {
         let min_timeout = *self.config.election_timeout.start();
@@ -93,7 +99,7 @@ impl Raft {
         let response = |term, vote_granted| {
             Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote })
         };
-        if !transfer && self.has_live_leader() {
+        if (!transfer && self.has_live_leader()) || self.is_blank() {
             return out.send(from, response(self.current_term, false));
         }
         let my_last = self.log.last();
@@ -189,6 +195,7 @@ impl Raft {
     }
 
     fn step_down(&mut self, out: &mut Outbox<Self>) {
+        self.leader_time = (self.log.last().term, self.time());
         let Role::Leader(leader) = std::mem::replace(&mut self.role, Role::Follower) else {
             return;
         };
@@ -208,7 +215,7 @@ impl Raft {
         self.reject_reads(*leader, out);
     }
 
-    /// Updates the known leader, and fails the requests that were forwarded to the old one.
+    /// Updates the known leader, and fails the reads and changes that wait for the old one.
     pub(crate) fn set_leader(&mut self, leader: Option<NodeId>, out: &mut Outbox<Self>) {
         self.leader_disconnected = false;
         if leader == self.leader {

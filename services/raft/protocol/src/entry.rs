@@ -2,29 +2,39 @@
 
 use std::sync::Arc;
 
-use crate::store::{Action, Command};
-use crate::{Configuration, EntryId, Index, Term, Time};
+use serde::{Deserialize, Serialize};
 
-/// How much of a key or a value a summary shows.
-const SUMMARY_BYTES: usize = 8;
+use protocol::{NodeId, RequestId};
+
+use crate::store::Store;
+use crate::{Configuration, EntryId, Index, StateMachine, Term, Time};
 
 /// One entry of the log.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Entry {
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub struct Entry<S: StateMachine = Store> {
     /// Its position in the log.
     pub index: Index,
     /// The term of the leader that created it.
     pub term: Term,
-    /// The store's time when the entry was created. Never decreases along the log.
+    /// The leader's time when the entry was created. Never decreases along the log.
     pub time: Time,
+    /// The follower that has forwarded the command, and waits for this entry to be committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forwarded_by: Option<(NodeId, RequestId)>,
     /// The content of the entry.
-    pub payload: Payload,
+    pub payload: Payload<S>,
 }
 
-impl Entry {
+impl<S: StateMachine> Entry<S> {
     /// Returns its index and its term.
     pub fn id(&self) -> EntryId {
         EntryId { index: self.index, term: self.term }
+    }
+
+    /// Its command, if it has one.
+    pub fn command(&self) -> Option<&S::Command> {
+        if let Payload::Command(command) = &self.payload { Some(command) } else { None }
     }
 
     /// Whether it has no content.
@@ -32,32 +42,24 @@ impl Entry {
         self.payload == Payload::Noop
     }
 
-    /// The content in a few characters, such as `x=1`. Long keys and values are cut.
+    /// The content in a few characters, such as `x=1`.
     pub fn summary(&self) -> String {
-        let short = |bytes: &[u8]| {
-            let start = String::from_utf8_lossy(&bytes[..bytes.len().min(SUMMARY_BYTES)]);
-            format!("{start}{}", if SUMMARY_BYTES < bytes.len() { "…" } else { "" })
-        };
         match &self.payload {
             Payload::Noop => "no-op".to_owned(),
             Payload::Configuration(_) => "members".to_owned(),
-            Payload::Command(command) => match &command.action {
-                Action::Put { key, value, .. } => format!("{}={}", short(key), short(value)),
-                Action::Delete { key, .. } => format!("del {}", short(key)),
-                Action::Grant(_) | Action::KeepAlive(_) | Action::Revoke(_) => "lease".to_owned(),
-                Action::OpenSession | Action::CloseSession(_) => "session".to_owned(),
-            },
+            Payload::Command(command) => S::describe(command),
         }
     }
 }
 
 /// The content of an entry.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Payload {
-    /// No content: the first entry of a leader, or an entry that only advances the store's time.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub enum Payload<S: StateMachine = Store> {
+    /// No content: the first entry of a leader, or an entry that only advances the time.
     Noop,
     /// A client's command.
-    Command(Command),
+    Command(S::Command),
     /// The members from this entry on.
     Configuration(Arc<Configuration>),
 }

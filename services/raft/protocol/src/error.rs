@@ -1,16 +1,15 @@
 //! The errors of requests.
 
 use protocol::NodeId;
+use serde::{Deserialize, Serialize};
 
 /// Why a request failed, and whether it may have taken effect.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Error {
     /// Not the leader, which is included if known; the request had no effect.
     NotLeader(Option<NodeId>),
     /// A limit is reached; the request had no effect. Retry after a short delay.
     Busy,
-    /// The store is full; the request had no effect.
-    Full,
     /// Leadership is being transferred; the request had no effect. Retry after a short delay.
     TransferInProgress,
     /// Another leader overwrote the entry: the request had no effect and never will.
@@ -31,6 +30,4 @@ pub enum Error {
     NoTransferTarget,
     /// The cluster already has [`MEMBERS_LIMIT`](crate::MEMBERS_LIMIT) members.
     TooManyMembers,
-    /// A field of the request is invalid: its name and the reason.
-    Invalid(&'static str, &'static str),
 }

@@ -6,10 +6,10 @@ use protocol::{NodeId, Outbox};
 
 use crate::{
     AppendEntries, AppendEntriesResponse, Entry, EntryId, Index, Message, Mismatch, Notification,
-    Payload, Raft, Record, Role, Term,
+    Payload, Raft, Record, Role, StateMachine, Term,
 };
 
-impl Raft {
+impl<S: StateMachine> Raft<S> {
     /// Returns false if the message must be ignored. Sends the current term to a stale leader.
     pub(crate) fn accept_leader(
         &mut self,
@@ -52,10 +52,10 @@ impl Raft {
     pub(crate) fn on_append_entries(
         &mut self,
         from: NodeId,
-        request: AppendEntries,
+        request: AppendEntries<S>,
         out: &mut Outbox<Self>,
     ) {
-        let AppendEntries { term, prev_log, entries, leader_commit, round } = request;
+        let AppendEntries { term, prev_log, entries, leader_commit, round, time } = request;
         if !is_consecutive(prev_log, &entries, term) {
             self.ignored += 1;
             return;
@@ -70,6 +70,9 @@ impl Raft {
                 None => return,
             },
         };
+        if self.log.last().term == term {
+            self.leader_time = (term, time);
+        }
         if let Ok(match_index) = outcome {
             let committed = leader_commit.min(match_index);
             if self.commit_index < committed {
@@ -80,6 +83,20 @@ impl Raft {
         let response = AppendEntriesResponse { term: self.current_term, round, outcome };
         out.send(from, Message::AppendEntriesResponse(response));
         self.retry_read_index(out);
+        self.retry_proposals(out);
+    }
+
+    /// Counts a server that waits for its disk as alive.
+    pub(crate) fn on_syncing(&mut self, from: NodeId, term: Term, out: &mut Outbox<Self>) {
+        let now = self.now;
+        if term != self.current_term {
+            return;
+        }
+        if let Some(progress) = self.progress(from) {
+            progress.last_heard = now;
+        } else if self.leader == Some(from) {
+            self.accept_leader(from, term, out);
+        }
     }
 
     /// Returns where the log differs from the leader's at this entry; none if it matches.
@@ -98,15 +115,15 @@ impl Raft {
 
     /// Appends the entries that the log lacks, and removes conflicting ones. Returns none and
     /// changes nothing if they contradict applied entries, or if their term or time decreases.
-    fn append_missing(&mut self, entries: &[Arc<Entry>], out: &mut Outbox<Self>) -> Option<()> {
-        let is_in_log = |entry: &Arc<Entry>| {
+    fn append_missing(&mut self, entries: &[Arc<Entry<S>>], out: &mut Outbox<Self>) -> Option<()> {
+        let is_in_log = |entry: &Arc<Entry<S>>| {
             entry.index < self.log.first() || self.log.term(entry.index) == Some(entry.term)
         };
         let first_new = entries.iter().position(|entry| !is_in_log(entry)).unwrap_or(entries.len());
         let new_entries = &entries[first_new..];
         let Some(entry) = new_entries.first() else { return Some(()) };
         let prev_index = entry.index.previous();
-        let is_later = |previous: &Arc<Entry>| entry.time < previous.time;
+        let is_later = |previous: &Arc<Entry<S>>| entry.time < previous.time;
         let goes_backwards = self.log.term(prev_index).is_none_or(|term| entry.term < term)
             || self.log.get(prev_index).is_some_and(is_later);
         if entry.index <= self.last_applied || goes_backwards {
@@ -131,7 +148,11 @@ impl Raft {
 }
 
 /// Whether the indexes, terms and times of the entries are in order.
-fn is_consecutive(prev_log: EntryId, entries: &[Arc<Entry>], term: Term) -> bool {
+fn is_consecutive<S: StateMachine>(
+    prev_log: EntryId,
+    entries: &[Arc<Entry<S>>],
+    term: Term,
+) -> bool {
     let (mut index, mut prev_term, mut time) = (prev_log.index, prev_log.term, crate::Time(0));
     entries.iter().all(|entry| {
         let follows = entry.index.0.checked_sub(1) == Some(index.0)

@@ -4,24 +4,25 @@ use std::sync::Arc;
 
 use protocol::{NodeId, RequestId, Trace};
 
-use crate::store::{Command, Compacted, Event, Query, Store, StoreResponse};
-use crate::{ConfChange, Configuration, Entry, EntryId, Error, Index, Term};
+use crate::store::Store;
+use crate::{ConfChange, Configuration, Entry, EntryId, Error, Index, StateMachine, Term, Time};
 
 /// A request of a local caller.
 #[derive(Clone, Debug)]
-pub enum Request {
+pub enum Request<S: StateMachine = Store> {
     /// Replicates and applies a command.
-    Propose(RequestId, Command, Route),
-    /// Reads the store linearizably: the response reflects every command that completed before.
-    Read(RequestId, Query, Route),
-    /// Reads this server's own copy of the store, which may be stale.
-    StaleRead(RequestId, Query),
-    /// Returns the known events after this version, to start a watch.
-    History(RequestId, Index),
+    Propose(RequestId, S::Command, Route),
+    /// Reads the state linearizably: the response reflects every command that completed before.
+    Read(RequestId, S::Query, Route),
+    /// Reads this server's own copy of the state, which may be stale.
+    StaleRead(RequestId, S::Query),
     /// Changes the members or transfers leadership.
     ConfChange(RequestId, ConfChange, Route),
     /// Takes a snapshot now and removes the log before it.
     Compact(RequestId),
+    /// Lets a server without entries vote and start elections: see
+    /// [`Config::bootstraps`](crate::Config::bootstraps).
+    Bootstrap,
     /// Cancels the pending requests of a caller that disconnected.
     Cancel(RequestId),
 }
@@ -37,9 +38,9 @@ pub enum Route {
 
 /// A response to a local caller, or an event for the host process.
 #[derive(Clone, Debug)]
-pub enum Notification {
-    /// The response, and the last entry that it reflects; 0 if the leader did not report it.
-    Response(RequestId, StoreResponse, Index),
+pub enum Notification<S: StateMachine = Store> {
+    /// The response, and the last entry that it reflects.
+    Response(RequestId, S::Response, Index),
     /// The request was rejected, or its outcome is unknown.
     Failed(RequestId, Error),
     /// The request succeeded and has no result.
@@ -48,11 +49,10 @@ pub enum Notification {
     CommandAppended(Index, Trace),
     /// The traced command at this index is committed.
     CommandCommitted(Index),
-    /// The requested events, and the last applied entry. Later events follow as
-    /// [`Notification::KeysChanged`].
-    History(RequestId, Result<Vec<Arc<Event>>, Compacted>, Index),
     /// The changes made by one entry.
-    KeysChanged(Vec<Arc<Event>>),
+    Changed(S::Change),
+    /// A snapshot from the leader has replaced the state, without the changes that led to it.
+    StateReplaced(S),
     /// The latest configuration changed; the host should connect to these members.
     ConfigurationChanged(Arc<Configuration>),
     /// A configuration was committed. A removed server that returns may have different data.
@@ -93,7 +93,7 @@ pub enum Timer {
     Flush,
     /// The leader sends the commit index to followers that have not received it in another message.
     Commit,
-    /// A lease or a session may have expired.
+    /// The state machine needs an entry, for example to expire a lease.
     Expiry,
     /// A leadership transfer has timed out.
     Transfer,
@@ -101,24 +101,26 @@ pub enum Timer {
 
 /// A change of the durable state.
 #[derive(Clone, Debug)]
-pub enum Record {
+pub enum Record<S: StateMachine = Store> {
     /// The current term, and the candidate that received this server's vote in it (`votedFor`).
     HardState(Term, Option<NodeId>),
     /// Appends entries in order, after removing existing entries from the first one's index on.
-    Append(Vec<Arc<Entry>>),
+    Append(Vec<Arc<Entry<S>>>),
     /// A snapshot of the applied state. May be written in the background.
-    Compact(Arc<Snapshot>),
+    Compact(Arc<Snapshot<S>>),
     /// A snapshot from the leader. It replaces the log, except for matching entries after it.
-    Install(Arc<Snapshot>),
+    Install(Arc<Snapshot<S>>),
 }
 
 /// The state of a server after applying an entry.
 #[derive(Clone)]
-pub struct Snapshot {
+pub struct Snapshot<S: StateMachine = Store> {
     /// The last entry that the snapshot contains.
     pub last: EntryId,
+    /// The time of that entry.
+    pub time: Time,
     /// The members after it.
     pub configuration: Arc<Configuration>,
-    /// The store after it.
-    pub store: Store,
+    /// The state machine after it.
+    pub state: S,
 }

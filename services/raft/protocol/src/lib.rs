@@ -1,4 +1,4 @@
-//! Raft as a pure state machine, and the replicated store that it feeds.
+//! Raft without any I/O, for any [`StateMachine`], and the store that Ensemble replicates with it.
 //!
 //! The algorithm is from Ongaro and Ousterhout, "In Search of an Understandable Consensus
 //! Algorithm" (2014), and the fields have the names of its Figure 2. Section numbers refer to
@@ -16,7 +16,8 @@
 //! | linearizable reads: read index, leases | `read_index.rs` | 6.4 |
 //! | snapshots, compaction | `snapshot.rs`, `snapshot_transfer.rs` | 5 |
 //! | membership changes, learners, leadership transfer | `membership.rs` | 4, 3.10 |
-//! | the store, leases, sessions, history | `store.rs` | 6.3 |
+//! | what is replicated | `state_machine.rs` | 2.1 |
+//! | the store: revisions, leases, sessions | `store.rs` | 6.3 |
 //!
 //! # Guarantees
 //!
@@ -32,7 +33,8 @@
 //!
 //! # Limits of the guarantees
 //!
-//! - A node that lost its records must be removed from the cluster and added again.
+//! - A node that lost its records must be removed from the cluster and added again. One that
+//!   restarts from older records catches up, but may vote twice, and counts as failed until then.
 //! - With [`Config::lease_reads`], reads are only linearizable if clock drift is bounded.
 //! - A [`Request::StaleRead`] may return stale data.
 //! - Messages are not authenticated here, so a forged message has the effect of a real one. Only
@@ -65,6 +67,7 @@ mod read_index;
 mod replication;
 mod snapshot;
 mod snapshot_transfer;
+mod state_machine;
 pub mod store;
 mod types;
 mod view;
@@ -89,9 +92,10 @@ pub use self::message::{
     AppendEntries, AppendEntriesResponse, InstallSnapshot, InstallSnapshotResponse, Message,
     Mismatch, RequestVote, RequestVoteResponse, SnapshotChunk,
 };
-use self::proposal::{Forwarded, INCARNATION_SHIFT, Origin};
+use self::proposal::{Forwarded, INCARNATION_SHIFT, Origin, Proposal};
 use self::read_index::ForwardedReads;
 use self::snapshot_transfer::IncomingSnapshot;
+pub use self::state_machine::{Applied, StateMachine};
 use self::store::Store;
 pub use self::types::{EntryId, Index, Term, Time};
 pub use self::view::{ElectionView, EntryView, MemberView, Stats, View};
@@ -117,8 +121,10 @@ pub struct Config {
     /// Reads may be stale unless all members enable this, use the same `election_timeout` range,
     /// and have clocks whose speeds differ by at most a tenth.
     pub lease_reads: bool,
-    /// The size of keys and values, in bytes, above which puts are rejected.
-    pub store_bytes: u64,
+    /// Whether this server votes and starts elections while its log is empty, which the first
+    /// election of a cluster needs. Servers that have lost their disks would form a second cluster
+    /// this way, so a host sets it, or sends [`Request::Bootstrap`], only if the cluster is new.
+    pub bootstraps: bool,
     /// The maximum size of the log before a snapshot, in bytes.
     pub log_bytes: usize,
     /// The size of uncommitted entries, in bytes, above which commands are rejected.
@@ -140,7 +146,7 @@ impl Config {
             election_doublings: 4,
             heartbeat_interval: Duration::from_millis(50),
             lease_reads: false,
-            store_bytes: 256 << 20,
+            bootstraps: true,
             log_bytes: 64 << 20,
             uncommitted_bytes: 16 << 20,
             message_bytes: 1 << 20,
@@ -151,11 +157,11 @@ impl Config {
 }
 
 #[derive(Debug)]
-enum Role {
+enum Role<S: StateMachine> {
     Follower,
     PreCandidate(BTreeSet<NodeId>),
     Candidate(BTreeSet<NodeId>),
-    Leader(Box<Leader>),
+    Leader(Box<Leader<S>>),
 }
 
 /// When the election timer was last armed, and for how long.
@@ -167,30 +173,32 @@ struct ElectionTimer {
 
 /// One Raft server.
 #[derive(Debug)]
-pub struct Raft {
+pub struct Raft<S: StateMachine = Store> {
     config: Config,
     random: StdRng,
 
     // Persistent state (Figure 2 of the paper), rebuilt from the records.
     current_term: Term,
     voted_for: Option<NodeId>,
-    log: Log,
+    log: Log<S>,
     /// The last entry that the latest snapshot contains.
     snapshot_index: Index,
 
     // Volatile state, derived from the committed part of the log.
     commit_index: Index,
     last_applied: Index,
-    store: Store,
+    state: S,
     /// Configurations and the entries that introduced them. The first is the applied one; the
     /// others may still be overwritten. The last one is in effect, committed or not (4.1).
     configurations: Vec<(Index, Arc<Configuration>)>,
 
-    role: Role,
+    role: Role<S>,
     leader: Option<NodeId>,
     /// When the last message from a leader arrived. With lease reads, it is initially the time at
     /// which this server started.
     last_heard: Option<Duration>,
+    /// The latest known time of the leader that created the last entry of the log, and its term.
+    leader_time: (Term, Time),
     /// Whether the connection to the leader broke.
     leader_disconnected: bool,
     /// The latest term with a committed entry, or the term in which this server started.
@@ -198,29 +206,30 @@ pub struct Raft {
     election_timeout: Duration,
     election_timer: ElectionTimer,
     flush_armed: bool,
-    incoming: Option<IncomingSnapshot>,
+    incoming: Option<IncomingSnapshot<S>>,
 
     /// The callers of entries that are not applied yet, even if the entry was truncated from this
     /// log. Another server may still have the entry and commit it, until an entry of a later term
     /// is committed (figure 3.7).
     pending: BTreeMap<(Term, Index), Origin>,
-    /// Requests forwarded to the leader, by the request id sent to it.
+    /// Commands and membership changes forwarded to the leader, by the request id sent to it.
+    proposals: BTreeMap<RequestId, Proposal<S>>,
     forwarded: BTreeMap<RequestId, Forwarded>,
     last_request_id: u64,
-    reads: ForwardedReads,
+    reads: ForwardedReads<S>,
     transfer: Option<Transfer>,
     ignored: u64,
     /// The time of the current step.
     now: Duration,
 }
 
-impl Raft {
+impl<S: StateMachine> Raft<S> {
     /// Creates a server from its durable records, oldest first. `initial_members` must be the same
     /// on each initial member of the cluster. It is empty for a server that joins later.
     pub fn new(
         config: Config,
         initial_members: Configuration,
-        records: Vec<Record>,
+        records: Vec<Record<S>>,
         mut random: StdRng,
     ) -> Self {
         let last_request_id = u64::from(random.random::<u32>()) << INCARNATION_SHIFT;
@@ -233,11 +242,12 @@ impl Raft {
             snapshot_index: Index(0),
             commit_index: Index(0),
             last_applied: Index(0),
-            store: Store::default(),
+            state: S::default(),
             configurations: vec![(Index(0), Arc::new(initial_members))],
             role: Role::Follower,
             leader: None,
             last_heard: None,
+            leader_time: (Term(0), Time(0)),
             leader_disconnected: false,
             last_stable_term: Term(0),
             election_timeout: Duration::ZERO,
@@ -245,6 +255,7 @@ impl Raft {
             flush_armed: false,
             incoming: None,
             pending: BTreeMap::new(),
+            proposals: BTreeMap::new(),
             forwarded: BTreeMap::new(),
             last_request_id,
             reads: ForwardedReads::default(),
@@ -258,9 +269,13 @@ impl Raft {
         raft
     }
 
-    fn replay(&mut self, record: Record) {
+    fn replay(&mut self, record: Record<S>) {
         match record {
-            Record::HardState(term, vote) => (self.current_term, self.voted_for) = (term, vote),
+            Record::HardState(term, vote) => {
+                (self.current_term, self.voted_for) = (term, vote);
+                // A server that has voted has not lost its disk, even if it has no entry yet.
+                self.config.bootstraps |= vote.is_some();
+            }
             Record::Append(entries) => {
                 // A record may contain entries that a later snapshot already replaced.
                 let first = self.log.first();
@@ -278,7 +293,7 @@ impl Raft {
     }
 
     /// Appends an entry. A configuration takes effect as soon as it is in the log (4.1).
-    fn push(&mut self, entry: Arc<Entry>) {
+    fn push(&mut self, entry: Arc<Entry<S>>) {
         if let Payload::Configuration(configuration) = &entry.payload {
             self.configurations.push((entry.index, configuration.clone()));
         }
@@ -301,7 +316,7 @@ impl Raft {
         self.reset_election_timeout(out);
     }
 
-    fn on_message(&mut self, from: NodeId, message: Message, out: &mut Outbox<Self>) {
+    fn on_message(&mut self, from: NodeId, message: Message<S>, out: &mut Outbox<Self>) {
         if message
             .term()
             .is_some_and(|term| term.0 > self.current_term.0.saturating_add(TERM_JUMP_LIMIT))
@@ -326,8 +341,9 @@ impl Raft {
             Message::Propose(term, request_id, command) => {
                 self.on_forwarded_proposal(from, request_id, term, command, out)
             }
-            Message::ProposeResponse(request_id, outcome) => {
-                self.on_forwarded_response(from, request_id, outcome.map(Some), out)
+            Message::Syncing { term } => self.on_syncing(from, term, out),
+            Message::ProposeRejected(request_id, error) => {
+                self.on_proposal_rejected(request_id, error, out)
             }
             Message::ReadIndex(request_id) => {
                 self.wait_for_round(ReadOrigin::Remote(from, request_id), out)
@@ -339,25 +355,18 @@ impl Raft {
                 self.on_forwarded_conf_change(from, request_id, change, out)
             }
             Message::ConfChangeResponse(request_id, outcome) => {
-                self.on_forwarded_response(from, request_id, outcome.map(|()| None), out)
+                self.on_forwarded_response(from, request_id, outcome, out)
             }
         }
     }
 
-    fn on_request(&mut self, request: Request, out: &mut Outbox<Self>) {
+    fn on_request(&mut self, request: Request<S>, out: &mut Outbox<Self>) {
         match request {
             Request::Propose(request_id, command, route) => {
                 self.on_proposal(request_id, command, route, out)
             }
             Request::Read(request_id, query, route) => self.on_read(request_id, query, route, out),
             Request::StaleRead(request_id, query) => self.execute_query(request_id, &query, out),
-            Request::History(request_id, after) => {
-                out.notify(Notification::History(
-                    request_id,
-                    self.store.history(after),
-                    self.last_applied,
-                ));
-            }
             Request::ConfChange(request_id, change, route) => {
                 self.on_conf_change(request_id, change, route, out)
             }
@@ -367,6 +376,7 @@ impl Raft {
                 }
                 out.notify(Notification::Done(request_id));
             }
+            Request::Bootstrap => self.config.bootstraps = true,
             Request::Cancel(request_id) => self.cancel(request_id),
         }
     }
@@ -416,14 +426,20 @@ impl Raft {
     }
 }
 
-impl Protocol for Raft {
-    type Message = Message;
-    type Timer = Timer;
-    type Request = Request;
-    type Notification = Notification;
-    type Record = Record;
-    type View = View;
+/// Compiles Raft for the store in this crate, which is optimised even in debug builds. Other crates
+/// reuse that code, because `step` is never inlined.
+#[used]
+static STEP: fn(&mut Raft, Duration, Input<Raft>, &mut Outbox<Raft>) = Raft::step;
 
+impl<S: StateMachine> Protocol for Raft<S> {
+    type Message = Message<S>;
+    type Timer = Timer;
+    type Request = Request<S>;
+    type Notification = Notification<S>;
+    type Record = Record<S>;
+    type View = View<S::Summary>;
+
+    #[inline(never)]
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         self.now = now;
         match input {
@@ -435,11 +451,11 @@ impl Protocol for Raft {
         }
     }
 
-    fn view(&self) -> View {
+    fn view(&self) -> Self::View {
         self.view_at(self.now)
     }
 
-    fn view_at(&self, now: Duration) -> View {
+    fn view_at(&self, now: Duration) -> Self::View {
         self.build_view(now)
     }
 }

@@ -4,22 +4,19 @@ use std::collections::VecDeque;
 use std::mem::size_of;
 use std::sync::Arc;
 
-use crate::store::{Action, Command, Condition, take_within};
-use crate::{Entry, EntryId, Index, Payload, Term, Time};
-
-/// The memory overhead of an entry besides its key and value, in bytes.
-const ENTRY_BYTES: usize = size_of::<Entry>() + 2 * size_of::<usize>();
+use crate::store::take_within;
+use crate::{Entry, EntryId, Index, Payload, StateMachine, Term, Time};
 
 #[derive(Default)]
-pub(crate) struct Log {
+pub(crate) struct Log<S: StateMachine> {
     /// The last compacted entry.
     base: EntryId,
     base_time: Time,
-    entries: VecDeque<Arc<Entry>>,
+    entries: VecDeque<Arc<Entry<S>>>,
     bytes: usize,
 }
 
-impl Log {
+impl<S: StateMachine> Log<S> {
     pub(crate) fn after(base: EntryId, base_time: Time) -> Self {
         Self { base, base_time, entries: VecDeque::new(), bytes: 0 }
     }
@@ -38,6 +35,11 @@ impl Log {
         self.entries.back().map_or(self.base_time, |entry| entry.time)
     }
 
+    /// The time of an entry that is in memory, or else of the last compacted one.
+    pub(crate) fn time(&self, index: Index) -> Time {
+        self.get(index).map_or(self.base_time, |entry| entry.time)
+    }
+
     /// The term of an entry; none if it was compacted or does not exist.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
@@ -46,20 +48,20 @@ impl Log {
         self.get(index).map(|entry| entry.term)
     }
 
-    pub(crate) fn get(&self, index: Index) -> Option<&Arc<Entry>> {
+    pub(crate) fn get(&self, index: Index) -> Option<&Arc<Entry<S>>> {
         let offset = index.0.checked_sub(self.first().0)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
     /// Returns at least one entry, even if it exceeds `bytes`.
-    pub(crate) fn slice(&self, from: Index, count: usize, bytes: usize) -> Vec<Arc<Entry>> {
+    pub(crate) fn slice(&self, from: Index, count: usize, bytes: usize) -> Vec<Arc<Entry<S>>> {
         let Some(offset) = from.0.checked_sub(self.first().0) else { return Vec::new() };
         let offset = usize::try_from(offset).unwrap_or(usize::MAX).min(self.entries.len());
         let entries = self.entries.range(offset..).cloned();
         take_within(entries, count, bytes, |entry| size(entry)).0
     }
 
-    pub(crate) fn push(&mut self, entry: Arc<Entry>) {
+    pub(crate) fn push(&mut self, entry: Arc<Entry<S>>) {
         assert_eq!(entry.index, self.last().index.next(), "the log has no gaps");
         assert!(self.last().term <= entry.term, "terms never decrease along the log");
         self.bytes += size(&entry);
@@ -106,29 +108,13 @@ impl Log {
     }
 }
 
-pub(crate) fn size(entry: &Entry) -> usize {
-    ENTRY_BYTES
+/// The memory of an entry, in bytes.
+pub(crate) fn size<S: StateMachine>(entry: &Entry<S>) -> usize {
+    size_of::<Entry<S>>()
+        + 2 * size_of::<usize>()
         + match &entry.payload {
             Payload::Noop => 0,
-            Payload::Command(command) => command_size(command),
+            Payload::Command(command) => S::command_bytes(command),
             Payload::Configuration(configuration) => 64 * configuration.members.len(),
         }
-}
-
-pub(crate) fn command_size(command: &Command) -> usize {
-    let condition_size = |condition: &Condition| match condition {
-        Condition::Value(value) => value.len(),
-        Condition::Always | Condition::Absent | Condition::Version(_) => 0,
-    };
-    match &command.action {
-        Action::Put { key, value, condition, .. } => {
-            key.len() + value.len() + condition_size(condition)
-        }
-        Action::Delete { key, condition } => key.len() + condition_size(condition),
-        Action::Grant(_)
-        | Action::KeepAlive(_)
-        | Action::Revoke(_)
-        | Action::OpenSession
-        | Action::CloseSession(_) => 0,
-    }
 }

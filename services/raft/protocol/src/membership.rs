@@ -16,7 +16,7 @@ use crate::progress::Progress;
 use crate::proposal::Origin;
 use crate::{
     ConfChange, Configuration, Error, Index, MEMBERS_LIMIT, Member, MemberRole, Message,
-    Notification, Payload, Raft, Role, Route, ServerEvent, Timer,
+    Notification, Payload, Raft, Role, Route, ServerEvent, StateMachine, Timer,
 };
 
 /// A learner that lacks at most this many entries has caught up.
@@ -29,7 +29,7 @@ pub(crate) struct Transfer {
     requested: bool,
 }
 
-impl Raft {
+impl<S: StateMachine> Raft<S> {
     /// The latest configuration in the log, committed or not (4.1).
     pub(crate) fn configuration(&self) -> &Arc<Configuration> {
         let (_, configuration) = self.configurations.last().expect("there is always one");
@@ -81,9 +81,9 @@ impl Raft {
     /// The highest value, such as an index or a round, that a majority of the voters has reached.
     pub(crate) fn majority_reached<T: Ord + Default + Copy>(
         &self,
-        leader: &Leader,
+        leader: &Leader<S>,
         leader_value: T,
-        reached: impl Fn(&Progress) -> T,
+        reached: impl Fn(&Progress<S>) -> T,
     ) -> T {
         let value_of = |voter: NodeId| match leader.progress.get(&voter) {
             Some(progress) => reached(progress),
@@ -175,6 +175,9 @@ impl Raft {
                 };
                 let added = Member { address: address.clone(), role };
                 next.members.entry(id).or_insert(added).address = address;
+            }
+            ConfChange::SetAddress(id, address) => {
+                next.members.get_mut(&id).ok_or(Error::NoMember(id))?.address = address;
             }
             ConfChange::Promote(id) => {
                 let member = next.members.get_mut(&id).ok_or(Error::NoMember(id))?;

@@ -4,23 +4,25 @@
 use std::sync::Arc;
 
 use protocol::RequestId;
+use serde::{Deserialize, Serialize};
 
-use crate::store::{Command, StoreChunk, StoreResponse};
-use crate::{ConfChange, Configuration, Entry, EntryId, Error, Index, Term};
+use crate::store::Store;
+use crate::{ConfChange, Configuration, Entry, EntryId, Error, Index, StateMachine, Term, Time};
 
 /// A message between members.
-#[derive(Clone, PartialEq)]
-pub enum Message {
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub enum Message<S: StateMachine = Store> {
     /// A candidate requests a vote (3.4).
     RequestVote(RequestVote),
     /// The response to [`Message::RequestVote`].
     RequestVoteResponse(RequestVoteResponse),
     /// The leader replicates entries, or sends a heartbeat without entries (3.5).
-    AppendEntries(AppendEntries),
+    AppendEntries(AppendEntries<S>),
     /// The response to [`Message::AppendEntries`].
     AppendEntriesResponse(AppendEntriesResponse),
     /// A chunk of a snapshot (5.1).
-    InstallSnapshot(InstallSnapshot),
+    InstallSnapshot(InstallSnapshot<S>),
     /// The response to [`Message::InstallSnapshot`]: how many chunks have arrived.
     InstallSnapshotResponse(InstallSnapshotResponse),
     /// The leader makes the target of a transfer start an election at once (3.10).
@@ -28,10 +30,17 @@ pub enum Message {
         /// The leader's term.
         term: Term,
     },
+    /// The sender is alive, but waits for its disk and can send nothing else. Its host sends this,
+    /// so that a slow sync causes no election.
+    Syncing {
+        /// The sender's term.
+        term: Term,
+    },
     /// A follower forwards a client's command to the leader of this term, with a unique request id.
-    Propose(Term, RequestId, Command),
-    /// The response to [`Message::Propose`].
-    ProposeResponse(RequestId, Result<StoreResponse, Error>),
+    /// It learns the result when it applies the entry.
+    Propose(Term, RequestId, S::Command),
+    /// The leader has not appended the command of a [`Message::Propose`], or its entry is lost.
+    ProposeRejected(RequestId, Error),
     /// A follower requests the index that it must apply before it serves a read (6.4).
     ReadIndex(RequestId),
     /// The response to [`Message::ReadIndex`].
@@ -43,7 +52,7 @@ pub enum Message {
 }
 
 /// The arguments of the `RequestVote` RPC.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestVote {
     /// The candidate's term; with `pre_vote`, the term it would start.
     pub term: Term,
@@ -56,7 +65,7 @@ pub struct RequestVote {
 }
 
 /// The results of the `RequestVote` RPC.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestVoteResponse {
     /// The voter's term; for a granted pre-vote, the requested term.
     pub term: Term,
@@ -67,22 +76,25 @@ pub struct RequestVoteResponse {
 }
 
 /// The arguments of the `AppendEntries` RPC.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AppendEntries {
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub struct AppendEntries<S: StateMachine = Store> {
     /// The leader's term.
     pub term: Term,
     /// The entry before `entries`.
     pub prev_log: EntryId,
     /// The entries that follow `prev_log`.
-    pub entries: Vec<Arc<Entry>>,
+    pub entries: Vec<Arc<Entry<S>>>,
     /// The last entry that the leader knows to be committed.
     pub leader_commit: Index,
     /// The leader's heartbeat round. A response with this round confirms its leadership (6.4).
     pub round: u64,
+    /// The leader's time. The next leader continues from it, even if no entry has it.
+    pub time: Time,
 }
 
 /// The results of the `AppendEntries` RPC.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendEntriesResponse {
     /// The follower's term.
     pub term: Term,
@@ -93,22 +105,25 @@ pub struct AppendEntriesResponse {
 }
 
 /// The arguments of the `InstallSnapshot` RPC.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InstallSnapshot {
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub struct InstallSnapshot<S: StateMachine = Store> {
     /// The leader's term.
     pub term: Term,
     /// The last entry that the snapshot contains.
     pub last_included: EntryId,
+    /// The time of that entry.
+    pub time: Time,
     /// The position of this chunk in the snapshot, starting at 0.
     pub chunk_index: u64,
     /// The chunk.
-    pub chunk: SnapshotChunk,
+    pub chunk: SnapshotChunk<S>,
     /// Whether this is the last chunk.
     pub done: bool,
 }
 
 /// The results of the `InstallSnapshot` RPC.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstallSnapshotResponse {
     /// The follower's term.
     pub term: Term,
@@ -119,16 +134,17 @@ pub struct InstallSnapshotResponse {
 }
 
 /// A chunk of a snapshot.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum SnapshotChunk {
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub enum SnapshotChunk<S: StateMachine = Store> {
     /// The members, always the first chunk.
     Configuration(Arc<Configuration>),
-    /// A part of the store.
-    Store(StoreChunk),
+    /// A part of the state machine.
+    State(S::Chunk),
 }
 
 /// Where the logs differ, so that the leader can skip a whole term (Raft paper, 5.3).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Mismatch {
     /// The index of `prev_log` in the rejected request.
     pub prev_log_index: Index,
@@ -138,7 +154,7 @@ pub struct Mismatch {
     pub conflict_index: Index,
 }
 
-impl Message {
+impl<S: StateMachine> Message<S> {
     /// The sender's term, if the message has one.
     pub fn term(&self) -> Option<Term> {
         match self {
@@ -149,8 +165,9 @@ impl Message {
             | Self::InstallSnapshot(InstallSnapshot { term, .. })
             | Self::InstallSnapshotResponse(InstallSnapshotResponse { term, .. })
             | Self::TimeoutNow { term }
+            | Self::Syncing { term }
             | Self::Propose(term, ..) => Some(*term),
-            Self::ProposeResponse(..)
+            Self::ProposeRejected(..)
             | Self::ReadIndex(_)
             | Self::ReadIndexResponse(..)
             | Self::ConfChange(..)

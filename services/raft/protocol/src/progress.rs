@@ -4,18 +4,20 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::snapshot_transfer::OutgoingSnapshot;
-use crate::{Index, Time};
+use crate::{Index, StateMachine, Time};
 
 /// The maximum number of unacknowledged messages to one member.
 const MESSAGES_LIMIT: usize = 256;
 
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub(crate) struct Progress<S: StateMachine> {
     /// The last entry known to match the leader's log.
     pub(crate) match_index: Index,
+    /// The round during which `match_index` last grew.
+    pub(crate) match_round: u64,
     /// The next entry to send.
     pub(crate) next_index: Index,
-    pub(crate) mode: SendMode,
+    pub(crate) mode: SendMode<S>,
     pub(crate) last_heard: Duration,
     /// The latest heartbeat round that it acknowledged.
     pub(crate) round: u64,
@@ -25,21 +27,22 @@ pub(crate) struct Progress {
 }
 
 #[derive(Debug)]
-pub(crate) enum SendMode {
+pub(crate) enum SendMode<S: StateMachine> {
     /// The last match is unknown: sends one message per response or heartbeat.
     Probe {
         sent: bool,
     },
     Pipeline(InFlight),
     /// Sends a snapshot, because the member needs entries that were compacted.
-    Snapshot(Box<OutgoingSnapshot>),
+    Snapshot(Box<OutgoingSnapshot<S>>),
 }
 
-impl Progress {
+impl<S: StateMachine> Progress<S> {
     /// The state of a member that has not responded yet, for a log that ends at `last`.
     pub(crate) fn new(last: Index, now: Duration) -> Self {
         Self {
             match_index: Index(0),
+            match_round: 0,
             next_index: last.next(),
             mode: SendMode::Probe { sent: false },
             last_heard: now,
@@ -49,8 +52,10 @@ impl Progress {
         }
     }
 
-    pub(crate) fn on_matched(&mut self, match_index: Index) {
-        self.match_index = self.match_index.max(match_index);
+    pub(crate) fn on_matched(&mut self, match_index: Index, round: u64) {
+        if self.match_index < match_index {
+            (self.match_index, self.match_round) = (match_index, round);
+        }
         self.next_index = self.next_index.max(self.match_index.next());
         match &mut self.mode {
             SendMode::Probe { .. } => self.mode = SendMode::Pipeline(InFlight::default()),
@@ -114,14 +119,14 @@ impl InFlight {
     }
 }
 
-/// Derives the store's time from a leader's clock, continuing from the time of the last entry.
+/// Derives the time of entries from a leader's clock, continuing from the last time that it knew.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StoreClock {
+pub(crate) struct Clock {
     pub(crate) started_at: Duration,
     pub(crate) start_time: Time,
 }
 
-impl StoreClock {
+impl Clock {
     pub(crate) fn read(self, now: Duration) -> Time {
         self.start_time.after(now.saturating_sub(self.started_at))
     }

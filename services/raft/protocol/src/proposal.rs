@@ -4,14 +4,16 @@
 //! after all, the caller receives the result. If an entry of a later term is committed first, the
 //! command had no effect. Until then a different entry at the same index is not conclusive (figure
 //! 3.7).
+//!
+//! A follower that has forwarded a command follows the same rule, because the entry names it. So
+//! its caller gets a definite outcome even if the leader dies.
 
 use std::collections::{BTreeSet, btree_map};
+use std::time::Duration;
 
 use protocol::{NodeId, Outbox, RequestId, Trace};
 
-use crate::log::command_size;
-use crate::store::{self, Action, Command, Query, StoreResponse};
-use crate::{Entry, Error, Index, Message, Notification, Payload, Raft, Role, Route, Term};
+use crate::{Entry, Error, Message, Notification, Payload, Raft, Role, Route, StateMachine, Term};
 
 /// The number of request ids remembered for one member, to detect duplicate messages.
 const RECEIVED_IDS_LIMIT: usize = 65_536;
@@ -20,6 +22,8 @@ const RECEIVED_IDS_LIMIT: usize = 65_536;
 /// bits.
 pub(crate) const INCARNATION_SHIFT: u32 = 31;
 const INCARNATIONS_LIMIT: usize = 4;
+/// How many overdue commands a follower sends again at once.
+const RETRIES_LIMIT: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Origin {
@@ -30,6 +34,22 @@ pub(crate) enum Origin {
     ConfChange(NodeId, RequestId),
 }
 
+impl Origin {
+    pub(crate) fn forwarded_by(self) -> Option<(NodeId, RequestId)> {
+        if let Self::Proposal(peer, request_id) = self { Some((peer, request_id)) } else { None }
+    }
+}
+
+/// A command that this server has sent to the leader of `term`.
+#[derive(Debug)]
+pub(crate) struct Proposal<S: StateMachine> {
+    caller: RequestId,
+    pub(crate) term: Term,
+    command: S::Command,
+    sent_at: Duration,
+}
+
+/// A membership change that this server has sent to the leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Forwarded {
     pub(crate) caller: RequestId,
@@ -66,41 +86,57 @@ impl ReceivedRequestIds {
     }
 }
 
-impl Raft {
+impl<S: StateMachine> Raft<S> {
     pub(crate) fn on_proposal(
         &mut self,
         request_id: RequestId,
-        command: Command,
+        command: S::Command,
         route: Route,
         out: &mut Outbox<Self>,
     ) {
-        if let Err((field, problem)) = store::check(&command.action) {
-            return out.notify(Notification::Failed(request_id, Error::Invalid(field, problem)));
-        }
         if let Role::Leader(_) = self.role {
             return self.propose(Origin::Local(request_id), command, out);
         }
-        let term = self.current_term;
-        self.forward(
-            request_id,
-            route,
-            |request_id| Message::Propose(term, request_id, command),
-            out,
-        );
+        match self.forward_target(route, self.proposals.len()) {
+            Ok(leader) => {
+                let (caller, term, id) = (request_id, self.current_term, self.next_request_id());
+                out.send(leader, Message::Propose(term, id, command.clone()));
+                self.proposals.insert(id, Proposal { caller, term, command, sent_at: self.now });
+            }
+            Err(error) => out.notify(Notification::Failed(request_id, error)),
+        }
     }
 
-    /// Sends a request of a local caller to the leader, if `route` allows it.
+    /// Sends old commands again, because a message may have been lost. The leader ignores
+    /// duplicates.
+    pub(crate) fn retry_proposals(&mut self, out: &mut Outbox<Self>) {
+        let (Some(leader), timeout) = (self.leader, *self.config.election_timeout.end()) else {
+            return;
+        };
+        for (id, proposal) in self.proposals.iter_mut().take(RETRIES_LIMIT) {
+            if proposal.term == self.current_term && proposal.sent_at + timeout < self.now {
+                proposal.sent_at = self.now;
+                out.send(leader, Message::Propose(proposal.term, *id, proposal.command.clone()));
+            }
+        }
+    }
+
+    pub(crate) fn next_request_id(&mut self) -> RequestId {
+        self.last_request_id += 1;
+        RequestId(self.last_request_id)
+    }
+
+    /// Sends a membership change of a local caller to the leader, if `route` allows it.
     pub(crate) fn forward(
         &mut self,
         caller: RequestId,
         route: Route,
-        message: impl FnOnce(RequestId) -> Message,
+        message: impl FnOnce(RequestId) -> Message<S>,
         out: &mut Outbox<Self>,
     ) {
         match self.forward_target(route, self.forwarded.len()) {
             Ok(to) => {
-                self.last_request_id += 1;
-                let request_id = RequestId(self.last_request_id);
+                let request_id = self.next_request_id();
                 self.forwarded.insert(request_id, Forwarded { caller, to });
                 out.send(to, message(request_id));
             }
@@ -122,37 +158,39 @@ impl Raft {
         from: NodeId,
         request_id: RequestId,
         term: Term,
-        command: Command,
+        command: S::Command,
         out: &mut Outbox<Self>,
     ) {
-        let origin = Origin::Proposal(from, request_id);
-        let is_current_term = self.current_term == term;
-        match self.as_leader() {
-            Some(leader) if is_current_term => {
-                if leader.received_ids.entry(from).or_default().insert(request_id) {
-                    self.propose(origin, command, out);
-                }
-            }
-            // This may be a duplicate of a message that this server accepted as that term's leader.
-            Some(_) | None => self.reject(origin, Error::Unknown, out),
+        // The sender learns from the log of a later term that its command had no effect.
+        if self.current_term == term
+            && let Some(leader) = self.as_leader()
+            && leader.received_ids.entry(from).or_default().insert(request_id)
+        {
+            self.propose(Origin::Proposal(from, request_id), command, out);
         }
     }
 
-    fn propose(&mut self, origin: Origin, command: Command, out: &mut Outbox<Self>) {
+    pub(crate) fn on_proposal_rejected(
+        &mut self,
+        request_id: RequestId,
+        error: Error,
+        out: &mut Outbox<Self>,
+    ) {
+        if let Some(Proposal { caller, .. }) = self.proposals.remove(&request_id) {
+            out.notify(Notification::Failed(caller, error));
+        }
+    }
+
+    fn propose(&mut self, origin: Origin, command: S::Command, out: &mut Outbox<Self>) {
         let uncommitted = self.as_leader().map_or(0, |leader| leader.uncommitted);
-        let size = command_size(&command);
-        let is_put = matches!(command.action, Action::Put { .. });
-        let bytes = self.store.counts().bytes + (uncommitted + size) as u64;
         if self.transfer.is_some() {
             self.reject(origin, Error::TransferInProgress, out);
         } else if uncommitted > self.config.uncommitted_bytes
             || self.pending.len() >= self.config.pending_limit
         {
             self.reject(origin, Error::Busy, out);
-        } else if is_put && bytes > self.config.store_bytes {
-            self.reject(origin, Error::Full, out);
         } else {
-            let trace = command.trace;
+            let trace = S::trace(&command);
             self.append(Payload::Command(command), Some(origin), out);
             if trace != Trace::default() {
                 out.notify(Notification::CommandAppended(self.log.last().index, trace));
@@ -162,25 +200,23 @@ impl Raft {
 
     pub(crate) fn respond_to_caller(
         &mut self,
-        entry: &Entry,
-        response: Option<StoreResponse>,
+        entry: &Entry<S>,
+        response: Option<S::Response>,
         out: &mut Outbox<Self>,
     ) {
         self.reject_before(entry.term, out);
-        let Some(origin) = self.pending.remove(&(entry.term, entry.index)) else { return };
-        if let Payload::Command(command) = &entry.payload
-            && command.trace != Trace::default()
-        {
+        let origin = self.pending.remove(&(entry.term, entry.index));
+        if origin.is_some() && entry.command().is_some_and(|it| S::trace(it) != Trace::default()) {
             out.notify(Notification::CommandCommitted(entry.index));
         }
-        match (origin, response) {
-            (Origin::Local(request_id), Some(response)) => {
+        let own = entry.forwarded_by.filter(|(peer, _)| *peer == self.config.me);
+        let proposal = own.and_then(|(_, request_id)| self.proposals.remove(&request_id));
+        match (proposal.map(|it| Origin::Local(it.caller)).or(origin), response) {
+            (Some(Origin::Local(request_id)), Some(response)) => {
                 out.notify(Notification::Response(request_id, response, entry.index));
             }
-            (Origin::Proposal(peer, request_id), Some(response)) => {
-                out.send(peer, Message::ProposeResponse(request_id, Ok(response)));
-            }
-            (origin, _) => self.confirm(origin, out),
+            (Some(origin), _) => self.confirm(origin, out),
+            (None, _) => (),
         }
     }
 
@@ -193,12 +229,27 @@ impl Raft {
             let origin = first.remove();
             self.reject(origin, Error::Overwritten, out);
         }
+        self.fail_proposals_before(term, &Error::Overwritten, out);
     }
 
-    pub(crate) fn confirm(&self, origin: Origin, out: &mut Outbox<Self>) {
+    pub(crate) fn fail_proposals_before(
+        &mut self,
+        term: Term,
+        error: &Error,
+        out: &mut Outbox<Self>,
+    ) {
+        while let Some(first) = self.proposals.first_entry()
+            && first.get().term < term
+        {
+            out.notify(Notification::Failed(first.remove().caller, error.clone()));
+        }
+    }
+
+    pub(crate) fn confirm(&mut self, origin: Origin, out: &mut Outbox<Self>) {
         match origin {
             Origin::Local(request_id) => out.notify(Notification::Done(request_id)),
-            Origin::Proposal(peer, request_id) | Origin::ConfChange(peer, request_id) => {
+            Origin::Proposal(peer, _) => self.send_commit_index(peer, out),
+            Origin::ConfChange(peer, request_id) => {
                 out.send(peer, Message::ConfChangeResponse(request_id, Ok(())));
             }
         }
@@ -208,7 +259,7 @@ impl Raft {
         match origin {
             Origin::Local(request_id) => out.notify(Notification::Failed(request_id, error)),
             Origin::Proposal(peer, request_id) => {
-                out.send(peer, Message::ProposeResponse(request_id, Err(error)));
+                out.send(peer, Message::ProposeRejected(request_id, error));
             }
             Origin::ConfChange(peer, request_id) => {
                 out.send(peer, Message::ConfChangeResponse(request_id, Err(error)));
@@ -216,12 +267,12 @@ impl Raft {
         }
     }
 
-    /// Handles the leader's response to a forwarded request. Only commands have a result.
+    /// Handles the leader's response to a forwarded membership change.
     pub(crate) fn on_forwarded_response(
         &mut self,
         from: NodeId,
         request_id: RequestId,
-        outcome: Result<Option<StoreResponse>, Error>,
+        outcome: Result<(), Error>,
         out: &mut Outbox<Self>,
     ) {
         let btree_map::Entry::Occupied(request) = self.forwarded.entry(request_id) else { return };
@@ -230,13 +281,12 @@ impl Raft {
         }
         let Forwarded { caller, .. } = request.remove();
         out.notify(match outcome {
-            Ok(Some(response)) => Notification::Response(caller, response, Index(0)),
-            Ok(None) => Notification::Done(caller),
+            Ok(()) => Notification::Done(caller),
             Err(error) => Notification::Failed(caller, error),
         });
     }
 
-    /// Fails all forwarded requests. The outcome of commands is unknown; reads are safe to retry.
+    /// Fails the forwarded changes, whose outcome is unknown, and reads, which are safe to retry.
     pub(crate) fn fail_forwarded(&mut self, out: &mut Outbox<Self>) {
         for (_, Forwarded { caller, .. }) in std::mem::take(&mut self.forwarded) {
             out.notify(Notification::Failed(caller, Error::Unknown));
@@ -246,6 +296,7 @@ impl Raft {
 
     pub(crate) fn cancel(&mut self, request_id: RequestId) {
         self.forwarded.retain(|_, forwarded| forwarded.caller != request_id);
+        self.proposals.retain(|_, proposal| proposal.caller != request_id);
         self.reads.cancel(request_id);
         if let Some(leader) = self.as_leader() {
             leader.pending_reads.retain(|read| !read.is_from(request_id));
@@ -255,18 +306,11 @@ impl Raft {
     pub(crate) fn execute_query(
         &self,
         request_id: RequestId,
-        query: &Query,
+        query: &S::Query,
         out: &mut Outbox<Self>,
     ) {
-        match store::check_query(query) {
-            Ok(()) => {
-                let response = self.store.query(query);
-                out.notify(Notification::Response(request_id, response, self.last_applied));
-            }
-            Err((field, problem)) => {
-                out.notify(Notification::Failed(request_id, Error::Invalid(field, problem)));
-            }
-        }
+        let response = self.state.query(query, self.time());
+        out.notify(Notification::Response(request_id, response, self.last_applied));
     }
 }
 

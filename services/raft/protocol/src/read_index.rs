@@ -9,28 +9,36 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox, RequestId};
 
 use crate::leader::{Leader, PendingRead, ReadOrigin};
-use crate::store::Query;
-use crate::{Error, Index, Message, Notification, Raft, Role, Route};
+use crate::{Error, Index, Message, Notification, Raft, Role, Route, StateMachine};
 
 /// The duration of a lease, in tenths of the shortest election timeout, to allow for clock drift.
 const LEASE_TENTHS: u32 = 8;
 
-#[derive(Debug, Default)]
-pub(crate) struct ForwardedReads {
+type Reads<S> = Vec<(RequestId, <S as StateMachine>::Query)>;
+
+#[derive(Debug)]
+pub(crate) struct ForwardedReads<S: StateMachine> {
     /// Reads whose index is requested with the next flush.
-    unsent: Vec<(RequestId, Query)>,
+    unsent: Reads<S>,
     /// Reads whose index was requested from the leader, and when.
-    requested: BTreeMap<RequestId, (Duration, Vec<(RequestId, Query)>)>,
-    waiting_for_index: BTreeMap<Index, Vec<(RequestId, Query)>>,
+    requested: BTreeMap<RequestId, (Duration, Reads<S>)>,
+    waiting_for_index: BTreeMap<Index, Reads<S>>,
     count: usize,
 }
 
-impl ForwardedReads {
+impl<S: StateMachine> Default for ForwardedReads<S> {
+    fn default() -> Self {
+        let (requested, waiting_for_index) = (BTreeMap::new(), BTreeMap::new());
+        Self { unsent: Vec::new(), requested, waiting_for_index, count: 0 }
+    }
+}
+
+impl<S: StateMachine> ForwardedReads<S> {
     pub(crate) fn count(&self) -> usize {
         self.count
     }
 
-    fn all(&mut self) -> impl Iterator<Item = &mut Vec<(RequestId, Query)>> {
+    fn all(&mut self) -> impl Iterator<Item = &mut Reads<S>> {
         let requested = self.requested.values_mut().map(|(_, reads)| reads);
         requested.chain(self.waiting_for_index.values_mut()).chain([&mut self.unsent])
     }
@@ -43,11 +51,11 @@ impl ForwardedReads {
     }
 }
 
-impl Raft {
+impl<S: StateMachine> Raft<S> {
     pub(crate) fn on_read(
         &mut self,
         request_id: RequestId,
-        query: Query,
+        query: S::Query,
         route: Route,
         out: &mut Outbox<Self>,
     ) {
@@ -70,7 +78,7 @@ impl Raft {
     /// Reads that arrive during a round wait for the next one.
     fn schedule_round(&mut self, out: &mut Outbox<Self>) {
         let Role::Leader(leader) = &self.role else { return };
-        let is_new = |read: &PendingRead| read.round.is_none();
+        let is_new = |read: &PendingRead<S>| read.round.is_none();
         if self.knows_commit_index() && leader.pending_reads.front().is_some_and(is_new) {
             self.arm_flush(out);
         }
@@ -87,7 +95,7 @@ impl Raft {
     /// Returns false if no reads wait, or if the leader does not know the commit index yet.
     pub(crate) fn start_read_round(&mut self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let is_new = |read: &PendingRead| read.round.is_none();
+        let is_new = |read: &PendingRead<S>| read.round.is_none();
         if !self.knows_commit_index() || !leader.pending_reads.front().is_some_and(is_new) {
             return false;
         }
@@ -159,7 +167,7 @@ impl Raft {
     }
 
     /// Lets a read wait until a round of heartbeats confirms that this server leads.
-    pub(crate) fn wait_for_round(&mut self, origin: ReadOrigin, out: &mut Outbox<Self>) {
+    pub(crate) fn wait_for_round(&mut self, origin: ReadOrigin<S>, out: &mut Outbox<Self>) {
         let (hint, limit) = (self.leader, self.config.pending_limit);
         let error = match self.as_leader() {
             Some(leader) if leader.pending_reads.len() < limit => {
@@ -172,7 +180,7 @@ impl Raft {
         origin.reject(error, out);
     }
 
-    pub(crate) fn reject_reads(&self, leader: Leader, out: &mut Outbox<Self>) {
+    pub(crate) fn reject_reads(&self, leader: Leader<S>, out: &mut Outbox<Self>) {
         for read in leader.pending_reads {
             read.origin.reject(Error::NotLeader(None), out);
         }
@@ -188,8 +196,7 @@ impl Raft {
             self.reads.unsent = reads;
             return self.fail_reads(out);
         };
-        self.last_request_id += 1;
-        let request_id = RequestId(self.last_request_id);
+        let request_id = self.next_request_id();
         let since = self.last_heard.unwrap_or_default();
         self.reads.requested.insert(request_id, (since, reads));
         out.send(leader, Message::ReadIndex(request_id));

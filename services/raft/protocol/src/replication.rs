@@ -13,16 +13,16 @@ use crate::log::size;
 use crate::progress::{Progress, SendMode};
 use crate::proposal::Origin;
 use crate::{
-    AppendEntries, AppendEntriesResponse, Entry, EntryId, Index, Message, Mismatch, Notification,
-    Payload, Raft, Record, Role, Timer,
+    AppendEntries, AppendEntriesResponse, Applied, Entry, EntryId, Index, Message, Mismatch,
+    Notification, Payload, Raft, Record, Role, StateMachine, Time, Timer,
 };
 
 const ENTRIES_LIMIT: usize = 4096;
 /// The delay after which followers learn a new commit index if no other message carries it.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
-impl Raft {
-    pub(crate) fn as_leader(&mut self) -> Option<&mut Leader> {
+impl<S: StateMachine> Raft<S> {
+    pub(crate) fn as_leader(&mut self) -> Option<&mut Leader<S>> {
         if let Role::Leader(leader) = &mut self.role { Some(leader) } else { None }
     }
 
@@ -32,7 +32,7 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.term_start <= self.commit_index)
     }
 
-    pub(crate) fn progress(&mut self, peer: NodeId) -> Option<&mut Progress> {
+    pub(crate) fn progress(&mut self, peer: NodeId) -> Option<&mut Progress<S>> {
         self.as_leader()?.progress.get_mut(&peer)
     }
 
@@ -40,17 +40,28 @@ impl Raft {
         self.as_leader().map(|leader| leader.progress.keys().copied().collect()).unwrap_or_default()
     }
 
+    /// The latest time that this server knows. It stands still while there is no leader.
+    pub(crate) fn time(&self) -> Time {
+        let known = match &self.role {
+            Role::Leader(leader) => leader.clock.read(self.now),
+            // The clock of another leader may be ahead, and would end the log's leases early.
+            _ if self.leader_time.0 != self.log.last().term => Time(0),
+            Role::Follower | Role::PreCandidate(_) | Role::Candidate(_) => self.leader_time.1,
+        };
+        known.max(self.log.last_time())
+    }
+
     pub(crate) fn append(
         &mut self,
-        payload: Payload,
+        payload: Payload<S>,
         origin: Option<Origin>,
         out: &mut Outbox<Self>,
     ) {
         let (index, term) = (self.log.last().index.next(), self.current_term);
-        let (now, last_time) = (self.now, self.log.last_time());
+        let time = self.time();
         let leader = self.as_leader().expect("only the leader appends entries");
-        let time = leader.clock.read(now).max(last_time);
-        let entry = Entry { index, term, time, payload };
+        let forwarded_by = origin.and_then(Origin::forwarded_by);
+        let entry = Entry { index, term, time, forwarded_by, payload };
         leader.uncommitted += size(&entry);
         self.push(Arc::new(entry));
         if let Some(origin) = origin {
@@ -66,12 +77,15 @@ impl Raft {
             (self.now, *self.config.election_timeout.end() * self.backoff_factor());
         let Some(leader) = self.as_leader() else { return };
         let flushed = leader.flushed;
+        // After a slow sync or a pause, the responses may still be waiting in the queue.
+        let was_stalled =
+            election_timeout < now - std::mem::replace(&mut leader.last_heartbeat, now);
         let active = leader.progress.iter();
         let active = active
             .filter(|(_, progress)| now.saturating_sub(progress.last_heard) <= election_timeout);
         let mut active = active.map(|(peer, _)| *peer).collect::<BTreeSet<_>>();
         active.insert(self.config.me);
-        if !self.is_quorum(&active) {
+        if !self.is_quorum(&active) && !was_stalled {
             return self.become_follower(self.current_term, None, out);
         }
         out.arm(Timer::Heartbeat, self.config.heartbeat_interval);
@@ -118,7 +132,7 @@ impl Raft {
             (self.config.in_flight_bytes, self.config.message_bytes);
         let (term, leader_commit, base) =
             (self.current_term, self.commit_index, self.log.first().previous());
-        let mut sent = false;
+        let (mut sent, time) = (false, self.time());
         loop {
             let Role::Leader(leader) = &mut self.role else { return sent };
             let round = leader.round;
@@ -145,7 +159,7 @@ impl Raft {
             progress.on_sent(until, bytes);
             progress.sent_commit = leader_commit;
             let prev_log = EntryId { index: prev_index, term: prev_term };
-            let request = AppendEntries { term, prev_log, entries, leader_commit, round };
+            let request = AppendEntries { term, prev_log, entries, leader_commit, round, time };
             out.send(peer, Message::AppendEntries(request));
             sent = true;
         }
@@ -153,7 +167,7 @@ impl Raft {
 
     /// Sends a member a message without entries, as a heartbeat and to update its commit index.
     fn send_empty_append(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
-        let (term, leader_commit) = (self.current_term, self.commit_index);
+        let (term, leader_commit, time) = (self.current_term, self.commit_index, self.time());
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.round;
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
@@ -167,7 +181,7 @@ impl Raft {
         };
         progress.sent_commit = leader_commit;
         let entries = Vec::new();
-        let request = AppendEntries { term, prev_log, entries, leader_commit, round };
+        let request = AppendEntries { term, prev_log, entries, leader_commit, round, time };
         out.send(peer, Message::AppendEntries(request));
     }
 
@@ -208,10 +222,18 @@ impl Raft {
         progress.last_heard = self.now;
         progress.round = progress.round.max(round);
         match outcome {
-            Ok(match_index) if match_index <= flushed => progress.on_matched(match_index),
+            Ok(match_index) if match_index <= flushed => {
+                progress.on_matched(match_index, leader.round)
+            }
             // The member cannot have entries that were never sent.
             Ok(_) => self.ignored += 1,
             Err((previous, next)) if progress.match_index < previous => progress.probe_from(next),
+            // The request was sent after the member had acknowledged the entry, so it has lost it,
+            // for example because its disk was restored from an older copy.
+            Err((_, next)) if progress.match_round < round => {
+                progress.match_index = Index(0);
+                progress.probe_from(next);
+            }
             // A late response from before the logs matched.
             Err(_) => (),
         }
@@ -266,7 +288,7 @@ impl Raft {
     }
 
     fn arm_expiry_timer(&mut self, out: &mut Outbox<Self>) {
-        let (now, deadline) = (self.now, self.store.next_deadline());
+        let (now, deadline) = (self.now, self.state.next_deadline());
         let Some(leader) = self.as_leader() else { return };
         match deadline {
             Some(deadline) => out.arm(Timer::Expiry, deadline.since(leader.clock.read(now))),
@@ -274,9 +296,9 @@ impl Raft {
         }
     }
 
-    /// Appends an entry that advances the store's time, so that all members expire the same leases.
+    /// Appends an entry that advances the time, so that all members expire the same leases.
     pub(crate) fn on_expiry(&mut self, out: &mut Outbox<Self>) {
-        let (now, deadline) = (self.now, self.store.next_deadline());
+        let (now, deadline) = (self.now, self.state.next_deadline());
         let Some(leader) = self.as_leader() else { return };
         if deadline.is_some_and(|deadline| deadline <= leader.clock.read(now)) {
             self.append(Payload::Noop, None, out);
@@ -289,20 +311,15 @@ impl Raft {
         while self.last_applied < self.commit_index {
             let index = self.last_applied.next();
             let entry = self.log.get(index).expect("committed entries are in the log").clone();
-            let command = match &entry.payload {
-                Payload::Command(command) => Some(command),
-                Payload::Configuration(next) => {
-                    self.notify_if_removed(next, out);
-                    out.notify(Notification::ConfigurationCommitted(next.clone()));
-                    None
-                }
-                Payload::Noop => None,
-            };
-            let (response, events) = self.store.apply(index, entry.time, command);
+            if let Payload::Configuration(next) = &entry.payload {
+                self.notify_if_removed(next, out);
+                out.notify(Notification::ConfigurationCommitted(next.clone()));
+            }
+            let Applied { response, change } = self.state.apply(index, entry.time, entry.command());
             self.last_applied = index;
             self.last_stable_term = self.last_stable_term.max(entry.term);
-            if !events.is_empty() {
-                out.notify(Notification::KeysChanged(events));
+            if let Some(change) = change {
+                out.notify(Notification::Changed(change));
             }
             self.respond_to_caller(&entry, response, out);
         }

@@ -9,17 +9,15 @@ use crate::progress::SendMode;
 use crate::snapshot_transfer::{IncomingSnapshot, OutgoingSnapshot};
 use crate::{
     AppendEntriesResponse, EntryId, Error, InstallSnapshot, InstallSnapshotResponse, Message,
-    Notification, Raft, Record, ServerEvent, Snapshot,
+    Notification, Raft, Record, ServerEvent, Snapshot, StateMachine, Term,
 };
 
 /// The smallest log, in bytes, that triggers a snapshot.
 const MIN_LOG_BYTES: usize = 4 << 20;
-/// The largest log before a snapshot, in bytes, however large the store is.
-const MAX_LOG_BYTES: usize = 64 << 20;
 /// A snapshot keeps this fraction of the log, so that lagging members can catch up from it.
 const RETAINED_DIVISOR: usize = 4;
 
-impl Raft {
+impl<S: StateMachine> Raft<S> {
     /// A server that joins has no configuration until it applies the first entry with one.
     pub(crate) fn can_compact(&self) -> bool {
         self.snapshot_index < self.last_applied
@@ -27,8 +25,8 @@ impl Raft {
     }
 
     pub(crate) fn compact_when_due(&mut self, out: &mut Outbox<Self>) {
-        let limit = usize::try_from(self.store.counts().bytes / 2).unwrap_or(usize::MAX);
-        let limit = limit.clamp(MIN_LOG_BYTES, MAX_LOG_BYTES).min(self.config.log_bytes);
+        let limit = usize::try_from(self.state.bytes() / 2).unwrap_or(usize::MAX);
+        let limit = limit.max(MIN_LOG_BYTES).min(self.config.log_bytes);
         if self.log.bytes() > limit && self.can_compact() {
             self.compact(limit / RETAINED_DIVISOR, out);
         }
@@ -44,13 +42,22 @@ impl Raft {
         self.drop_old_configurations();
     }
 
-    fn current_snapshot(&self) -> Snapshot {
+    fn current_snapshot(&self) -> Snapshot<S> {
         let term = self.log.term(self.last_applied).expect("the last applied entry is in the log");
         Snapshot {
             last: EntryId { index: self.last_applied, term },
             configuration: self.configuration_at(self.last_applied),
-            store: self.store.clone(),
+            time: self.log.time(self.last_applied),
+            state: self.state.clone(),
         }
+    }
+
+    /// Applies every entry of the log, committed or not, and returns the result. This is for the
+    /// recovery of a cluster that has lost its majority for good.
+    pub fn into_snapshot_of_log(mut self) -> Snapshot<S> {
+        self.commit_index = self.log.last().index;
+        self.apply(&mut Outbox::default());
+        self.current_snapshot()
     }
 
     pub(crate) fn start_snapshot(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
@@ -117,10 +124,10 @@ impl Raft {
     pub(crate) fn on_install_snapshot(
         &mut self,
         from: NodeId,
-        request: InstallSnapshot,
+        request: InstallSnapshot<S>,
         out: &mut Outbox<Self>,
     ) {
-        let InstallSnapshot { term, last_included, chunk_index, chunk, done } = request;
+        let InstallSnapshot { term, last_included, time, chunk_index, chunk, done } = request;
         if !self.accept_leader(from, term, out) {
             return;
         }
@@ -130,7 +137,7 @@ impl Raft {
             return out.send(from, Message::AppendEntriesResponse(response));
         }
         if self.incoming.as_ref().is_none_or(|incoming| incoming.last != last_included) {
-            self.incoming = Some(IncomingSnapshot::new(last_included));
+            self.incoming = Some(IncomingSnapshot::new(last_included, time));
         }
         let incoming = self.incoming.as_mut().expect("it was just created");
         match incoming.receive(chunk_index, chunk, done) {
@@ -162,8 +169,10 @@ impl Raft {
         for (_, origin) in covered.collect::<Vec<_>>() {
             self.reject(origin, Error::Unknown, out);
         }
+        self.fail_proposals_before(Term(term.0 + 1), &Error::Unknown, out);
         self.reject_before(term, out);
         self.restore(&snapshot);
+        out.notify(Notification::StateReplaced(snapshot.state.clone()));
         out.notify(Notification::Event(ServerEvent::SnapshotInstalled(snapshot.last.index)));
         out.notify(Notification::ConfigurationCommitted(snapshot.configuration.clone()));
         out.notify(Notification::ConfigurationChanged(self.configuration().clone()));
@@ -175,17 +184,17 @@ impl Raft {
 
     /// Restores the state from a snapshot. Keeps later entries if the log has the snapshot's last
     /// entry.
-    pub(crate) fn restore(&mut self, snapshot: &Snapshot) {
+    pub(crate) fn restore(&mut self, snapshot: &Snapshot<S>) {
         let EntryId { index, term } = snapshot.last;
         if self.log.term(index) == Some(term) {
             self.log.compact(0, index);
         } else if self.log.first() <= index.next() {
-            self.log = Log::after(snapshot.last, snapshot.store.time());
+            self.log = Log::after(snapshot.last, snapshot.time);
             self.configurations.clear();
         }
         self.configurations.retain(|(at, _)| index < *at);
         self.configurations.insert(0, (index, snapshot.configuration.clone()));
-        self.store = snapshot.store.clone();
+        self.state = snapshot.state.clone();
         self.snapshot_index = index;
         self.last_applied = index;
         self.last_stable_term = self.last_stable_term.max(term);

@@ -1,24 +1,27 @@
 //! The sender and the receiver of a snapshot that is transferred in chunks (5.1).
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::{self, Debug};
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use crate::store::{StoreBuilder, StoreChunks};
-use crate::{Configuration, EntryId, InstallSnapshot, Message, Snapshot, SnapshotChunk, Term};
+use crate::{
+    Configuration, EntryId, InstallSnapshot, Message, Snapshot, SnapshotChunk, StateMachine, Term,
+    Time,
+};
 
 /// The maximum number of unacknowledged chunks.
 const CHUNKS_LIMIT: usize = 8;
 
-#[derive(Debug)]
-pub(crate) struct OutgoingSnapshot {
+pub(crate) struct OutgoingSnapshot<S: StateMachine> {
     pub(crate) last: EntryId,
+    time: Time,
     configuration: Option<Arc<Configuration>>,
-    chunks: Peekable<StoreChunks>,
+    chunks: Peekable<Box<dyn Iterator<Item = S::Chunk> + Send>>,
     /// The next chunk that the member needs; the first in `window`.
     next_chunk: u64,
     /// Unacknowledged chunks, and whether each is the last.
-    window: VecDeque<(SnapshotChunk, bool)>,
+    window: VecDeque<(SnapshotChunk<S>, bool)>,
     /// The number of chunks in the window that were sent.
     pub(crate) sent: usize,
     /// Whether a chunk was acknowledged since the last heartbeat.
@@ -27,12 +30,19 @@ pub(crate) struct OutgoingSnapshot {
     pub(crate) restarted: bool,
 }
 
-impl OutgoingSnapshot {
-    pub(crate) fn new(snapshot: &Snapshot) -> Self {
+impl<S: StateMachine> Debug for OutgoingSnapshot<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "chunk {} of the snapshot up to {:?}", self.next_chunk, self.last)
+    }
+}
+
+impl<S: StateMachine> OutgoingSnapshot<S> {
+    pub(crate) fn new(snapshot: &Snapshot<S>) -> Self {
         Self {
             last: snapshot.last,
+            time: snapshot.time,
             configuration: Some(snapshot.configuration.clone()),
-            chunks: snapshot.store.chunks().peekable(),
+            chunks: snapshot.state.chunks().peekable(),
             next_chunk: 0,
             window: VecDeque::new(),
             sent: 0,
@@ -51,11 +61,11 @@ impl OutgoingSnapshot {
         }
     }
 
-    pub(crate) fn next(&mut self, term: Term) -> Option<Message> {
+    pub(crate) fn next(&mut self, term: Term) -> Option<Message<S>> {
         if self.sent == self.window.len() && self.window.len() < CHUNKS_LIMIT {
             let chunk = match self.configuration.take() {
                 Some(configuration) => SnapshotChunk::Configuration(configuration),
-                None => SnapshotChunk::Store(self.chunks.next()?),
+                None => SnapshotChunk::State(self.chunks.next()?),
             };
             let done = self.chunks.peek().is_none();
             self.window.push_back((chunk, done));
@@ -66,6 +76,7 @@ impl OutgoingSnapshot {
         Some(Message::InstallSnapshot(InstallSnapshot {
             term,
             last_included: self.last,
+            time: self.time,
             chunk_index,
             chunk,
             done,
@@ -74,25 +85,26 @@ impl OutgoingSnapshot {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct IncomingSnapshot {
+pub(crate) struct IncomingSnapshot<S: StateMachine> {
     pub(crate) last: EntryId,
+    time: Time,
     pub(crate) next_chunk: u64,
     configuration: Option<Arc<Configuration>>,
-    builder: StoreBuilder,
+    state: S,
     /// Chunks that arrived out of order, and whether each is the last.
-    out_of_order: BTreeMap<u64, (SnapshotChunk, bool)>,
+    out_of_order: BTreeMap<u64, (SnapshotChunk<S>, bool)>,
 }
 
-impl IncomingSnapshot {
-    pub(crate) fn new(last: EntryId) -> Self {
-        Self { last, ..Self::default() }
+impl<S: StateMachine> IncomingSnapshot<S> {
+    pub(crate) fn new(last: EntryId, time: Time) -> Self {
+        Self { last, time, ..Self::default() }
     }
 
     /// Adds a chunk, and processes chunks in order. Returns whether the snapshot is complete.
     pub(crate) fn receive(
         &mut self,
         chunk_index: u64,
-        chunk: SnapshotChunk,
+        chunk: SnapshotChunk<S>,
         done: bool,
     ) -> Result<bool, &'static str> {
         if !(self.next_chunk..self.next_chunk + CHUNKS_LIMIT as u64).contains(&chunk_index) {
@@ -105,7 +117,7 @@ impl IncomingSnapshot {
                 SnapshotChunk::Configuration(configuration) => {
                     self.configuration = Some(configuration)
                 }
-                SnapshotChunk::Store(chunk) => self.builder.add(chunk)?,
+                SnapshotChunk::State(chunk) => self.state.add_chunk(chunk)?,
             }
             if done {
                 return Ok(true);
@@ -114,8 +126,8 @@ impl IncomingSnapshot {
         Ok(false)
     }
 
-    pub(crate) fn finish(self) -> Result<Snapshot, &'static str> {
+    pub(crate) fn finish(self) -> Result<Snapshot<S>, &'static str> {
         let configuration = self.configuration.ok_or("it has no members")?;
-        Ok(Snapshot { last: self.last, configuration, store: self.builder.finish()? })
+        Ok(Snapshot { last: self.last, time: self.time, configuration, state: self.state })
     }
 }

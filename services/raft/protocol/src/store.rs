@@ -1,282 +1,142 @@
-//! The replicated store: versioned keys and values, leases that expire keys, sessions that prevent
-//! a retried command from running twice, and the event history for watches.
+//! The replicated store, with the semantics of etcd's v3 API: keys with revisions, transactions,
+//! a history for watches and for reads of the past, and leases that expire keys. Sessions prevent a
+//! retried command from running twice (Ongaro's dissertation, 6.3).
 //!
-//! The store is deterministic: the same log entries produce the same store on every member. Its
-//! clock is the timestamp of the last entry, set by the leader, and never runs backwards. A lease
-//! therefore lasts at least its time to live, and longer by any time without a leader.
+//! | file | what it contains |
+//! |---|---|
+//! | `command.rs`, `response.rs` | the requests and their results |
+//! | `limits.rs` | the checks of a request before it is proposed |
+//! | `transaction.rs` | comparisons, puts and deletions |
+//! | `range.rs`, `history.rs` | reads; a read of the past undoes the later events |
+//! | `leases.rs`, `sessions.rs` | their deadlines |
+//! | `restore.rs` | loads a backup |
+//! | `chunks.rs` | snapshots |
+//! | `pages.rs` | the copy-on-write map that makes a clone cheap |
 //!
-//! A clone shares its pages with the original until one of them changes, so snapshots are cheap.
-//!
-//! Sessions follow Ongaro's dissertation, section 6.3.
-//!
-//! Not included: access control, transactions over several keys, and old values outside the
-//! history. Callers must validate commands with [`check`] before proposing them.
+//! The store's clock is the timestamp of the last entry, set by the leader, and never runs
+//! backwards. A lease therefore lasts at least its time to live, and longer by any time without a
+//! leader.
 
+mod bytes;
 mod chunks;
+mod command;
+mod debug;
 mod history;
 mod leases;
 mod limits;
 mod pages;
+mod range;
+mod response;
+mod restore;
 mod sessions;
+mod transaction;
 
-use std::fmt::{self, Debug};
-use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::Trace;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-pub use self::chunks::{StoreBuilder, StoreChunk, StoreChunks};
+pub use self::bytes::Bytes;
+pub use self::chunks::{Head, SavedEvent, StoreChunk};
+pub use self::command::{
+    Action, Bounds, Command, Comparison, Delete, Field, KeyRange, Operand, Operation, Put, Query,
+    Range, Relation, RestoreStep, SessionSequence, Sort, Transaction,
+};
 use self::history::History;
 use self::leases::Leases;
 pub(crate) use self::limits::take_within;
-pub use self::limits::{check, check_query};
+pub use self::limits::{Invalid, check};
 use self::pages::Pages;
+pub use self::response::{LeaseState, Output, RangeOutput, StoreError, StoreResponse};
 pub use self::sessions::Session;
 use self::sessions::Sessions;
-use crate::{Index, Time};
+use crate::{Applied, Index, StateMachine, Time};
 
-/// A key of 1 to [`KEY_LIMIT`] bytes.
-pub type Key = Arc<[u8]>;
-/// A value of up to [`VALUE_LIMIT`] bytes.
-pub type Value = Arc<[u8]>;
+/// A key of at least one byte.
+pub type Key = Bytes;
+/// A value.
+pub type Value = Bytes;
+/// The number of a change of the store. An empty store is at revision 1.
+pub type Revision = i64;
 
-/// The maximum length of a key, in bytes.
-pub const KEY_LIMIT: usize = 4 << 10;
-/// The maximum length of a value, in bytes.
-pub const VALUE_LIMIT: usize = 1 << 20;
+/// The maximum size of the keys and values in one request, in bytes.
+pub const REQUEST_LIMIT: usize = 3 << 19;
+/// The maximum number of comparisons, and of operations in a branch, of a transaction. Nested
+/// transactions share it with those around them.
+pub const OPERATIONS_LIMIT: usize = 128;
+/// The maximum depth of nested transactions.
+pub const DEPTH_LIMIT: usize = 16;
 /// The maximum number of open sessions; opening another closes the one idle for longest.
 pub const SESSIONS_LIMIT: usize = 10_000;
 /// The maximum number of responses kept for one session; the oldest are dropped first.
 pub const RESPONSES_LIMIT: usize = 256;
-/// The maximum size of one session's responses, in bytes. A single response may be larger.
+/// The maximum size of the keys and values in one session's responses, in bytes.
 pub const RESPONSE_BYTES_LIMIT: usize = 1 << 20;
 /// The maximum size of all responses, in bytes. Beyond it, the sessions idle for longest are
 /// closed.
 pub const SESSIONS_BYTES_LIMIT: usize = 32 << 20;
 /// The time after which an idle session expires.
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The maximum size of the history, in bytes, including a constant per event.
-pub const HISTORY_BYTES_LIMIT: usize = 4 << 20;
 /// The maximum size of keys and values in a [`StoreChunk`], in bytes. A single item may be larger.
 pub const CHUNK_BYTES: usize = 128 << 10;
-/// The maximum number of items in one response.
-pub const RANGE_LIMIT: usize = 10_000;
-/// The maximum size of keys and values in one response, in bytes. A single item may be larger.
-pub const RANGE_BYTES_LIMIT: usize = 1 << 20;
-/// The shortest and the longest time to live of a lease.
-pub const TTL_LIMITS: (Duration, Duration) =
-    (Duration::from_millis(100), Duration::from_secs(86_400));
+/// The history is compacted when it exceeds the quota divided by this.
+pub const HISTORY_DIVISOR: u64 = 8;
+/// While there are leases, the time is written to the log at this interval. A restart of all
+/// servers extends a lease by at most this much more than the time without a leader.
+pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
+/// A query that visits more keys and events than this is answered with [`Output::Copy`].
+pub const QUERY_COST_LIMIT: usize = 2_000;
 
-/// Identifies a lease: the index of the entry that granted it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+/// Identifies a lease. Never 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct LeaseId(pub u64);
+pub struct LeaseId(pub i64);
 
 /// Identifies a session: the index of the entry that opened it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SessionId(pub u64);
 
-/// A command that changes the store.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Command {
-    /// Identifies the command within a session. A retried command without it runs again.
-    pub session_sequence: Option<SessionSequence>,
-    /// The change to make.
-    pub action: Action,
-    /// The trace it belongs to.
-    pub trace: Trace,
-}
-
-impl From<Action> for Command {
-    fn from(action: Action) -> Self {
-        Self { session_sequence: None, action, trace: Trace::default() }
-    }
-}
-
-/// Omits the trace, which is meaningless to a reader.
-impl Debug for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { session_sequence, action, trace: _ } = self;
-        f.debug_struct("Command")
-            .field("session_sequence", session_sequence)
-            .field("action", action)
-            .finish()
-    }
-}
-
-/// The position of a command in its session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SessionSequence {
-    /// The session.
-    pub session: SessionId,
-    /// The sequence number of the command, starting at 1. A retry has the same number.
-    pub sequence: u64,
-    /// The client has the responses up to and including this number.
-    pub acknowledged: u64,
-}
-
-/// A change of the store.
-#[derive(Clone, PartialEq, Eq)]
-pub enum Action {
-    /// Sets a key and its lease if the condition holds.
-    Put {
-        /// The key.
-        key: Key,
-        /// Its new value.
-        value: Value,
-        /// The lease with which the key expires.
-        lease: Option<LeaseId>,
-        /// The required state of the key.
-        condition: Condition,
-    },
-    /// Deletes a key if the condition holds.
-    Delete {
-        /// The key.
-        key: Key,
-        /// The required state of the key.
-        condition: Condition,
-    },
-    /// Grants a lease with this time to live.
-    Grant(Duration),
-    /// Renews a lease for its full time to live.
-    KeepAlive(LeaseId),
-    /// Revokes a lease and deletes its keys.
-    Revoke(LeaseId),
-    /// Opens a session.
-    OpenSession,
-    /// Closes a session.
-    CloseSession(SessionId),
-}
-
-/// A condition on the current state of a key.
-#[derive(Clone, PartialEq, Eq)]
-pub enum Condition {
-    /// No condition.
-    Always,
-    /// The key does not exist.
-    Absent,
-    /// The key has this version.
-    Version(Index),
-    /// The key has this value.
-    Value(Value),
-}
-
-impl Condition {
-    /// Whether the condition holds for the current item of a key.
-    pub(crate) fn holds(&self, item: Option<&Item>) -> bool {
-        match self {
-            Self::Always => true,
-            Self::Absent => item.is_none(),
-            Self::Version(version) => item.is_some_and(|item| item.version == *version),
-            Self::Value(value) => item.is_some_and(|item| item.value == *value),
-        }
-    }
-}
-
 /// The value and metadata of a key.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
     /// Its value.
     pub value: Value,
-    /// The index of the entry that set it last.
-    pub version: Index,
-    /// The index of the entry that created the key.
-    pub created: Index,
+    /// The revision at which the key was created.
+    pub create_revision: Revision,
+    /// The revision of the last write.
+    pub mod_revision: Revision,
+    /// The number of writes since the key was created.
+    pub version: i64,
     /// The lease with which the key expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
-}
-
-/// A read of the store.
-#[derive(Clone, PartialEq, Eq)]
-pub enum Query {
-    /// One key.
-    Get(Key),
-    /// The keys with a prefix, in order.
-    Range {
-        /// The prefix; empty for all keys.
-        prefix: Key,
-        /// Returns only keys after this one.
-        after: Option<Key>,
-        /// The maximum number of items. The response is also limited to [`RANGE_BYTES_LIMIT`].
-        limit: usize,
-    },
-    /// One lease.
-    Lease(LeaseId),
-}
-
-/// The result of a command or a query.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum StoreResponse {
-    /// The key was set.
-    Put {
-        /// The new version.
-        version: Index,
-        /// The previous version, if the key existed.
-        previous: Option<Index>,
-    },
-    /// The key was deleted, or did not exist.
-    Deleted {
-        /// The index of the entry, even if the key did not exist.
-        version: Index,
-        /// The previous version, if the key existed.
-        previous: Option<Index>,
-    },
-    /// The condition did not hold. Contains the current item.
-    ConditionFailed(Option<Item>),
-    /// The lease was granted.
-    Granted(LeaseId, Duration),
-    /// The lease was renewed for its full time to live.
-    KeptAlive(LeaseId, Duration),
-    /// The lease was revoked, and this many keys were deleted.
-    Revoked(u64),
-    /// The session is open.
-    Opened(SessionId),
-    /// The session is closed.
-    Closed,
-    /// The lease does not exist or has expired; the command had no effect.
-    NoLease(LeaseId),
-    /// The session has expired: this command had no effect, and the outcome of earlier ones is
-    /// unknown.
-    NoSession(SessionId),
-    /// The command is a retry and was not run again, but its original response was discarded.
-    ResponseDiscarded,
-    /// The state of the key.
-    Item(Option<Item>),
-    /// Keys in order, and whether more follow.
-    Items(Vec<(Key, Item)>, bool),
-    /// The state of a lease.
-    Lease {
-        /// The full time to live.
-        ttl: Duration,
-        /// The remaining time, by the store's clock.
-        left: Duration,
-        /// The number of keys that expire with it.
-        keys: u64,
-    },
 }
 
 /// One change of one key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The index of the entry that made the change.
-    pub version: Index,
+    /// The revision of the change.
+    pub revision: Revision,
     /// The key.
     pub key: Key,
     /// The new item; none if the key was deleted.
     pub item: Option<Item>,
-    /// Whether the key was deleted because its lease expired or was revoked.
-    pub expired: bool,
+    /// The item before; none if the key was created.
+    pub previous: Option<Item>,
 }
 
-/// The requested version is older than the history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Compacted {
-    /// The earliest version from which a watch can start.
-    pub earliest: Index,
+/// What one entry has changed, for watches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Changes {
+    /// The events in order. Each lease that has expired has a revision of its own.
+    pub events: Vec<Arc<Event>>,
+    /// The revision after the entry.
+    pub revision: Revision,
+    /// The earliest revision that can be read and watched after the entry.
+    pub compacted: Revision,
 }
 
 /// The number and size of the contents of a store.
@@ -284,254 +144,277 @@ pub struct Compacted {
 pub struct Counts {
     /// The number of keys.
     pub keys: u64,
-    /// The size of keys and values, in bytes.
+    /// The size of the keys, the values and the history, in bytes, with a constant for each.
     pub bytes: u64,
     /// The number of active leases.
     pub leases: u64,
     /// The number of open sessions.
     pub sessions: u64,
+    /// The revision of the last change.
+    pub revision: Revision,
+    /// The earliest revision that can be read and watched; 0 before the first compaction.
+    pub compacted: Revision,
+    /// Whether the alarm NOSPACE is active.
+    pub is_full: bool,
+    /// Whether a restore has begun and not finished.
+    pub is_restoring: bool,
 }
 
 /// The replicated store. Clones are cheap because they share pages.
 #[derive(Clone, Default, PartialEq)]
 pub struct Store {
-    time: Time,
+    head: Head,
     items: Pages<Key, Item>,
-    /// The size of keys and values, in bytes.
-    bytes: u64,
+    /// The sum of [`item_bytes`] over all items.
+    item_bytes: u64,
     leases: Leases,
     sessions: Sessions,
     history: History,
 }
 
+/// The size of an item for the quota: the memory of its key, its value and its metadata.
+fn item_bytes(key: &Key, item: &Item) -> u64 {
+    (key.len() + item.value.len() + 100) as u64
+}
+
 impl Store {
-    /// Applies one entry: advances the clock to `time`, expires leases and sessions, then runs the
-    /// command if there is one. Returns the response to the command and all changes in order.
-    ///
-    /// If both the condition and the lease of a put are wrong, the response is
-    /// [`StoreResponse::ConditionFailed`].
+    /// The store's clock: the time of the last entry.
+    pub fn time(&self) -> Time {
+        self.head.time
+    }
+
+    /// The revision of the last change.
+    pub fn revision(&self) -> Revision {
+        self.head.revision
+    }
+
+    /// The current item of a key.
+    pub fn get(&self, key: &Key) -> Option<&Item> {
+        self.items.get(key)
+    }
+
+    /// The whole history, as if one entry had made it.
+    pub fn changes(&self) -> Changes {
+        let Head { revision, compacted, .. } = self.head;
+        Changes { events: self.history.from(0).cloned().collect(), revision, compacted }
+    }
+
+    /// Executes an operation that changes nothing, however long it takes.
     ///
     /// # Panics
     ///
-    /// Panics if `index` is not greater than that of the last change.
-    pub fn apply(
-        &mut self,
-        index: Index,
-        time: Time,
-        command: Option<&Command>,
-    ) -> (Option<StoreResponse>, Vec<Arc<Event>>) {
-        assert!(self.history.last() < index, "{index:?} is applied out of order");
-        let mut events = Vec::new();
-        self.time = self.time.max(time);
-        while let Some(lease) = self.leases.expired(self.time) {
-            self.remove_lease(index, lease, &mut events);
-        }
-        self.sessions.expire(self.time);
-        let response = command.map(|command| self.apply_once(index, command, &mut events));
-        events.iter().for_each(|event| self.history.push(event.clone()));
-        self.history.trim();
-        (response, events)
-    }
-
-    /// Executes a query.
-    pub fn query(&self, query: &Query) -> StoreResponse {
-        match query {
-            Query::Get(key) => StoreResponse::Item(self.items.get(key).cloned()),
-            Query::Range { prefix, after, limit } => {
-                self.query_range(prefix, after.as_ref(), *limit)
+    /// The operation is not [read-only](Operation::is_read_only).
+    pub fn read(&self, operation: &Operation) -> StoreResponse {
+        assert!(operation.is_read_only(), "{operation:?} is no query");
+        self.respond(match operation {
+            Operation::Range(range) => {
+                self.check_revision(range.revision).map(|()| Output::Range(self.range(range)))
             }
-            Query::Lease(id) => {
-                self.leases.by_id.get(id).map_or(StoreResponse::NoLease(*id), |lease| {
-                    let left = lease.deadline.since(self.time);
-                    StoreResponse::Lease { ttl: lease.ttl, left, keys: lease.keys }
-                })
+            // The clone shares everything, because nothing is written.
+            Operation::Put(_) | Operation::Delete(_) | Operation::Transaction(_) => {
+                self.clone().execute(operation, 0, &mut Batch::default())
             }
-        }
-    }
-
-    /// Returns the events after `version`, in order.
-    ///
-    /// # Errors
-    ///
-    /// Fails if events after `version` may have been dropped.
-    pub fn history(&self, version: Index) -> Result<Vec<Arc<Event>>, Compacted> {
-        self.history.after(version)
-    }
-
-    /// The store's clock: the time of the last entry.
-    pub fn time(&self) -> Time {
-        self.time
-    }
-
-    /// When the next lease or session expires unless it is renewed.
-    pub fn next_deadline(&self) -> Option<Time> {
-        let deadlines = [self.leases.next_deadline(), self.sessions.next_deadline()];
-        deadlines.into_iter().flatten().min()
-    }
-
-    /// The number and size of its contents. Takes constant time.
-    pub fn counts(&self) -> Counts {
-        Counts {
-            keys: self.items.len() as u64,
-            bytes: self.bytes,
-            leases: self.leases.by_id.len() as u64,
-            sessions: self.sessions.by_id.len() as u64,
-        }
-    }
-
-    /// Splits the current state into chunks for a [`StoreBuilder`]. The chunks are created on
-    /// demand.
-    pub fn chunks(&self) -> StoreChunks {
-        StoreChunks::new(self.clone())
-    }
-
-    /// Runs a command unless its session shows that it already ran or must not run.
-    fn apply_once(
-        &mut self,
-        index: Index,
-        command: &Command,
-        events: &mut Vec<Arc<Event>>,
-    ) -> StoreResponse {
-        let Some(session_sequence) = command.session_sequence else {
-            return self.apply_action(index, &command.action, events);
-        };
-        self.sessions.check_duplicate(session_sequence, self.time).unwrap_or_else(|| {
-            let response = self.apply_action(index, &command.action, events);
-            self.sessions.record_response(session_sequence, &response);
-            response
         })
     }
 
-    fn apply_action(
-        &mut self,
-        index: Index,
-        action: &Action,
-        events: &mut Vec<Arc<Event>>,
-    ) -> StoreResponse {
-        match action {
-            Action::Put { key, value, lease, condition } => {
-                self.check_condition(key, condition).unwrap_or_else(|| {
-                    let value = value.clone();
-                    let item = Item { value, version: index, created: index, lease: *lease };
-                    self.put(key, item, events)
-                })
+    fn respond(&self, outcome: Result<Output, StoreError>) -> StoreResponse {
+        StoreResponse { revision: self.head.revision, outcome }
+    }
+
+    /// Runs a command unless its session shows that it already ran or must not run.
+    fn apply_once(&mut self, command: &Command, batch: &mut Batch) -> StoreResponse {
+        let Some(session_sequence) = command.session_sequence else {
+            let outcome = self.apply_action(command, batch);
+            return self.respond(outcome);
+        };
+        match self.sessions.earlier_response(session_sequence, self.head.time) {
+            Ok(Some(response)) => response,
+            Err(error) => self.respond(Err(error)),
+            Ok(None) => {
+                let outcome = self.apply_action(command, batch);
+                let response = self.respond(outcome);
+                self.sessions.record_response(session_sequence, &response);
+                response
             }
-            Action::Delete { key, condition } => {
-                self.check_condition(key, condition).unwrap_or_else(|| {
-                    let previous = self.delete(index, key, false, events);
-                    StoreResponse::Deleted { version: index, previous }
-                })
+        }
+    }
+
+    fn apply_action(&mut self, command: &Command, batch: &mut Batch) -> Result<Output, StoreError> {
+        match &command.action {
+            Action::OpenSession => {
+                let id = SessionId(batch.index.0);
+                self.sessions.open(id, self.head.time);
+                Ok(Output::Opened(id))
             }
-            Action::Grant(ttl) => {
-                let id = LeaseId(index.0);
-                self.leases.insert(id, *ttl, self.time.after(*ttl));
-                StoreResponse::Granted(id, *ttl)
+            Action::CloseSession(id) => {
+                self.sessions.close(*id).then_some(Output::Done).ok_or(StoreError::NoSession(*id))
+            }
+            Action::Restore(id, step) => self.restore(*id, step).map(|()| Output::Done),
+            _ if self.head.restore.is_some() => Err(StoreError::Restoring),
+            Action::Operation(operation) => self.execute(operation, command.quota_bytes, batch),
+            Action::Compact(revision) => self.compact(*revision).map(|()| Output::Done),
+            Action::Grant(id, ttl) => {
+                self.reserve(0, command.quota_bytes)?;
+                let is_new = self.leases.insert(*id, *ttl, self.head.time.after(*ttl));
+                is_new.then_some(Output::Granted(*id, *ttl)).ok_or(StoreError::LeaseExists(*id))
             }
             Action::KeepAlive(id) => {
-                let ttl = self.leases.renew(*id, self.time);
-                ttl.map_or(StoreResponse::NoLease(*id), |ttl| StoreResponse::KeptAlive(*id, ttl))
+                let ttl = self.leases.renew(*id, self.head.time);
+                ttl.map(|ttl| Output::Granted(*id, ttl)).ok_or(StoreError::NoLease(*id))
             }
-            Action::Revoke(id) => self
-                .remove_lease(index, *id, events)
-                .map_or(StoreResponse::NoLease(*id), StoreResponse::Revoked),
-            Action::OpenSession => {
-                let id = SessionId(index.0);
-                self.sessions.open(id, self.time);
-                StoreResponse::Opened(id)
+            Action::Revoke(id) => self.remove_lease(*id, batch).map(|()| Output::Done),
+            Action::SetAlarm(is_full) => {
+                Ok(Output::Alarm(std::mem::replace(&mut self.head.is_full, *is_full)))
             }
-            Action::CloseSession(id) if self.sessions.close(*id) => StoreResponse::Closed,
-            Action::CloseSession(id) => StoreResponse::NoSession(*id),
         }
     }
 
-    /// Returns the response if the condition does not hold.
-    fn check_condition(&self, key: &Key, condition: &Condition) -> Option<StoreResponse> {
-        // Most commands have no condition, and then the key is not looked up.
-        if *condition == Condition::Always {
-            return None;
-        }
-        let item = self.items.get(key);
-        (!condition.holds(item)).then(|| StoreResponse::ConditionFailed(item.cloned()))
+    /// Raises the alarm if this many more bytes would exceed the quota. A quota of 0 is none.
+    fn reserve(&mut self, bytes: u64, quota: u64) -> Result<(), StoreError> {
+        // A longer history is compacted by the next write.
+        let used = self.item_bytes + self.history.bytes().min(quota / HISTORY_DIVISOR);
+        self.head.is_full |= quota != 0 && quota < used + bytes;
+        if self.head.is_full { Err(StoreError::Full) } else { Ok(()) }
     }
 
-    fn put(&mut self, key: &Key, item: Item, events: &mut Vec<Arc<Event>>) -> StoreResponse {
-        if let Some(lease) = item.lease
-            && !self.leases.attach(lease, key)
-        {
-            return StoreResponse::NoLease(lease);
+    fn compact(&mut self, revision: Revision) -> Result<(), StoreError> {
+        if revision <= self.head.compacted {
+            return Err(StoreError::Compacted(self.head.compacted));
         }
-        let version = item.version;
-        self.bytes += item.value.len() as u64;
-        let (item, before) = match self.items.get_mut(key) {
-            Some(present) => {
-                let item = Item { created: present.created, ..item };
-                let before = mem::replace(present, item.clone());
-                self.bytes -= before.value.len() as u64;
-                (item, Some(before))
-            }
-            None => {
-                self.bytes += key.len() as u64;
-                self.items.insert(key.clone(), item.clone());
-                (item, None)
-            }
-        };
-        if let Some(Item { lease: Some(lease), .. }) = before
-            && item.lease != Some(lease)
-        {
-            self.leases.detach(lease, key);
-        }
-        let key = key.clone();
-        events.push(Arc::new(Event { version, key, item: Some(item), expired: false }));
-        StoreResponse::Put { version, previous: before.map(|item| item.version) }
+        self.check_revision(revision)?;
+        self.head.compacted = revision;
+        self.history.remove_before(revision);
+        Ok(())
     }
 
-    fn delete(
-        &mut self,
-        version: Index,
-        key: &Key,
-        expired: bool,
-        events: &mut Vec<Arc<Event>>,
-    ) -> Option<Index> {
-        let before = self.items.remove(key)?;
-        self.bytes -= (key.len() + before.value.len()) as u64;
-        // An expired or revoked lease has already released its keys.
-        if let Some(lease) = before.lease.filter(|_| !expired) {
-            self.leases.detach(lease, key);
+    /// Compacts a history that exceeds its share of the quota. It removes a little more, so that
+    /// the next writes need not.
+    fn limit_history(&mut self, quota: u64) {
+        let limit = quota / HISTORY_DIVISOR;
+        if quota != 0 && limit < self.history.bytes() {
+            let revision = self.history.start_within(limit - limit / 64);
+            // An error means that only the latest revision is left already.
+            let _ = self.compact(revision);
         }
-        events.push(Arc::new(Event { version, key: key.clone(), item: None, expired }));
-        Some(before.version)
     }
 
-    fn remove_lease(
-        &mut self,
-        version: Index,
-        id: LeaseId,
-        events: &mut Vec<Arc<Event>>,
-    ) -> Option<u64> {
-        let keys = self.leases.remove(id)?;
+    /// Ends a lease, and deletes its keys in one revision.
+    fn remove_lease(&mut self, id: LeaseId, batch: &mut Batch) -> Result<(), StoreError> {
+        let keys = self.leases.keys(id).cloned().collect::<Vec<_>>();
+        self.leases.remove(id).then_some(()).ok_or(StoreError::NoLease(id))?;
+        let revision = self.next_revision(batch);
         for key in &keys {
-            self.delete(version, key, true, events);
+            self.delete_key(key, revision, batch);
         }
-        Some(keys.len() as u64)
+        Ok(())
     }
 
-    fn query_range(&self, prefix: &Key, after: Option<&Key>, limit: usize) -> StoreResponse {
-        let from = match after {
-            Some(after) if prefix <= after => Bound::Excluded(after),
-            Some(_) | None => Bound::Included(prefix),
-        };
-        let items = self.items.range(from).take_while(|(key, _)| key.starts_with(prefix));
-        let size = |(key, item): &(&Key, &Item)| key.len() + item.value.len();
-        let (items, more) = take_within(items, limit, RANGE_BYTES_LIMIT, size);
-        let items = items.into_iter().map(|(key, item)| (key.clone(), item.clone())).collect();
-        StoreResponse::Items(items, more)
+    /// The revision of the next change.
+    fn next_revision(&self, batch: &Batch) -> Revision {
+        if self.head.is_legacy { batch.index.0.cast_signed() } else { self.head.revision + 1 }
+    }
+
+    fn lease_state(&self, id: LeaseId, with_keys: bool, time: Time) -> Result<Output, StoreError> {
+        let lease = self.leases.by_id.get(&id).ok_or(StoreError::NoLease(id))?;
+        let keys = self.leases.keys(id).take_while(|_| with_keys).cloned().collect();
+        Ok(Output::Lease(LeaseState { ttl: lease.ttl, left: lease.deadline.since(time), keys }))
     }
 }
 
-/// One line, because traces print stores.
-impl Debug for Store {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { keys, leases, sessions, .. } = self.counts();
-        write!(f, "{keys} keys, {leases} leases and {sessions} sessions at {:?}", self.time)
+/// The entry that is being applied, and its events so far.
+#[derive(Default)]
+struct Batch {
+    index: Index,
+    events: Vec<Arc<Event>>,
+}
+
+impl StateMachine for Store {
+    type Command = Command;
+    type Query = Query;
+    type Response = StoreResponse;
+    type Change = Changes;
+    type Chunk = StoreChunk;
+    type Summary = Counts;
+
+    /// Advances the clock, expires leases and sessions, and then runs the command.
+    fn apply(&mut self, index: Index, time: Time, command: Option<&Command>) -> Applied<Self> {
+        if self.head.is_legacy && command.is_some_and(|command| !command.is_legacy) {
+            // Their stored responses have no revisions, and their clients cannot connect any more.
+            (self.head.is_legacy, self.sessions) = (false, Sessions::default());
+        }
+        let before = (self.head.revision, self.head.compacted);
+        let mut batch = Batch { index, events: Vec::new() };
+        self.head.time = self.head.time.max(time);
+        while let Some(lease) = self.leases.expired(self.head.time) {
+            self.remove_lease(lease, &mut batch).expect("a lease with a deadline exists");
+        }
+        self.sessions.expire(self.head.time);
+        let response = command.map(|command| self.apply_once(command, &mut batch));
+        self.limit_history(command.map_or(0, |command| command.quota_bytes));
+        let Head { revision, compacted, .. } = self.head;
+        let changes = Changes { events: batch.events, revision, compacted };
+        Applied { response, change: (before != (revision, compacted)).then_some(changes) }
+    }
+
+    fn query(&self, query: &Query, time: Time) -> StoreResponse {
+        self.respond(match query {
+            Query::Revision => Ok(Output::Done),
+            Query::Alarm => Ok(Output::Alarm(self.head.is_full)),
+            _ if self.head.restore.is_some() => Err(StoreError::Restoring),
+            Query::Operation(operation) if self.cost(operation) <= QUERY_COST_LIMIT => {
+                return self.read(operation);
+            }
+            Query::Operation(_) | Query::Copy => Ok(Output::Copy(Box::new(self.clone()))),
+            Query::Lease { id, with_keys } => {
+                self.lease_state(*id, *with_keys, time.max(self.head.time))
+            }
+            Query::Leases => {
+                let leases = self.leases.by_id.range(Bound::Unbounded);
+                Ok(Output::Leases(leases.map(|(id, _)| *id).collect()))
+            }
+        })
+    }
+
+    fn chunks(&self) -> Box<dyn Iterator<Item = StoreChunk> + Send> {
+        Box::new(chunks::StoreChunks::new(self.clone()))
+    }
+
+    fn add_chunk(&mut self, chunk: StoreChunk) -> Result<(), &'static str> {
+        self.load(chunk)
+    }
+
+    fn summary(&self) -> Counts {
+        Counts {
+            keys: self.items.len() as u64,
+            bytes: self.bytes(),
+            leases: self.leases.by_id.len() as u64,
+            sessions: self.sessions.by_id.len() as u64,
+            revision: self.head.revision,
+            compacted: self.head.compacted,
+            is_full: self.head.is_full,
+            is_restoring: self.head.restore.is_some(),
+        }
+    }
+
+    fn bytes(&self) -> u64 {
+        self.item_bytes + self.history.bytes()
+    }
+
+    fn next_deadline(&self) -> Option<Time> {
+        let checkpoint = self.head.time.after(CHECKPOINT_INTERVAL);
+        let lease = self.leases.next_deadline().map(|deadline| deadline.min(checkpoint));
+        lease.into_iter().chain(self.sessions.next_deadline()).min()
+    }
+
+    fn command_bytes(command: &Command) -> usize {
+        command.action.bytes()
+    }
+
+    fn describe(command: &Command) -> String {
+        debug::summary(&command.action)
+    }
+
+    fn trace(command: &Command) -> Trace {
+        command.trace
     }
 }

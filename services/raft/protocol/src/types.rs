@@ -1,12 +1,12 @@
-//! Terms, log indexes and the time of the store.
+//! Terms, log indexes and the time of entries.
 
 use std::fmt::{self, Debug, Display};
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A term has at most one leader. 0 before the first election.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Term(pub u64);
 
@@ -17,7 +17,7 @@ impl Debug for Term {
 }
 
 /// The position of an entry in the log, starting at 1. 0 is the position before the first entry.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Index(pub u64);
 
@@ -48,7 +48,7 @@ impl Index {
 }
 
 /// The index and the term of an entry, which identify it in every log (Log Matching).
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EntryId {
     /// The position of the entry in the log.
     pub index: Index,
@@ -62,8 +62,8 @@ impl Debug for EntryId {
     }
 }
 
-/// The store's clock: the milliseconds during which the cluster had a leader.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+/// The clock of the log: the milliseconds during which the cluster had a leader.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Time(pub u64);
 

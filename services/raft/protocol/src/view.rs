@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::leader::Leader;
 use crate::progress::SendMode;
 use crate::store::Counts;
-use crate::{ElectionTimer, Index, MemberRole, Raft, Role, Term};
+use crate::{ElectionTimer, Index, MemberRole, Raft, Role, StateMachine, Term};
 
 /// Silences shorter than this many heartbeats are reported as 0, because heartbeats jitter.
 const MIN_SILENCE: u32 = 2;
@@ -21,7 +21,7 @@ const TAIL_LIMIT: u64 = 12;
 
 /// The observable state of a server. Its serialized form stays equal while nothing happens.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct View {
+pub struct View<Summary = Counts> {
     /// The id of the server.
     pub id: NodeId,
     /// `follower`, `pre_candidate`, `candidate` or `leader`.
@@ -50,8 +50,8 @@ pub struct View {
     pub snapshot: Index,
     /// The size of its log in memory, in bytes.
     pub log_bytes: usize,
-    /// The number and size of the items in its store.
-    pub store: Counts,
+    /// The summary of its state machine.
+    pub store: Summary,
     /// The members of its latest configuration.
     pub members: Vec<MemberView>,
     /// Whether a membership change is in progress.
@@ -124,8 +124,8 @@ pub struct Stats {
     pub pending: [usize; 3],
 }
 
-impl Raft {
-    fn leadership(&self) -> Option<&Leader> {
+impl<S: StateMachine> Raft<S> {
+    fn leadership(&self) -> Option<&Leader<S>> {
         if let Role::Leader(leader) = &self.role { Some(leader) } else { None }
     }
 
@@ -133,7 +133,7 @@ impl Raft {
     pub fn stats(&self) -> Stats {
         let leader = self.leadership();
         let pending_reads = leader.map_or(0, |leader| leader.pending_reads.len());
-        let forwarded = self.forwarded.len() + self.reads.count();
+        let forwarded = self.proposals.len() + self.forwarded.len() + self.reads.count();
         Stats {
             term: self.current_term,
             is_leader: leader.is_some(),
@@ -167,7 +167,7 @@ impl Raft {
         })
     }
 
-    pub(crate) fn build_view(&self, now: Duration) -> View {
+    pub(crate) fn build_view(&self, now: Duration) -> View<S::Summary> {
         let leader = self.leadership();
         let mut members = Vec::new();
         for (id, member) in &self.configuration().members {
@@ -210,7 +210,7 @@ impl Raft {
             applied: self.last_applied,
             snapshot: self.snapshot_index,
             log_bytes: self.log.bytes(),
-            store: self.store.counts(),
+            store: self.state.summary(),
             members,
             change_pending: self.change_pending(),
             ignored: self.ignored,
@@ -230,13 +230,13 @@ impl Raft {
     }
 
     /// Returns an entry of the log in memory, for tests and audits.
-    pub fn entry(&self, index: Index) -> Option<&crate::Entry> {
+    pub fn entry(&self, index: Index) -> Option<&crate::Entry<S>> {
         self.log.get(index).map(|entry| &**entry)
     }
 
-    /// The store after the last applied entry.
-    pub fn store(&self) -> &crate::store::Store {
-        &self.store
+    /// The state machine after the last applied entry.
+    pub fn state(&self) -> &S {
+        &self.state
     }
 }
 
@@ -265,6 +265,7 @@ mod tests {
             entries: Vec::new(),
             leader_commit: commit,
             round: 0,
+            time: crate::Time(0),
         });
         raft.step(now, Input::Message(NodeId(2), heartbeat), &mut Outbox::default());
     }

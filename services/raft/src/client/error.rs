@@ -18,7 +18,7 @@ pub enum Error {
     /// Not executed: the request is malformed, so a retry fails too.
     Invalid(String),
     /// Not executed: a permanent limit is reached. For example, a full store accepts writes again
-    /// only after keys were deleted.
+    /// only after keys were deleted and its alarm was cleared.
     Full(String),
     /// Not executed: the state of the cluster does not allow it. The text has the reason.
     Rejected(String),
@@ -30,10 +30,10 @@ pub enum Error {
     /// The command was executed earlier or never will be, and its response is no longer stored.
     /// Read the state.
     ResponseDiscarded,
-    /// The history before this version was compacted: read all keys, and watch from there.
+    /// The history before this revision was compacted: read all keys, and watch from there.
     Compacted {
-        /// The earliest version that a watch can start from.
-        earliest: u64,
+        /// The earliest revision that can be read, and that a watch can start from.
+        earliest: i64,
     },
 }
 
@@ -60,7 +60,10 @@ impl Error {
             Self::Unknown(_) => "it may have been executed; read the state before a retry",
             Self::NoSession(_) => "open another session, and read what was executed",
             Self::ResponseDiscarded => "read the current state",
-            Self::Compacted { .. } => "read all keys, and watch from that version",
+            Self::Compacted { .. } => "use a later revision",
+            Self::Full(text) if text.contains("database space exceeded") => {
+                "delete keys, `compact` the history, and then run `alarm disarm`"
+            }
             Self::Invalid(_) | Self::Full(_) | Self::Rejected(_) | Self::NoLease(_) => "",
         }
     }
@@ -94,7 +97,7 @@ impl fmt::Display for Error {
             | Self::NoSession(text) => f.write_str(text),
             Self::ResponseDiscarded => write!(f, "the response is no longer stored"),
             Self::Compacted { earliest } => {
-                write!(f, "the history before version {earliest} was compacted")
+                write!(f, "the history before revision {earliest} was compacted")
             }
         }
     }
@@ -144,6 +147,7 @@ pub(crate) fn classify(status: &Status) -> Failure {
             let members = members.filter(|address| is_address(address)).map(String::from);
             Failure::Removed(members.collect())
         }
+        (Code::Unavailable, "UNKNOWN") => Failure::OutcomeUnknown,
         (Code::Unavailable | Code::Aborted, _) => Failure::NotExecuted,
         (Code::ResourceExhausted, _) => {
             match status.get_details_retry_info().and_then(|info| info.retry_delay) {
@@ -164,6 +168,11 @@ pub(crate) fn classify(status: &Status) -> Failure {
                 Some(earliest) => Failure::Permanent(Error::Compacted { earliest }),
                 None => Failure::OutcomeUnknown,
             }
+        }
+        (Code::OutOfRange, "FUTURE_REVISION") => Failure::Permanent(Error::Rejected(text())),
+        // Without a reason, it may be gRPC's error for a response that is too large.
+        (Code::OutOfRange, reason) if !reason.is_empty() => {
+            Failure::Permanent(Error::Invalid(text()))
         }
         (Code::InvalidArgument, _) => Failure::Permanent(Error::Invalid(text())),
         (

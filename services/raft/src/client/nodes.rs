@@ -60,7 +60,7 @@ pub(crate) enum Destination {
 }
 
 /// A selected node.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) address: Arc<str>,
     /// Whether the node should forward the call, because the leader is known but unreachable.

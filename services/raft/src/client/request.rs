@@ -4,120 +4,224 @@
 use std::future::Future;
 
 use chassis::client::channel::Channel;
+use chassis::server::status::status_with_reason;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_client::ClusterServiceClient;
 use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;
-use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
-use tonic::{Response, Status};
+use proto::ensemble::raft::v1::session_service_client::SessionServiceClient;
+use proto::etcdserverpb as etcd;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::cluster_client::ClusterClient;
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::lease_client::LeaseClient;
+use proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use proto::etcdserverpb::request_op::Request as Operation;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Code, Extensions, Status, Streaming};
 
-/// The largest response: a range page of 1 MiB that ends with a large item, or all keys that one
-/// lease deletes.
-const RESPONSE_LIMIT: usize = 64 << 20;
+/// The largest response, as in etcd's client: a range without a limit may have the whole store.
+pub(crate) const RESPONSE_LIMIT: usize = i32::MAX as usize;
 
 /// A request to a node.
 pub trait Request: Clone + Send {
     /// The response.
     type Response: Send;
+
     /// Whether it changes nothing.
-    const IS_READ: bool;
+    fn is_read(&self) -> bool;
 
     /// Sends the request once.
     fn send(
         self,
         channel: Channel,
-    ) -> impl Future<Output = Result<Response<Self::Response>, Status>> + Send;
+        metadata: MetadataMap,
+    ) -> impl Future<Output = Result<Self::Response, Status>> + Send;
 }
 
-/// A request that the leader executes.
+/// A request that needs the leader.
 pub trait LeaderRequest: Request {
     /// Whether executing it twice has the same effect as executing it once.
-    fn is_idempotent(&self) -> bool;
-
-    /// Sets whether a follower forwards the request to the leader or rejects it.
-    fn route(&mut self, route: pb::Route);
+    fn is_idempotent(&self) -> bool {
+        self.is_read()
+    }
 }
 
 /// A request that can belong to a session.
-pub trait Command: LeaderRequest {
-    /// Sets its session and its sequence number.
-    fn set_session_sequence(&mut self, session_sequence: pb::SessionSequence);
+pub trait Command: LeaderRequest {}
+
+/// A command with its place in a session. [`Session`](super::Session) numbers commands itself.
+#[derive(Clone, Debug, PartialEq)]
+pub struct InSession<Q> {
+    /// The command.
+    pub request: Q,
+    /// The id of the session.
+    pub session: u64,
+    /// The number of the command within the session, from 1.
+    pub sequence: u64,
+    /// The client needs no response up to this number any more.
+    pub acknowledged: u64,
 }
 
-pub(crate) fn store(channel: Channel) -> StoreServiceClient<Channel> {
-    StoreServiceClient::new(channel).max_decoding_message_size(RESPONSE_LIMIT)
+impl<Q: Command> Request for InSession<Q> {
+    type Response = Q::Response;
+
+    fn is_read(&self) -> bool {
+        self.request.is_read()
+    }
+
+    async fn send(
+        self,
+        channel: Channel,
+        mut metadata: MetadataMap,
+    ) -> Result<Q::Response, Status> {
+        let value = format!("{}/{}/{}", self.session, self.sequence, self.acknowledged);
+        metadata.insert("ensemble-session", value.parse().expect("digits are valid metadata"));
+        self.request.send(channel, metadata).await
+    }
 }
 
-fn cluster(channel: Channel) -> ClusterServiceClient<Channel> {
-    ClusterServiceClient::new(channel).max_decoding_message_size(RESPONSE_LIMIT)
+impl<Q: Command> LeaderRequest for InSession<Q> {
+    fn is_idempotent(&self) -> bool {
+        true
+    }
 }
 
-fn raft(channel: Channel) -> RaftServiceClient<Channel> {
-    RaftServiceClient::new(channel).max_decoding_message_size(RESPONSE_LIMIT)
+/// Returns the metadata that makes a follower forward a request to the leader, or else reject it.
+pub(crate) fn route(forward: bool) -> MetadataMap {
+    let mut metadata = MetadataMap::new();
+    let route = if forward { "forward" } else { "redirect" };
+    metadata.insert("ensemble-route", MetadataValue::from_static(route));
+    metadata
 }
 
-/// Implements the traits, one line per request: whether it is a read, and for the leader whether it
-/// is idempotent.
+fn with_metadata<M>(message: M, metadata: MetadataMap) -> tonic::Request<M> {
+    tonic::Request::from_parts(metadata, Extensions::new(), message)
+}
+
+/// Implements [`Request`], one line per request. The last column says whether it is a read.
 macro_rules! requests {
-    ($($service:ident.$method:ident($request:ident) -> $response:ident, $is_read:literal
-       $(, $is_idempotent:expr)?;)*) => {$(
-        impl Request for pb::$request {
-            type Response = pb::$response;
-            const IS_READ: bool = $is_read;
+    ($($service:ident.$method:ident($request:ty) -> $response:ty, $is_read:expr;)*) => {$(
+        impl Request for $request {
+            type Response = $response;
 
-            async fn send(self, channel: Channel) -> Result<Response<pb::$response>, Status> {
-                $service(channel).$method(self).await
+            fn is_read(&self) -> bool {
+                let is_read: fn(&Self) -> bool = $is_read;
+                is_read(self)
+            }
+
+            async fn send(
+                self,
+                channel: Channel,
+                metadata: MetadataMap,
+            ) -> Result<$response, Status> {
+                let mut service = $service::new(channel).max_decoding_message_size(RESPONSE_LIMIT);
+                Ok(service.$method(with_metadata(self, metadata)).await?.into_inner())
             }
         }
-
-        $(impl LeaderRequest for pb::$request {
-            fn is_idempotent(&self) -> bool {
-                let is_idempotent: fn(&Self) -> bool = $is_idempotent;
-                is_idempotent(self)
-            }
-
-            fn route(&mut self, route: pb::Route) {
-                self.set_route(route);
-            }
-        })?
     )*};
 }
 
-// A command of a session is executed once. Opening a session twice only leaves an unused session,
-// which expires. Keeping a lease alive and closing a session are idempotent.
 requests! {
-    store.put(PutRequest) -> PutResponse, false, |it| it.session_sequence.is_some();
-    store.delete(DeleteRequest) -> DeleteResponse, false, |it| it.session_sequence.is_some();
-    store.grant_lease(GrantLeaseRequest) -> GrantLeaseResponse, false,
-        |it| it.session_sequence.is_some();
-    store.revoke_lease(RevokeLeaseRequest) -> RevokeLeaseResponse, false,
-        |it| it.session_sequence.is_some();
-    store.keep_lease_alive(KeepLeaseAliveRequest) -> KeepLeaseAliveResponse, false, |_| true;
-    store.open_session(OpenSessionRequest) -> OpenSessionResponse, false, |_| true;
-    store.close_session(CloseSessionRequest) -> CloseSessionResponse, false, |_| true;
-    store.get(GetRequest) -> GetResponse, true, |_| true;
-    store.range(RangeRequest) -> RangeResponse, true, |_| true;
-    store.get_lease(GetLeaseRequest) -> GetLeaseResponse, true, |_| true;
-    cluster.add_member(AddMemberRequest) -> AddMemberResponse, false, |_| false;
-    cluster.promote_member(PromoteMemberRequest) -> PromoteMemberResponse, false, |_| false;
-    cluster.remove_member(RemoveMemberRequest) -> RemoveMemberResponse, false, |_| false;
-    cluster.transfer_leadership(TransferLeadershipRequest) -> TransferLeadershipResponse, false,
+    KvClient.range(etcd::RangeRequest) -> etcd::RangeResponse, |_| true;
+    KvClient.put(etcd::PutRequest) -> etcd::PutResponse, |_| false;
+    KvClient.delete_range(etcd::DeleteRangeRequest) -> etcd::DeleteRangeResponse, |_| false;
+    KvClient.txn(etcd::TxnRequest) -> etcd::TxnResponse, only_reads;
+    KvClient.compact(etcd::CompactionRequest) -> etcd::CompactionResponse, |_| false;
+    LeaseClient.lease_grant(etcd::LeaseGrantRequest) -> etcd::LeaseGrantResponse, |_| false;
+    LeaseClient.lease_revoke(etcd::LeaseRevokeRequest) -> etcd::LeaseRevokeResponse, |_| false;
+    LeaseClient.lease_leases(etcd::LeaseLeasesRequest) -> etcd::LeaseLeasesResponse, |_| true;
+    ClusterClient.member_list(etcd::MemberListRequest) -> etcd::MemberListResponse, |_| true;
+    MaintenanceClient.status(etcd::StatusRequest) -> etcd::StatusResponse, |_| true;
+    MaintenanceClient.alarm(etcd::AlarmRequest) -> etcd::AlarmResponse,
+        |it| it.action() == AlarmAction::Get;
+    SessionServiceClient.open_session(pb::OpenSessionRequest) -> pb::OpenSessionResponse, |_| false;
+    SessionServiceClient.close_session(pb::CloseSessionRequest) -> pb::CloseSessionResponse,
         |_| false;
-    cluster.get_status(GetStatusRequest) -> GetStatusResponse, true;
-    cluster.take_snapshot(TakeSnapshotRequest) -> TakeSnapshotResponse, false;
-    raft.get_leader(GetLeaderRequest) -> GetLeaderResponse, true;
-    raft.suspend(SuspendRequest) -> SuspendResponse, false;
-    raft.get_val(GetValRequest) -> GetValResponse, true;
-    raft.set_val(SetValRequest) -> SetValResponse, false;
+    ClusterServiceClient.add_member(pb::AddMemberRequest) -> pb::AddMemberResponse, |_| false;
+    ClusterServiceClient.promote_member(pb::PromoteMemberRequest) -> pb::PromoteMemberResponse,
+        |_| false;
+    ClusterServiceClient.remove_member(pb::RemoveMemberRequest) -> pb::RemoveMemberResponse,
+        |_| false;
+    ClusterServiceClient.transfer_leadership(pb::TransferLeadershipRequest)
+        -> pb::TransferLeadershipResponse, |_| false;
+    ClusterServiceClient.get_status(pb::GetStatusRequest) -> pb::GetStatusResponse, |_| true;
+    ClusterServiceClient.take_snapshot(pb::TakeSnapshotRequest) -> pb::TakeSnapshotResponse,
+        |_| false;
+    ClusterServiceClient.backup(pb::BackupRequest) -> Streaming<pb::BackupResponse>, |_| true;
+    ClusterServiceClient.restore(pb::RestoreRequest) -> pb::RestoreResponse, |_| false;
+    RaftServiceClient.get_leader(pb::GetLeaderRequest) -> pb::GetLeaderResponse, |_| true;
+    RaftServiceClient.suspend(pb::SuspendRequest) -> pb::SuspendResponse, |_| false;
+    RaftServiceClient.get_val(pb::GetValRequest) -> pb::GetValResponse, |_| true;
+    RaftServiceClient.set_val(pb::SetValRequest) -> pb::SetValResponse, |_| false;
 }
 
-macro_rules! commands {
-    ($($request:ident)*) => {
-        $(impl Command for pb::$request {
-            fn set_session_sequence(&mut self, session_sequence: pb::SessionSequence) {
-                self.session_sequence = Some(session_sequence);
+fn only_reads(txn: &etcd::TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
+        Some(Operation::RequestRange(_)) | None => true,
+        Some(Operation::RequestPut(_) | Operation::RequestDeleteRange(_)) => false,
+        Some(Operation::RequestTxn(nested)) => only_reads(nested),
+    })
+}
+
+/// Each renewal has its own stream, so that it can go to another node than the last one.
+impl Request for etcd::LeaseKeepAliveRequest {
+    type Response = etcd::LeaseKeepAliveResponse;
+
+    fn is_read(&self) -> bool {
+        false
+    }
+
+    async fn send(self, channel: Channel, metadata: MetadataMap) -> Result<Self::Response, Status> {
+        let requests = with_metadata(tokio_stream::once(self), metadata);
+        let mut responses = LeaseClient::new(channel).lease_keep_alive(requests).await?;
+        match responses.get_mut().message().await? {
+            Some(response) if response.ttl > 0 => Ok(response),
+            Some(_) => Err(no_lease(self.id)),
+            None => Err(Status::unknown("the stream ended without a response")),
+        }
+    }
+}
+
+impl Request for etcd::LeaseTimeToLiveRequest {
+    type Response = etcd::LeaseTimeToLiveResponse;
+
+    fn is_read(&self) -> bool {
+        true
+    }
+
+    async fn send(self, channel: Channel, metadata: MetadataMap) -> Result<Self::Response, Status> {
+        let mut service = LeaseClient::new(channel).max_decoding_message_size(RESPONSE_LIMIT);
+        let response = service.lease_time_to_live(with_metadata(self, metadata)).await?;
+        Some(response.into_inner()).filter(|it| it.ttl >= 0).ok_or_else(|| no_lease(self.id))
+    }
+}
+
+/// The error for an unknown lease, which etcd's API reports as a special time to live.
+fn no_lease(id: i64) -> Status {
+    let text = format!("there is no lease {id}; it may have expired");
+    status_with_reason("ensemble.raft", Code::NotFound, "NO_LEASE", &text, None)
+}
+
+macro_rules! leader_requests {
+    (commands: $($command:ty),*; idempotent: $($idempotent:ty),*; others: $($other:ty),*;) => {
+        $(impl LeaderRequest for $command {}
+        impl Command for $command {})*
+        $(impl LeaderRequest for $idempotent {
+            fn is_idempotent(&self) -> bool {
+                true
             }
         })*
+        $(impl LeaderRequest for $other {})*
     };
 }
 
-commands! { PutRequest DeleteRequest GrantLeaseRequest RevokeLeaseRequest }
+// Opening a session twice only leaves an unused session, which expires.
+leader_requests! {
+    commands: etcd::PutRequest, etcd::DeleteRangeRequest, etcd::TxnRequest, etcd::CompactionRequest,
+        etcd::LeaseGrantRequest, etcd::LeaseRevokeRequest, pb::RestoreRequest;
+    idempotent: etcd::LeaseKeepAliveRequest, etcd::AlarmRequest, pb::OpenSessionRequest,
+        pb::CloseSessionRequest;
+    others: etcd::RangeRequest, etcd::LeaseTimeToLiveRequest, etcd::LeaseLeasesRequest,
+        etcd::MemberListRequest, pb::BackupRequest, pb::AddMemberRequest, pb::PromoteMemberRequest,
+        pb::RemoveMemberRequest, pb::TransferLeadershipRequest;
+}

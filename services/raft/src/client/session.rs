@@ -1,13 +1,15 @@
 //! A session numbers its commands, so that a retried command is executed only once (section 6.3 of
 //! Ongaro's dissertation).
 
+use std::time::Duration;
+
 use proto::ensemble::raft::v1 as pb;
 use tokio::time::Instant;
 
 use super::Client;
 use super::error::Error;
 use super::nodes::Destination;
-use super::request::Command;
+use super::request::{Command, InSession};
 
 /// A session, which executes each command at most once even if it is retried.
 ///
@@ -28,13 +30,18 @@ impl Session {
         Self { client, id: None, sequence: 0 }
     }
 
+    /// Sets the time limit of each later command.
+    pub fn set_deadline(&mut self, deadline: Duration) {
+        self.client = self.client.with_deadline(deadline);
+    }
+
     /// Sends a command, and retries it until the leader responds.
     ///
     /// # Errors
     ///
     /// The command was rejected, the session has expired or was closed, or no leader responded
     /// before the deadline.
-    pub async fn send<Q: Command>(&mut self, mut request: Q) -> Result<Q::Response, Error> {
+    pub async fn send<Q: Command>(&mut self, request: Q) -> Result<Q::Response, Error> {
         let deadline = self.client.new_deadline();
         let session = match self.id {
             Some(session) => session,
@@ -43,16 +50,12 @@ impl Session {
         // Earlier commands are not retried any more, even if they have no response.
         let acknowledged = self.sequence;
         self.sequence += 1;
-        request.set_session_sequence(pb::SessionSequence {
-            session,
-            sequence: self.sequence,
-            acknowledged,
-        });
+        let request = InSession { request, session, sequence: self.sequence, acknowledged };
         self.client.call(request, Destination::Leader, deadline).await
     }
 
     async fn open(&mut self, deadline: Instant) -> Result<u64, Error> {
-        let request = pb::OpenSessionRequest::default();
+        let request = pb::OpenSessionRequest {};
         match self.client.call(request, Destination::Leader, deadline).await {
             Ok(pb::OpenSessionResponse { session }) => Ok(*self.id.insert(session)),
             // A retry is safe: at worst an unused session stays open until it expires.
@@ -68,7 +71,7 @@ impl Session {
     /// No leader responded before the deadline.
     pub async fn close(self) -> Result<(), Error> {
         let Some(session) = self.id else { return Ok(()) };
-        match self.client.send(pb::CloseSessionRequest { session, route: 0 }).await {
+        match self.client.send(pb::CloseSessionRequest { session }).await {
             Ok(_) | Err(Error::NoSession(_)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -1,44 +1,60 @@
 //! A watch that continues on another node when its node fails.
+//!
+//! The watch remembers the first revision that it has not received, and starts there on the next
+//! node. Progress requests show that its node is alive. They also move that revision forward, so
+//! that a watch of idle keys survives compactions.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
-use proto::ensemble::raft::v1 as pb;
-use tokio::time::{Instant, timeout, timeout_at};
+use chassis::client::channel::Channel;
+use proto::etcdserverpb::watch_client::WatchClient;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use proto::mvccpb::Event;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::error::{Error, Failure};
 use super::nodes::{Destination, Target};
-use super::request::store;
+use super::request::RESPONSE_LIMIT;
 use super::{CallProgress, Client};
 
-/// Nodes send at least one message every two seconds to each watch.
-const SILENCE_LIMIT: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The watch changes its node after this many progress requests without any response.
+const UNANSWERED_LIMIT: u32 = 5;
 
-/// Every change of the keys with a prefix, in order and exactly once. When its node fails or is
-/// cut off from the leader, the watch continues on another one.
+/// Every change of a range of keys, in order and exactly once. When its node fails or is cut off
+/// from the leader, the watch continues on another one.
 #[derive(Debug)]
 pub struct Watch {
     client: Client,
-    prefix: Bytes,
-    /// The last version that was received. `None` until the first node has set the start.
-    after: Option<u64>,
-    stream: Option<(Streaming<pb::WatchResponse>, Target)>,
+    /// Its `start_revision` is the first revision that was not received.
+    request: WatchCreateRequest,
+    stream: Option<Stream>,
     /// Events that were received and not yet returned.
-    pending: VecDeque<pb::Event>,
+    pending: VecDeque<Event>,
     /// Whether the current node has sent more than its first response.
     made_progress: bool,
 }
 
+/// The watch on one node.
+#[derive(Debug)]
+struct Stream {
+    target: Target,
+    requests: mpsc::Sender<WatchRequest>,
+    responses: Streaming<WatchResponse>,
+    next_progress_request: Instant,
+    /// The number of progress requests since the last response.
+    unanswered: u32,
+}
+
 impl Watch {
-    pub(crate) async fn open(
-        client: Client,
-        prefix: Bytes,
-        after: Option<u64>,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn open(client: Client, request: WatchCreateRequest) -> Result<Self, Error> {
         let pending = VecDeque::new();
-        let mut watch = Self { client, prefix, after, stream: None, pending, made_progress: true };
+        let mut watch = Self { client, request, stream: None, pending, made_progress: true };
         watch.connect().await?;
         Ok(watch)
     }
@@ -47,29 +63,42 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// No node served the watch before the deadline: call again to continue. Or the history was
-    /// compacted while the watch was disconnected: read all keys and open a new watch.
-    pub async fn next(&mut self) -> Result<pb::Event, Error> {
+    /// No node served the watch before the deadline: call again to continue. Or the next change was
+    /// compacted: read all keys and open a new watch.
+    pub async fn next(&mut self) -> Result<Event, Error> {
         loop {
             if let Some(event) = self.pending.pop_front() {
                 return Ok(event);
             }
-            if self.stream.is_none() {
+            self.pending = self.next_response().await?.events.into();
+        }
+    }
+
+    /// Returns the next response as the node has sent it: the events of whole revisions, or none to
+    /// report progress. Use either this or [`Self::next`]. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::next`].
+    pub async fn next_response(&mut self) -> Result<WatchResponse, Error> {
+        loop {
+            let Some(stream) = &mut self.stream else {
                 self.connect().await?;
                 continue;
-            }
-            let (stream, _) = self.stream.as_mut().expect("it was connected");
-            match timeout(SILENCE_LIMIT, stream.message()).await {
+            };
+            match timeout_at(stream.next_progress_request, stream.responses.message()).await {
                 Ok(Ok(Some(response))) => {
+                    stream.unanswered = 0;
                     self.made_progress = true;
-                    self.receive(response);
+                    self.receive(&response)?;
+                    return Ok(response);
                 }
                 Ok(Ok(None)) => self.stream = None,
                 Ok(Err(status)) => self.stream_failed(&status)?,
+                Err(_) if stream.unanswered < UNANSWERED_LIMIT => stream.request_progress(),
                 Err(_) => {
-                    if let Some((_, target)) = self.stream.take() {
-                        self.client.nodes.record_timeout(&target, "it does not serve its watch");
-                    }
+                    self.client.nodes.record_timeout(&stream.target, "it does not serve its watch");
+                    self.stream = None;
                 }
             }
         }
@@ -86,22 +115,14 @@ impl Watch {
         loop {
             let reached = self.client.nodes.reach(Destination::AnyNode, deadline).await;
             let (channel, target) = reached.map_err(|reason| progress.error_with(reason))?;
-            let request = pb::WatchRequest { prefix: self.prefix.clone(), after: self.after };
-            let first = async {
-                let mut stream = store(channel).watch(request).await?.into_inner();
-                let first = stream.message().await?;
-                Ok::<_, Status>((stream, first))
-            };
-            let until = deadline.min(Instant::now() + self.client.options.attempt);
-            match timeout_at(until, first).await {
-                Ok(Ok((stream, Some(first)))) => {
+            let until = deadline.min(Instant::now() + self.client.attempt_limit(&progress));
+            match timeout_at(until, Stream::open(channel, &target, self.request.clone())).await {
+                Ok(Ok((stream, created))) => {
                     self.client.nodes.record_success(&target);
                     self.made_progress = false;
-                    self.stream = Some((stream, target));
-                    self.receive(first);
-                    return Ok(());
+                    self.stream = Some(stream);
+                    return self.receive(&created);
                 }
-                Ok(Ok((_, None))) => progress.reason = "the watch ended at once".into(),
                 Ok(Err(status)) => {
                     permanent_error(self.client.handle_failure(&target, &status, &mut progress))?;
                 }
@@ -116,17 +137,62 @@ impl Watch {
         }
     }
 
-    fn receive(&mut self, response: pb::WatchResponse) {
-        self.pending.extend(response.events);
-        self.after = self.after.max(Some(response.applied));
+    /// Moves the start of the watch behind a response. Fails if the node has ended the watch.
+    fn receive(&mut self, response: &WatchResponse) -> Result<(), Error> {
+        if response.canceled {
+            self.stream = None;
+            return Err(match response.compact_revision {
+                0 => Error::Rejected(response.cancel_reason.clone()),
+                earliest => Error::Compacted { earliest },
+            });
+        }
+        let start = &mut self.request.start_revision;
+        let received = match response.events.last() {
+            // The header may be ahead of the events while the watch catches up.
+            Some(event) => event.kv.as_ref().map(|kv| kv.mod_revision),
+            // The events since the start revision are still to come.
+            None if response.created && *start > 0 => None,
+            None => response.header.as_ref().map(|header| header.revision),
+        };
+        if let Some(received) = received {
+            *start = received.saturating_add(1).max(*start);
+        }
+        Ok(())
     }
 
     /// Handles the error of a stream. Only permanent errors are returned, because another node can
     /// continue the watch otherwise.
     fn stream_failed(&mut self, status: &Status) -> Result<(), Error> {
-        let Some((_, target)) = self.stream.take() else { return Ok(()) };
+        let Some(Stream { target, .. }) = self.stream.take() else { return Ok(()) };
         let mut progress = CallProgress::default();
         permanent_error(self.client.handle_failure(&target, status, &mut progress))
+    }
+}
+
+impl Stream {
+    /// Creates the watch, and returns the node's first response too.
+    async fn open(
+        channel: Channel,
+        target: &Target,
+        request: WatchCreateRequest,
+    ) -> Result<(Self, WatchResponse), Status> {
+        let (requests, receiver) = mpsc::channel(1);
+        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
+        requests.try_send(create).expect("a new channel has room");
+        let mut service = WatchClient::new(channel).max_decoding_message_size(RESPONSE_LIMIT);
+        let mut responses = service.watch(ReceiverStream::new(receiver)).await?.into_inner();
+        let created = responses.message().await?;
+        let created = created.ok_or_else(|| Status::unavailable("the watch ended at once"))?;
+        let (target, next_progress_request) = (target.clone(), Instant::now() + PROGRESS_INTERVAL);
+        Ok((Self { target, requests, responses, next_progress_request, unanswered: 0 }, created))
+    }
+
+    fn request_progress(&mut self) {
+        let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
+        // If this fails, the last request is still waiting, or the responses end too.
+        let _ = self.requests.try_send(WatchRequest { request_union: Some(request) });
+        self.unanswered += 1;
+        self.next_progress_request = Instant::now() + PROGRESS_INTERVAL;
     }
 }
 

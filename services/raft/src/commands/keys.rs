@@ -2,21 +2,29 @@
 
 use std::ffi::OsString;
 
+use bytes::Bytes;
 use clap::{Args, Subcommand};
-use command::bytes::{escape, put, shortened};
-use command::{Colour, Failure, File, Session, Table, paint};
-use pb::condition::Condition;
-use proto::ensemble::raft::v1 as pb;
-use raft_protocol::store::VALUE_LIMIT;
-use serde_json::{Map, Value, json};
+use command::bytes::shortened;
+use command::{Failure, File, Session};
+use prost::Message as _;
+use proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use proto::etcdserverpb::request_op::Request as Operation;
+use proto::etcdserverpb::{self as etcd, RangeRequest, RangeResponse};
+use proto::mvccpb::KeyValue;
+use raft_protocol::store::REQUEST_LIMIT;
+use serde_json::{Value, json};
 
-use super::{failure, send_in_session};
-use crate::client::{Client, Error, deleted};
+use super::items::{print_event, table, to_json};
+use super::leases::lease_id;
+use super::txn::{compare, first_item, operations};
+use super::{CONDITION_FAILED, failure, revision, revision_of, send_in_session};
+use crate::client::{Client, Error, prefix_end};
 
-/// The exit code when a condition does not hold.
-const CONDITION_FAILED: u8 = 3;
-/// The maximum number of items in one page.
-const PAGE_LIMIT: u64 = 10_000;
+/// The number of keys in the first page, which is small because their values may be large.
+const FIRST_PAGE_KEYS: usize = 32;
+const PAGE_KEYS_LIMIT: usize = 10_000;
+/// The size that later pages aim at, and that is printed at once.
+const PAGE_BYTES: usize = 2 << 20;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Keys {
@@ -25,16 +33,16 @@ pub(super) enum Keys {
   ensemble raft put greeting hello
   ensemble raft put picture - < picture.png
   ensemble raft put lock me --if-absent --lease 17
-  ensemble raft put greeting hi --if-version 4")]
+  ensemble raft put greeting hi --if-revision 4")]
     Put {
-        /// The key, 1 to 4,096 bytes
+        /// The key, which is not empty
         key: String,
-        /// The value, at most 1 MiB; `-` reads it from standard input
+        /// The value, at most 1.5 MiB with the key; `-` reads it from standard input
         #[arg(value_name = "VALUE", allow_hyphen_values = true)]
         new: String,
         /// Delete the key when this lease expires or is revoked
-        #[arg(long, value_name = "ID")]
-        lease: Option<u64>,
+        #[arg(long, value_name = "ID", value_parser = lease_id)]
+        lease: Option<i64>,
         #[command(flatten)]
         flags: ConditionFlags,
     },
@@ -42,10 +50,14 @@ pub(super) enum Keys {
     #[command(after_help = "Examples:
   ensemble raft get greeting
   ensemble raft get picture --value > picture.png
+  ensemble raft get greeting --revision 4
   ensemble raft get greeting --stale --json")]
     Get {
         /// The key
         key: String,
+        /// Read the store as it was at this revision [default: now]
+        #[arg(long, value_parser = revision)]
+        revision: Option<i64>,
         /// Accept a stale value, from any node that responds
         #[arg(long)]
         stale: bool,
@@ -54,6 +66,9 @@ pub(super) enum Keys {
     Delete {
         /// The key
         key: String,
+        /// Delete all keys that begin with KEY, if there are any
+        #[arg(long, conflicts_with = "ConditionFlags")]
+        prefix: bool,
         #[command(flatten)]
         flags: ConditionFlags,
     },
@@ -68,7 +83,7 @@ pub(super) enum Keys {
         #[arg(allow_hyphen_values = true)]
         new: String,
     },
-    /// List keys in order
+    /// List keys in order, all at one revision
     #[command(after_help = "Examples:
   ensemble raft range
   ensemble raft range users/ --limit 10
@@ -81,10 +96,13 @@ Long values are shortened, except with --json.")]
         prefix: String,
         /// The maximum number of keys to list
         #[arg(long, value_name = "NUMBER")]
-        limit: Option<u64>,
+        limit: Option<usize>,
         /// Only keys after this one
         #[arg(long, value_name = "KEY")]
         after: Option<String>,
+        /// Read the store as it was at this revision [default: now]
+        #[arg(long, value_parser = revision)]
+        revision: Option<i64>,
         /// Accept stale values, from any node that responds
         #[arg(long)]
         stale: bool,
@@ -100,9 +118,9 @@ Long values are shortened, except with --json.")]
         /// The prefix of the keys [default: all keys]
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
-        /// Begin after this version [default: now]
-        #[arg(long, value_name = "VERSION")]
-        after: Option<u64>,
+        /// Begin after this revision [default: now]
+        #[arg(long, value_name = "REVISION", value_parser = revision)]
+        after: Option<i64>,
         /// Exit after this many changes
         #[arg(long, value_name = "NUMBER")]
         count: Option<u64>,
@@ -116,23 +134,23 @@ pub(super) struct ConditionFlags {
     /// Only if the key does not exist
     #[arg(long)]
     if_absent: bool,
-    /// Only if the key was last set at this version
-    #[arg(long, value_name = "VERSION")]
-    if_version: Option<u64>,
+    /// Only if the key was last set at this revision (its mod_revision)
+    #[arg(long, alias = "if-version", value_name = "REVISION", value_parser = revision)]
+    if_revision: Option<i64>,
     /// Only if the key has this value
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     if_value: Option<String>,
 }
 
 impl ConditionFlags {
-    fn condition(self, session: &Session) -> Result<Option<pb::Condition>, Failure> {
-        let condition = match self {
-            Self { if_absent: true, .. } => Condition::Absent(pb::Empty {}),
-            Self { if_version: Some(version), .. } => Condition::Version(version),
-            Self { if_value: Some(value), .. } => Condition::Value(session.bytes(&value)?.into()),
+    fn comparison(self, session: &Session, key: &Bytes) -> Result<Option<etcd::Compare>, Failure> {
+        let expected = match self {
+            Self { if_absent: true, .. } => TargetUnion::CreateRevision(0),
+            Self { if_revision: Some(revision), .. } => TargetUnion::ModRevision(revision),
+            Self { if_value: Some(value), .. } => TargetUnion::Value(session.bytes(&value)?.into()),
             Self { .. } => return Ok(None),
         };
-        Ok(Some(pb::Condition { condition: Some(condition) }))
+        Ok(Some(compare(key.clone(), CompareResult::Equal, expected)))
     }
 }
 
@@ -140,32 +158,26 @@ impl Keys {
     pub(super) async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
         match self {
             Self::Put { key, new, lease, flags } => {
-                put_if(session, client, &key, &new, lease, flags).await
+                put(session, client, &key, &new, lease, flags).await
             }
             Self::Cas { key, expected, new } => {
-                let flags =
-                    ConditionFlags { if_absent: false, if_version: None, if_value: Some(expected) };
-                put_if(session, client, &key, &new, None, flags).await
+                let if_value = Some(expected);
+                let flags = ConditionFlags { if_absent: false, if_revision: None, if_value };
+                put(session, client, &key, &new, None, flags).await
             }
-            Self::Delete { key, flags } => {
-                let (bytes, condition) = (session.bytes(&key)?.into(), flags.condition(session)?);
-                let request = pb::DeleteRequest { key: bytes, condition, ..<_>::default() };
-                let outcome =
-                    send_in_session(client, request).await.map(deleted).map_err(failure(&key))?;
-                if outcome.done && outcome.previous.is_none() {
-                    session.data(json!({ "done": false, "current": null })).await;
-                    return Err(missing(&key));
-                }
-                print_write(session, &key, "deleted", outcome).await
+            Self::Delete { key, prefix: true, .. } => delete_prefix(session, client, &key).await,
+            Self::Delete { key, prefix: false, flags } => {
+                delete(session, client, &key, flags).await
             }
-            Self::Get { key, stale } => {
-                let bytes = session.bytes(&key)?.into();
-                let request = pb::GetRequest { key: bytes, stale, ..<_>::default() };
-                let response = match stale {
-                    true => client.send_to_any(request).await,
-                    false => client.send(request).await,
+            Self::Get { key, revision, stale } => {
+                let request = RangeRequest {
+                    key: session.bytes(&key)?.into(),
+                    revision: revision.unwrap_or(0),
+                    serializable: stale,
+                    ..<_>::default()
                 };
-                let Some(item) = response.map_err(failure(&key))?.item else {
+                let Some(item) = read(client, request).await.map_err(failure(&key))?.kvs.pop()
+                else {
                     session.data(Value::Null).await;
                     return Err(missing(&key));
                 };
@@ -173,107 +185,193 @@ impl Keys {
                 session.value(item.value, text, json).await;
                 Ok(())
             }
-            Self::Range { prefix, limit, after, stale } => {
-                let prefix = session.bytes(&prefix)?.into();
-                let after = after.map(|after| session.bytes(&after)).transpose()?.map(Into::into);
-                let request = pb::RangeRequest { prefix, after, stale, ..<_>::default() };
-                list(session, client, request, limit).await
+            Self::Range { prefix, limit, after, revision, stale } => {
+                let (mut key, range_end) = prefix_range(session.bytes(&prefix)?);
+                if let Some(after) = after {
+                    key = key.max(successor(&session.bytes(&after)?));
+                }
+                let (revision, serializable) = (revision.unwrap_or(0), stale);
+                let request =
+                    RangeRequest { key, range_end, revision, serializable, ..<_>::default() };
+                list(session, client, request, limit.unwrap_or(usize::MAX)).await
             }
             Self::Watch { prefix, after, count } => {
-                watch(session, client, session.bytes(&prefix)?, after, count).await
+                let (key, range_end) = prefix_range(session.bytes(&prefix)?);
+                let start_revision = after.map_or(0, |after| after.saturating_add(1));
+                let request =
+                    etcd::WatchCreateRequest { key, range_end, start_revision, ..<_>::default() };
+                watch(session, client, request, count).await
             }
         }
     }
 }
 
-async fn put_if(
-    session: &Session,
-    client: &Client,
-    key: &str,
-    new: &str,
-    lease: Option<u64>,
-    flags: ConditionFlags,
-) -> Result<(), Failure> {
-    let (condition, value) = (flags.condition(session)?, value(session, new).await?);
-    let (bytes, value) = (session.bytes(key)?.into(), value.into());
-    let request = pb::PutRequest { key: bytes, value, lease, condition, ..<_>::default() };
-    print_write(session, key, "set", send_in_session(client, request).await.map_err(failure(key))?)
-        .await
+/// The `key` and the `range_end` that select all keys with a prefix, which may be empty.
+pub(super) fn prefix_range(prefix: Vec<u8>) -> (Bytes, Bytes) {
+    let end = prefix_end(&prefix);
+    (if prefix.is_empty() { successor(&prefix) } else { prefix.into() }, end)
 }
 
-/// The bytes of a new value.
-async fn value(session: &Session, argument: &str) -> Result<Vec<u8>, Failure> {
-    let value = match argument {
-        "-" => session.read::<false>(&File::from(OsString::from("-"))).await?,
-        _ => session.bytes(argument)?,
-    };
-    match value.len() {
-        0..=VALUE_LIMIT => Ok(value),
-        _ => Err(Failure::new("the value has more than 1 MiB, which is the limit")),
-    }
+/// The first possible key after this one.
+fn successor(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
 }
 
 fn missing(key: &str) -> Failure {
     Failure::new(format!("{key}: there is no such key"))
 }
 
-/// Prints the outcome of a write.
-async fn print_write(
+async fn put(
     session: &Session,
+    client: &Client,
     key: &str,
-    change: &str,
-    outcome: pb::PutResponse,
+    new: &str,
+    lease: Option<i64>,
+    flags: ConditionFlags,
 ) -> Result<(), Failure> {
-    let pb::PutResponse { done, version, previous, current } = outcome;
-    if done {
-        let before = previous.map(|previous| format!("it was at version {previous}"));
-        let before = before.unwrap_or_else(|| "it is new".into());
-        let text = format!("{key} is {change} at version {version} ({before})");
-        let response = json!({ "done": true, "version": version, "previous": previous });
-        session.respond(text, response).await;
-        return Ok(());
+    let value = match new {
+        "-" => session.read::<false>(&File::from(OsString::from("-"))).await?,
+        _ => session.bytes(new)?,
+    };
+    if key.len() + value.len() > REQUEST_LIMIT {
+        return Err(Failure::new(
+            "the key and the value have more than 1.5 MiB, which is the limit",
+        ));
     }
-    let state = match &current {
-        Some(it) => format!("it has {} at version {}", shortened(&it.value), it.version),
+    let (bytes, value, lease) = (session.bytes(key)?.into(), value.into(), lease.unwrap_or(0));
+    let request = etcd::PutRequest { key: bytes, value, lease, ..<_>::default() };
+    let written = write_if(session, client, key, flags, Operation::RequestPut(request)).await?;
+    print_write(session, key, "set", written).await;
+    Ok(())
+}
+
+async fn delete(
+    session: &Session,
+    client: &Client,
+    key: &str,
+    flags: ConditionFlags,
+) -> Result<(), Failure> {
+    let request = etcd::DeleteRangeRequest { key: session.bytes(key)?.into(), ..<_>::default() };
+    let written =
+        write_if(session, client, key, flags, Operation::RequestDeleteRange(request)).await?;
+    if written.previous.is_none() {
+        session.data(json!({ "done": false, "current": null })).await;
+        return Err(missing(key));
+    }
+    print_write(session, key, "deleted", written).await;
+    Ok(())
+}
+
+async fn delete_prefix(session: &Session, client: &Client, prefix: &str) -> Result<(), Failure> {
+    let (key, range_end) = prefix_range(session.bytes(prefix)?);
+    let request = etcd::DeleteRangeRequest { key, range_end, prev_kv: false };
+    let response = send_in_session(client, request).await.map_err(failure("delete"))?;
+    let (deleted, revision) = (response.deleted, revision_of(response.header));
+    let text = format!("keys deleted: {deleted}; the store is at revision {revision}");
+    session.respond(text, json!({ "done": true, "revision": revision, "deleted": deleted })).await;
+    Ok(())
+}
+
+/// The outcome of a write whose condition held.
+struct Write {
+    revision: i64,
+    /// The revision of the previous write, if the key existed.
+    previous: Option<i64>,
+}
+
+/// Writes one key if the condition holds. Otherwise reports the state of the key, and fails.
+async fn write_if(
+    session: &Session,
+    client: &Client,
+    key: &str,
+    flags: ConditionFlags,
+    write: Operation,
+) -> Result<Write, Failure> {
+    let bytes = Bytes::from(session.bytes(key)?);
+    let read = |keys_only| {
+        Operation::RequestRange(RangeRequest { key: bytes.clone(), keys_only, ..<_>::default() })
+    };
+    let request = etcd::TxnRequest {
+        compare: flags.comparison(session, &bytes)?.into_iter().collect(),
+        // Unlike `prev_kv`, this leaves out the value, which a session may be unable to keep.
+        success: operations([read(true), write]),
+        failure: operations([read(false)]),
+    };
+    let response = send_in_session(client, request).await.map_err(failure(key))?;
+    let item = first_item(&response);
+    if response.succeeded {
+        let previous = item.map(|item| item.mod_revision);
+        return Ok(Write { revision: revision_of(response.header), previous });
+    }
+    let state = match item {
+        Some(it) => format!("it has {} at revision {}", shortened(&it.value), it.mod_revision),
         None => "there is no such key".into(),
     };
-    session.data(json!({ "done": false, "current": current.as_ref().map(to_json) })).await;
+    session.data(json!({ "done": false, "current": item.map(to_json) })).await;
     Err(Failure::new(format!("{key}: the condition does not hold: {state}")).code(CONDITION_FAILED))
+}
+
+async fn print_write(session: &Session, key: &str, change: &str, write: Write) {
+    let Write { revision, previous } = write;
+    let before = previous.map(|previous| format!("it was at revision {previous}"));
+    let before = before.unwrap_or_else(|| "it is new".into());
+    let text = format!("{key} is {change} at revision {revision} ({before})");
+    session
+        .respond(text, json!({ "done": true, "revision": revision, "previous": previous }))
+        .await;
+}
+
+async fn read(client: &Client, mut request: RangeRequest) -> Result<RangeResponse, Error> {
+    if request.serializable {
+        match client.send_to_any(request.clone()).await {
+            // This node may not have the revision yet.
+            Err(Error::Rejected(_)) if request.revision > 0 => request.serializable = false,
+            outcome => return outcome,
+        }
+    }
+    client.send(request).await
 }
 
 /// Prints the keys page by page, so that a large store does not have to fit into memory.
 async fn list(
     session: &Session,
     client: &Client,
-    mut request: pb::RangeRequest,
-    mut remaining: Option<u64>,
+    mut request: RangeRequest,
+    mut remaining: usize,
 ) -> Result<(), Failure> {
+    let (mut items, mut bytes, mut page_keys) = (Vec::<KeyValue>::new(), 0, FIRST_PAGE_KEYS);
     loop {
-        // Without a limit, the node chooses the size of the page.
-        request.limit = remaining.map_or(0, |remaining| remaining.min(PAGE_LIMIT) as u32);
-        let page = match (remaining, request.stale) {
-            (Some(0), _) => Ok(<_>::default()),
-            (_, true) => client.send_to_any(request.clone()).await,
-            (_, false) => client.send(request.clone()).await,
-        };
-        let pb::RangeResponse { items, more, .. } = page.map_err(failure("range"))?;
-        session.respond(table(&items), items.iter().map(to_json).collect::<Value>()).await;
-        remaining = remaining.map(|remaining| remaining.saturating_sub(items.len() as u64));
-        request.after = match items.last() {
-            Some(last) if more && remaining != Some(0) => Some(last.key.clone()),
-            _ => return Ok(()),
-        };
+        // To the store, 0 means no limit.
+        request.limit = page_keys.min(remaining).max(1) as i64;
+        let mut page = read(client, request.clone()).await.map_err(failure("range"))?;
+        if request.revision == 0 {
+            request.revision = revision_of(page.header);
+        }
+        page.kvs.truncate(remaining);
+        remaining -= page.kvs.len();
+        let next = page.kvs.last().filter(|_| page.more && remaining > 0);
+        let next = next.map(|last| successor(&last.key));
+        let page_bytes = page.encoded_len().max(1);
+        page_keys = (page_keys * PAGE_BYTES / page_bytes).clamp(1, 8 * page_keys);
+        page_keys = page_keys.min(PAGE_KEYS_LIMIT);
+        bytes += page_bytes;
+        items.append(&mut page.kvs);
+        if next.is_none() || bytes >= PAGE_BYTES {
+            session.respond(table(&items), items.iter().map(to_json).collect::<Value>()).await;
+            (items, bytes) = (Vec::new(), 0);
+        }
+        let Some(next) = next else { return Ok(()) };
+        request.key = next;
     }
 }
 
 async fn watch(
     session: &Session,
     client: &Client,
-    prefix: Vec<u8>,
-    after: Option<u64>,
+    request: etcd::WatchCreateRequest,
     count: Option<u64>,
 ) -> Result<(), Failure> {
-    let mut watch = client.watch(prefix, after).await.map_err(failure("watch"))?;
+    let mut watch = client.watch(request).await.map_err(failure("watch"))?;
     session.progress("watching for changes").await;
     let mut remaining = count;
     while remaining != Some(0) {
@@ -286,49 +384,13 @@ async fn watch(
             Err(error @ Error::Unavailable(_)) => {
                 session.progress(format!("watch: {error}; retrying")).await;
             }
+            Err(error @ Error::Compacted { earliest }) => {
+                let remedy =
+                    format!("`range --revision {earliest}`, then `watch --after {earliest}`");
+                return Err(failure("watch")(error).remedy(remedy));
+            }
             Err(error) => return Err(failure("watch")(error)),
         }
     }
     Ok(())
-}
-
-async fn print_event(session: &Session, event: pb::Event) {
-    let item = event.item.unwrap_or_default();
-    let (kind, colour) = match (event.deleted, event.expired) {
-        (false, _) => ("set", Colour::Green),
-        (true, false) => ("deleted", Colour::Red),
-        (true, true) => ("expired", Colour::Yellow),
-    };
-    let mut text = format!("{} {} {}", event.version, paint(colour, kind), escape(&item.key));
-    let mut json = to_json(&item);
-    if event.deleted {
-        let mut object = Map::new();
-        put(&mut object, "key", &item.key);
-        json = object.into();
-    } else {
-        text = format!("{text} {}", shortened(&item.value));
-    }
-    json["version"] = event.version.into();
-    json["event"] = kind.into();
-    session.respond(text, json).await;
-}
-
-fn table(items: &[pb::Item]) -> Table {
-    let mut table = Table::new(["KEY", "VERSION", "CREATED", "LEASE", "VALUE"]);
-    for pb::Item { key, value, version, created, lease } in items {
-        let lease = lease.map_or_else(|| "-".to_owned(), |lease| lease.to_string());
-        let value = shortened(value);
-        table.row([escape(key).into(), version.into(), created.into(), lease.into(), value.into()]);
-    }
-    table
-}
-
-fn to_json(item: &pb::Item) -> Value {
-    let mut object = Map::new();
-    put(&mut object, "key", &item.key);
-    put(&mut object, "value", &item.value);
-    object.insert("version".into(), item.version.into());
-    object.insert("created".into(), item.created.into());
-    object.insert("lease".into(), item.lease.into());
-    object.into()
 }

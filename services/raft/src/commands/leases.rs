@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use command::{Failure, Session};
-use proto::ensemble::raft::v1 as pb;
+use command::{Failure, Session, Table};
+use proto::etcdserverpb as etcd;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use super::{failure, seconds, send_in_session};
+use super::{failure, revision_of, send_in_session};
 use crate::client::{Client, Error};
 
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = "Keys that are put with a lease are deleted when it ends.
+#[command(after_help = "Keys that are put with a lease are deleted when it ends. The id of a
+lease is decimal, or hexadecimal after 0x as etcdctl prints it.
 
 Examples:
   ensemble raft lease grant 30
@@ -23,14 +24,15 @@ Examples:
 pub(super) enum Leases {
     /// Start a lease
     Grant {
-        /// Its time to live, 0.1 to 86,400
-        #[arg(value_parser = seconds)]
-        seconds: f64,
+        /// Its time to live, in whole seconds
+        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+        seconds: u32,
     },
     /// Renew a lease until Ctrl-C; exit with 1 if it expires or is revoked
     Keep {
         /// The lease
-        id: u64,
+        #[arg(value_parser = lease_id)]
+        id: i64,
         /// Renew it once and return
         #[arg(long)]
         once: bool,
@@ -38,78 +40,102 @@ pub(super) enum Leases {
     /// Revoke a lease and delete its keys
     Revoke {
         /// The lease
-        id: u64,
+        #[arg(value_parser = lease_id)]
+        id: i64,
     },
     /// Show the remaining time of a lease
     Show {
         /// The lease
-        id: u64,
+        #[arg(value_parser = lease_id)]
+        id: i64,
     },
+    /// List the ids of all leases
+    List,
 }
 
 impl Leases {
     pub(super) async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
         match self {
             Self::Grant { seconds } => {
-                let ttl_ms = Duration::from_secs_f64(seconds).as_micros().div_ceil(1000) as u64;
-                let request = pb::GrantLeaseRequest { ttl_ms, ..<_>::default() };
+                let request = etcd::LeaseGrantRequest { ttl: seconds.into(), id: 0 };
                 let granted = send_in_session(client, request).await.map_err(failure("grant"))?;
-                print_lease(session, granted.lease, granted.ttl_ms).await;
+                print_lease(session, granted.id, granted.ttl).await;
             }
             Self::Keep { id, once } => {
-                let ttl_ms = renew(client, id).await.map_err(failure("keep"))?;
+                let request = etcd::LeaseKeepAliveRequest { id };
+                let ttl = client.send(request).await.map_err(failure("keep"))?.ttl;
                 if once {
-                    print_lease(session, id, ttl_ms).await;
+                    print_lease(session, id, ttl).await;
                     return Ok(());
                 }
-                let response = json!({ "id": id, "ttl_ms": ttl_ms });
+                let response = json!({ "id": id, "ttl_ms": ttl * 1000 });
                 session.respond(format!("lease {id} is kept alive"), response).await;
-                keep_alive(client, id, Duration::from_millis(ttl_ms)).await;
+                keep_alive(client, id, Duration::from_secs(ttl.unsigned_abs()), drop).await;
                 return Err(Failure::new(format!("lease {id} has ended")));
             }
             Self::Revoke { id } => {
-                let request = pb::RevokeLeaseRequest { lease: id, ..<_>::default() };
-                let keys = send_in_session(client, request).await.map_err(failure("revoke"))?.keys;
-                let text = format!("lease {id} has ended; keys deleted: {keys}");
-                session.respond(text, json!({ "done": true, "keys": keys })).await;
+                let request = etcd::LeaseRevokeRequest { id };
+                let revoked = send_in_session(client, request).await.map_err(failure("revoke"))?;
+                let response = json!({ "done": true, "revision": revision_of(revoked.header) });
+                session.respond(format!("lease {id} has ended"), response).await;
             }
             Self::Show { id } => {
-                let request = pb::GetLeaseRequest { lease: id, ..<_>::default() };
+                let request = etcd::LeaseTimeToLiveRequest { id, keys: true };
                 let lease = client.send(request).await.map_err(failure("show"))?;
-                let pb::GetLeaseResponse { ttl_ms, left_ms, keys } = lease;
-                let [left, ttl] = [left_ms, ttl_ms].map(|ms| ms as f64 / 1e3);
+                let (left, ttl, keys) = (lease.ttl, lease.granted_ttl, lease.keys.len());
                 let text = format!("lease {id}: {left} of {ttl} s left; keys: {keys}");
-                let response = json!({ "ttl_ms": ttl_ms, "left_ms": left_ms, "keys": keys });
-                session.respond(text, response).await;
+                let json = json!({ "ttl_ms": ttl * 1000, "left_ms": left * 1000, "keys": keys });
+                session.respond(text, json).await;
+            }
+            Self::List => {
+                let list = client.send(etcd::LeaseLeasesRequest {}).await;
+                let (mut table, mut json) = (Table::new(["LEASE", "HEX"]), Vec::new());
+                for etcd::LeaseStatus { id } in list.map_err(failure("list"))?.leases {
+                    table.row([id.into(), format!("{id:#x}").into()]);
+                    json.push(json!({ "id": id }));
+                }
+                session.respond(table, json).await;
             }
         }
         Ok(())
     }
 }
 
-async fn print_lease(session: &Session, id: u64, ttl_ms: u64) {
-    let text = format!("lease {id} ends in {} s", ttl_ms as f64 / 1e3);
-    session.respond(text, json!({ "id": id, "ttl_ms": ttl_ms })).await;
+/// Parses the id of a lease.
+pub(super) fn lease_id(argument: &str) -> Result<i64, &'static str> {
+    let id = match argument.strip_prefix("0x") {
+        Some(digits) => u64::from_str_radix(digits, 16).map(u64::cast_signed),
+        None => argument.parse(),
+    };
+    id.ok().filter(|id| *id != 0).ok_or("use the id that `lease grant` has printed")
 }
 
-/// Renews a lease, and returns its time to live in milliseconds.
-async fn renew(client: &Client, lease: u64) -> Result<u64, Error> {
-    let request = pb::KeepLeaseAliveRequest { lease, ..<_>::default() };
-    Ok(client.send(request).await?.ttl_ms)
+async fn print_lease(session: &Session, id: i64, ttl: i64) {
+    let text = format!("lease {id} ends in {ttl} s");
+    session.respond(text, json!({ "id": id, "ttl_ms": ttl * 1000 })).await;
 }
 
-/// Renews a lease until it has expired or was revoked.
-async fn keep_alive(client: &Client, lease: u64, ttl: Duration) {
-    let client = client.with_deadline(ttl * 2 / 3);
-    let mut next = Instant::now() + ttl / 3;
+/// Renews a lease until it has expired or was revoked. Reports when each acknowledged renewal was
+/// sent, because the lease lasts for `ttl` from then at least.
+pub(super) async fn keep_alive(
+    client: &Client,
+    id: i64,
+    ttl: Duration,
+    mut renewed: impl FnMut(Instant),
+) {
+    let interval = ttl / 4;
+    let client = client.with_deadline(ttl / 2);
     loop {
-        sleep_until(next).await;
-        next = Instant::now() + ttl / 3;
-        match renew(&client, lease).await {
-            Ok(_) => (),
+        let sent = Instant::now();
+        let next = match client.send(etcd::LeaseKeepAliveRequest { id }).await {
+            Ok(_) => {
+                renewed(sent);
+                sent + interval
+            }
             Err(Error::NoLease(_)) => return,
             // The lease may still exist, because the store's clock stops while there is no leader.
-            Err(_) => next = Instant::now() + RETRY_DELAY,
-        }
+            Err(_) => Instant::now() + RETRY_DELAY,
+        };
+        sleep_until(next).await;
     }
 }

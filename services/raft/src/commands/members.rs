@@ -21,7 +21,7 @@ pub(super) enum Members {
     ///
     /// The node must already run and respond at the address.
     Add {
-        /// Its id, which no member has had before
+        /// Its id, which no other member has
         id: u64,
         /// Where it listens, as HOST:PORT
         address: String,
@@ -49,15 +49,15 @@ impl Members {
             Self::List => return list(session, client).await,
             Self::Add { id, address, learner } => {
                 let text = format!("node {id} is a member at {address}");
-                let request = pb::AddMemberRequest { id, address, learner, route: 0 };
+                let request = pb::AddMemberRequest { id, address, learner };
                 (id, client.send(request).await.map(drop), text)
             }
             Self::Promote { id } => {
-                let result = client.send(pb::PromoteMemberRequest { id, route: 0 }).await.map(drop);
+                let result = client.send(pb::PromoteMemberRequest { id }).await.map(drop);
                 (id, result, format!("node {id} votes"))
             }
             Self::Remove { id } => {
-                let result = client.send(pb::RemoveMemberRequest { id, route: 0 }).await.map(drop);
+                let result = client.send(pb::RemoveMemberRequest { id }).await.map(drop);
                 (id, result, format!("node {id} is removed"))
             }
         };

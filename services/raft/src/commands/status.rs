@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use command::{Cell, Colour, Failure, Session, Table};
+use command::bytes::escape;
+use command::{Cell, Colour, Failure, Session, Table, paint};
 use proto::ensemble::raft::v1 as pb;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 use tokio::task::JoinSet;
 
+use super::maintenance::NO_SPACE;
 use crate::client::Client;
 
 /// How long a node may take to respond, without `--timeout`.
@@ -133,6 +135,10 @@ fn serialize_status<S: Serializer>(
             "sessions": status.sessions,
             "members": members_of(status),
             "change_pending": status.change_pending,
+            "revision": status.revision,
+            "compacted": status.compacted,
+            "is_full": status.is_full,
+            "problem": Some(&status.problem).filter(|problem| !problem.is_empty()),
         })
     });
     json.serialize(serializer)
@@ -162,7 +168,8 @@ impl Row {
 
 fn table(rows: &[Row]) -> String {
     let mut table = Table::new([
-        "NODE", "ADDRESS", "ROLE", "TERM", "LAST", "COMMIT", "APPLIED", "SNAPSHOT", "KEYS",
+        "NODE", "ADDRESS", "ROLE", "TERM", "LAST", "COMMIT", "APPLIED", "SNAPSHOT", "REVISION",
+        "KEYS",
     ]);
     for Row { node, address, status, error, .. } in rows {
         let node = node.map_or_else(|| "-".into(), |id| id.to_string());
@@ -176,6 +183,7 @@ fn table(rows: &[Row]) -> String {
                 status.commit.into(),
                 status.applied.into(),
                 status.snapshot.into(),
+                status.revision.into(),
                 status.keys.into(),
             ]),
             None => {
@@ -191,7 +199,16 @@ fn table(rows: &[Row]) -> String {
         Some(leader) if leader.role == "leader" => "",
         _ => "\nthere is no leader",
     };
-    format!("{table}{note}")
+    let mut text = format!("{table}{note}");
+    if latest(rows).is_some_and(|status| status.is_full) {
+        text += &format!("\n{}", paint(Colour::Red, NO_SPACE));
+    }
+    for status in rows.iter().filter_map(|row| row.status.as_ref()) {
+        if !status.problem.is_empty() {
+            text += &format!("\nnode {}: {}", status.id, escape(status.problem.as_bytes()));
+        }
+    }
+    text
 }
 
 fn role_cell(name: &str) -> Cell {

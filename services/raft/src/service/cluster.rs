@@ -9,18 +9,19 @@ use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_client::ClusterServiceClient;
 use proto::ensemble::raft::v1::cluster_service_server::ClusterService;
 use protocol::NodeId;
-use raft_protocol::{ConfChange, Member, MemberRole, MemberView, Request, Route, View};
+use raft_protocol::{ConfChange, Member, MemberRole, MemberView, Request, View};
 use tonic::{Code, Response, Status};
 
 use super::error::status_with_reason;
-use super::{Service, route};
+use super::store::{CallOptions, Routing};
+use super::{ResponseStream, Service};
 use crate::wire;
 
 /// How long a node may take to respond before it is added.
 const NEW_MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Service {
-    fn status(&self, view: View) -> pb::GetStatusResponse {
+    fn describe(&self, view: View) -> pb::GetStatusResponse {
         pb::GetStatusResponse {
             id: view.id.0,
             cluster: self.0.node.owner.cluster.clone(),
@@ -39,6 +40,13 @@ impl Service {
             sessions: view.store.sessions,
             members: view.members.into_iter().map(member_status).collect(),
             change_pending: view.change_pending,
+            revision: view.store.revision,
+            compacted: view.store.compacted,
+            is_full: view.store.is_full,
+            problem: match view.store.is_restoring {
+                true => "a restore is running or was interrupted; if so, run it again".to_owned(),
+                false => self.problem(),
+            },
         }
     }
 
@@ -50,8 +58,7 @@ impl Service {
             Err(status_with_reason(Code::FailedPrecondition, "WRONG_NODE", message, []))
         };
         let request = async {
-            let connector = self.0.transport.connector();
-            let channel = connector.connect(address, NEW_MEMBER_TIMEOUT).await?;
+            let channel = self.0.connector.connect(address, NEW_MEMBER_TIMEOUT).await?;
             let response =
                 ClusterServiceClient::new(channel).get_status(pb::GetStatusRequest {}).await;
             response.map_err(|status| anyhow!("{address}: {}", reason(&status)))
@@ -91,19 +98,20 @@ fn member_status(view: MemberView) -> pb::MemberStatus {
 
 #[tonic::async_trait]
 impl ClusterService for Service {
+    type BackupStream = ResponseStream<pb::BackupResponse>;
+
     async fn get_status(
         &self,
         _: tonic::Request<pb::GetStatusRequest>,
     ) -> Result<Response<pb::GetStatusResponse>, Status> {
-        Ok(Response::new(self.status(self.view().await?)))
+        Ok(Response::new(self.describe(self.view().await?)))
     }
 
     async fn add_member(
         &self,
         request: tonic::Request<pb::AddMemberRequest>,
     ) -> Result<Response<pb::AddMemberResponse>, Status> {
-        let request = request.into_inner();
-        let route_to = route(request.route());
+        let (routing, request) = (Routing::of(request.metadata())?, request.into_inner());
         let address = wire::entry::address(&request.address)?;
         if !is_address(&address) {
             let problem = format!("{address}: not a host and port, such as 127.0.0.1:50076");
@@ -111,7 +119,7 @@ impl ClusterService for Service {
         }
         self.check_new_member(request.id, &address).await?;
         let role = if request.learner { MemberRole::Learner } else { MemberRole::Joining };
-        self.change_cluster(ConfChange::Add(NodeId(request.id), address, role), route_to).await?;
+        self.change_cluster(ConfChange::Add(NodeId(request.id), address, role), routing).await?;
         Ok(Response::new(pb::AddMemberResponse {}))
     }
 
@@ -119,9 +127,8 @@ impl ClusterService for Service {
         &self,
         request: tonic::Request<pb::PromoteMemberRequest>,
     ) -> Result<Response<pb::PromoteMemberResponse>, Status> {
-        let request = request.get_ref();
-        self.change_cluster(ConfChange::Promote(NodeId(request.id)), route(request.route()))
-            .await?;
+        let (routing, request) = (Routing::of(request.metadata())?, request.get_ref());
+        self.change_cluster(ConfChange::Promote(NodeId(request.id)), routing).await?;
         Ok(Response::new(pb::PromoteMemberResponse {}))
     }
 
@@ -129,8 +136,8 @@ impl ClusterService for Service {
         &self,
         request: tonic::Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
-        let request = request.get_ref();
-        self.change_cluster(ConfChange::Remove(NodeId(request.id)), route(request.route())).await?;
+        let (routing, request) = (Routing::of(request.metadata())?, request.get_ref());
+        self.change_cluster(ConfChange::Remove(NodeId(request.id)), routing).await?;
         Ok(Response::new(pb::RemoveMemberResponse {}))
     }
 
@@ -138,9 +145,9 @@ impl ClusterService for Service {
         &self,
         request: tonic::Request<pb::TransferLeadershipRequest>,
     ) -> Result<Response<pb::TransferLeadershipResponse>, Status> {
-        let request = request.get_ref();
+        let (routing, request) = (Routing::of(request.metadata())?, request.get_ref());
         let successor = request.to.map(NodeId);
-        self.change_cluster(ConfChange::Transfer(successor), route(request.route())).await?;
+        self.change_cluster(ConfChange::Transfer(successor), routing).await?;
         let leader = successor.or(self.view().await?.leader);
         // Not "unavailable", because clients would retry the transfer.
         let leader = leader.ok_or_else(|| Status::unknown("the new leader is not known yet"))?;
@@ -151,10 +158,26 @@ impl ClusterService for Service {
         &self,
         _: tonic::Request<pb::TakeSnapshotRequest>,
     ) -> Result<Response<pb::TakeSnapshotResponse>, Status> {
-        self.submit(Route::Redirect, Request::Compact).await?;
+        self.submit(Routing::Redirect, |id, _| Request::Compact(id)).await?;
         let last = self.view().await?.snapshot;
         let written = self.0.node.storage.snapshot_written(last).await;
         written.map_err(|error| Status::internal(format!("{error:#}")))?;
         Ok(Response::new(pb::TakeSnapshotResponse { last_index: last.0 }))
+    }
+
+    async fn backup(
+        &self,
+        request: tonic::Request<pb::BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        let routing = Some(Routing::of(request.metadata())?).filter(|_| !request.get_ref().stale);
+        self.stream_backup(routing).await.map(Response::new)
+    }
+
+    async fn restore(
+        &self,
+        request: tonic::Request<pb::RestoreRequest>,
+    ) -> Result<Response<pb::RestoreResponse>, Status> {
+        let options = CallOptions::of(request.metadata())?;
+        self.restore_step(request.into_inner(), options).await.map(Response::new)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::server::status::{self, exhausted, invalid};
+use chassis::server::status::{self, exhausted};
 use protocol::NodeId;
 use raft_protocol::{Error, Route};
 use tonic::{Code, Status};
@@ -33,10 +33,10 @@ impl Service {
     /// Returns UNAVAILABLE with the reason REMOVED and the addresses of the members, if this node
     /// was removed from the cluster. It still serves requests while it hears from a leader.
     pub(super) fn removal_status(&self) -> Option<Status> {
-        if *self.0.has_leader.borrow() {
+        if self.has_leader() {
             return None;
         }
-        let members = self.0.transport.members_without_me()?.join(",");
+        let members = self.0.membership.members_without_me()?.join(",");
         let message = format!(
             "node {} was removed from the cluster; nothing was done, try one of {members}",
             self.0.node.id.0
@@ -50,15 +50,7 @@ impl Service {
         };
         match error {
             Error::NotLeader(hint) => self.not_leader(hint, route),
-            Error::Busy => {
-                exhausted("too many requests are waiting; nothing was done, retry soon", BUSY_DELAY)
-            }
-            Error::Full => status_with_reason(
-                Code::ResourceExhausted,
-                "FULL",
-                "the store is full; nothing was done: delete keys, or raise RAFT_STORE_MIB".into(),
-                [],
-            ),
+            Error::Busy => exhausted("etcdserver: too many requests", BUSY_DELAY),
             Error::TransferInProgress => status_with_reason(
                 Code::Unavailable,
                 "TRANSFER_IN_PROGRESS",
@@ -66,17 +58,15 @@ impl Service {
                 [],
             ),
             Error::Overwritten => status_with_reason(
-                Code::Aborted,
+                Code::Unavailable,
                 "OVERWRITTEN",
                 "a new leader has replaced the entry; nothing was done, retry".into(),
                 [],
             ),
-            Error::Unknown => status_with_reason(
-                Code::Unknown,
-                "UNKNOWN",
-                "the leader changed; the request may have been executed".into(),
-                [],
-            ),
+            Error::Unknown => {
+                let message = "etcdserver: request timed out".into();
+                status_with_reason(Code::Unavailable, "UNKNOWN", message, [])
+            }
             Error::ChangePending => precondition(
                 "CHANGE_PENDING",
                 "another membership change is in progress; nothing was done, retry when it has \
@@ -105,27 +95,32 @@ impl Service {
                 "TOO_MANY_MEMBERS",
                 format!("a cluster has at most {} members", raft_protocol::MEMBERS_LIMIT),
             ),
-            Error::Invalid(field, problem) => invalid(field, problem),
         }
     }
 
     fn not_leader(&self, hint: Option<NodeId>, route: Route) -> Status {
-        let address = hint.and_then(|leader| self.0.transport.address(leader));
-        let mut metadata = Vec::new();
-        if let Some(leader) = hint {
-            metadata.push(("leader_id", leader.0.to_string()));
-        }
-        let message = match &address {
-            Some(address) => {
+        let address = hint.and_then(|leader| self.address(leader));
+        let id = hint.map(|leader| ("leader_id", leader.0.to_string()));
+        let metadata = id.into_iter().chain(address.clone().map(|it| ("leader_address", it)));
+        let message = match (route, address) {
+            (Route::Forward, _) => return no_leader(metadata),
+            (Route::Redirect, Some(address)) => {
                 format!("this node is not the leader; nothing was done, try {address}")
             }
-            None => "there is no leader at the moment; nothing was done, retry".to_owned(),
+            (Route::Redirect, None) => {
+                "there is no leader at the moment; nothing was done, retry".to_owned()
+            }
         };
-        metadata.extend(address.map(|address| ("leader_address", address)));
-        let code = match route {
-            Route::Redirect => Code::FailedPrecondition,
-            Route::Forward => Code::Unavailable,
-        };
-        status_with_reason(code, "NOT_LEADER", message, metadata)
+        status_with_reason(Code::FailedPrecondition, "NOT_LEADER", message, metadata)
     }
+
+    pub(super) fn address(&self, node: NodeId) -> Option<String> {
+        let own = (node == self.0.node.id).then(|| self.0.node.address.clone());
+        own.or_else(|| self.0.peers.address(node))
+    }
+}
+
+/// etcd's error for a request that was not executed, because the node has no leader.
+pub(super) fn no_leader(metadata: impl IntoIterator<Item = (&'static str, String)>) -> Status {
+    status_with_reason(Code::Unavailable, "NOT_LEADER", "etcdserver: no leader".into(), metadata)
 }

@@ -15,7 +15,7 @@ pub(crate) struct Metrics {
     sync_duration: Histogram<f64>,
 }
 
-pub(crate) const GAUGES: [Metric<View>; 11] = [
+pub(crate) const GAUGES: [Metric<View>; 13] = [
     ("ensemble.raft.term", "The current term.", |view| view.term.0),
     ("ensemble.raft.is_leader", "1 if the node is the leader, else 0.", |view| {
         u64::from(view.leader == Some(view.id))
@@ -28,7 +28,11 @@ pub(crate) const GAUGES: [Metric<View>; 11] = [
     ("ensemble.raft.log.snapshot", "The last entry of the snapshot.", |view| view.snapshot.0),
     ("ensemble.raft.log.size", "Bytes of the log in memory.", |view| view.log_bytes as u64),
     ("ensemble.raft.store.keys", "Keys.", |view| view.store.keys),
-    ("ensemble.raft.store.size", "Bytes of keys and values.", |view| view.store.bytes),
+    ("ensemble.raft.store.size", "Bytes of keys, values and history.", |view| view.store.bytes),
+    ("ensemble.raft.store.revision", "The revision.", |view| view.store.revision.cast_unsigned()),
+    ("ensemble.raft.store.is_full", "1 during the alarm NOSPACE, else 0.", |view| {
+        u64::from(view.store.is_full)
+    }),
     ("ensemble.raft.store.leases", "Leases.", |view| view.store.leases),
     ("ensemble.raft.store.sessions", "Sessions.", |view| view.store.sessions),
 ];
@@ -55,7 +59,6 @@ impl Metrics {
         let reason = match error {
             Error::NotLeader(_) => "not_leader",
             Error::Busy => "busy",
-            Error::Full => "full",
             Error::TransferInProgress => "transfer_in_progress",
             Error::Overwritten => "overwritten",
             Error::Unknown => "unknown",
@@ -66,7 +69,6 @@ impl Metrics {
             | Error::LastVoter
             | Error::NoTransferTarget
             | Error::TooManyMembers => "change",
-            Error::Invalid(..) => "invalid",
         };
         self.failed_requests.add(1, &[KeyValue::new("reason", reason)]);
     }

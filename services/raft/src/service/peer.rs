@@ -1,31 +1,44 @@
-//! `PeerService`: the message streams between members, and the RPCs of the paper as unary calls.
+//! `PeerService`: the two RPCs of the paper as unary calls, as the course document asks for them.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
-use chassis::server::status::FieldError;
 use proto::ensemble::raft::v1 as pb;
-use proto::ensemble::raft::v1::link_request::Message as Wire;
 use proto::ensemble::raft::v1::peer_service_server::PeerService;
 use protocol::{Input, NodeId};
-use tonic::{Code, Request, Response, Status, Streaming};
-use tracing::{debug, warn};
+use raft_protocol::Message;
+use tokio::sync::oneshot;
+use tonic::{Code, Request, Response, Status};
 
 use super::error::status_with_reason;
-use super::transport::{PeerTransport, RpcKind};
-use super::{Service, unexpected_response};
+use super::{Service, lock, unexpected_response};
 use crate::wire;
 
 /// How long the protocol may take to respond to `RequestVote` or `AppendEntries`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-struct IncomingLink<'a> {
-    transport: &'a PeerTransport,
-    from: NodeId,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum RpcKind {
+    RequestVote,
+    AppendEntries,
 }
 
-impl Drop for IncomingLink<'_> {
-    fn drop(&mut self) {
-        self.transport.remove_incoming_link(self.from);
+/// The pending calls, by the member in whose name they were made.
+#[derive(Default)]
+pub(super) struct UnaryCallers(Mutex<BTreeMap<(NodeId, RpcKind), oneshot::Sender<Message>>>);
+
+impl UnaryCallers {
+    /// Passes a message to the call that waits for it. Returns false if there is none.
+    pub(super) fn respond(&self, to: NodeId, message: &Message) -> bool {
+        let kind = if let Message::RequestVoteResponse(_) = message {
+            RpcKind::RequestVote
+        } else if let Message::AppendEntriesResponse(_) = message {
+            RpcKind::AppendEntries
+        } else {
+            return false;
+        };
+        lock(&self.0).remove(&(to, kind)).is_some_and(|caller| caller.send(message.clone()).is_ok())
     }
 }
 
@@ -33,52 +46,22 @@ impl Service {
     /// Passes a member's message to the protocol, and waits for the response to that member.
     async fn call_protocol(
         &self,
-        from: u64,
-        message: Wire,
+        from: NodeId,
+        message: Message,
         kind: RpcKind,
-    ) -> Result<Option<Wire>, Status> {
-        let from = NodeId(from);
-        let message = wire::decode(pb::LinkRequest { message: Some(message) }, from)?;
-        if !self.0.transport.is_member(from) {
+    ) -> Result<Message, Status> {
+        if !self.0.membership.other_members().contains(&from) {
             let message = format!("{}: no other member of this cluster", from.0);
             return Err(status_with_reason(Code::FailedPrecondition, "NO_MEMBER", message, []));
         }
-        let response = self.0.transport.wait_for_response(from, kind);
+        let (caller, response) = oneshot::channel();
+        lock(&self.0.unary_callers.0).insert((from, kind), caller);
         self.0.inbox.put(Input::Message(from, message)).await;
         match tokio::time::timeout(RESPONSE_TIMEOUT, response).await {
-            Ok(Ok(response)) => Ok(wire::encode(&response, self.0.node.id).message),
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(_)) => Err(Status::aborted("replaced by a newer call of the same member")),
             Err(_) => Err(Status::deadline_exceeded("the node did not respond in time")),
         }
-    }
-
-    /// Receives the messages of a member until its link closes.
-    async fn receive_messages(&self, from: NodeId, mut stream: Streaming<pb::LinkRequest>) {
-        loop {
-            let message = match stream.message().await {
-                Ok(Some(message)) => message,
-                Ok(None) => return debug!(from = from.0, "the link was closed"),
-                Err(status) => return debug!(from = from.0, %status, "the link broke"),
-            };
-            match wire::decode(message, from) {
-                Ok(mut message) => {
-                    self.0.command_spans.received(from, &mut message);
-                    if !self.0.inbox.put(Input::Message(from, message)).await {
-                        return;
-                    }
-                }
-                Err(FieldError { field, reason }) => {
-                    warn!(from = from.0, field, reason, "a malformed message was ignored");
-                }
-            }
-        }
-    }
-
-    /// Waits until this node is shutting down and has transferred its leadership.
-    async fn leadership_transferred(&self) {
-        self.0.shutdown.clone().requested().await;
-        // An error means that the process is exiting anyway.
-        let _ = self.0.leadership_transferred.subscribe().wait_for(|done| *done).await;
     }
 }
 
@@ -88,36 +71,26 @@ impl PeerService for Service {
         &self,
         request: Request<pb::RequestVoteRequest>,
     ) -> Result<Response<pb::RequestVoteResponse>, Status> {
-        let request = request.into_inner();
-        let (from, request) = (request.candidate_id, Wire::RequestVote(request));
-        match self.call_protocol(from, request, RpcKind::RequestVote).await? {
-            Some(Wire::RequestVoteResponse(vote)) => Ok(Response::new(vote)),
-            _ => Err(unexpected_response()),
-        }
+        let from = NodeId(request.get_ref().candidate_id);
+        let message = wire::decode_request_vote(request.get_ref())?;
+        let response = self.call_protocol(from, message, RpcKind::RequestVote).await?;
+        let Message::RequestVoteResponse(vote) = response else {
+            return Err(unexpected_response());
+        };
+        let (term, vote_granted, pre_vote) = (vote.term.0, vote.vote_granted, vote.pre_vote);
+        Ok(Response::new(pb::RequestVoteResponse { term, vote_granted, pre_vote }))
     }
 
     async fn append_entries(
         &self,
         request: Request<pb::AppendEntriesRequest>,
     ) -> Result<Response<pb::AppendEntriesResponse>, Status> {
-        let request = request.into_inner();
-        let (from, request) = (request.leader_id, Wire::AppendEntries(request));
-        match self.call_protocol(from, request, RpcKind::AppendEntries).await? {
-            Some(Wire::AppendEntriesResponse(appended)) => Ok(Response::new(appended)),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    async fn link(
-        &self,
-        request: Request<Streaming<pb::LinkRequest>>,
-    ) -> Result<Response<pb::LinkResponse>, Status> {
-        let from = self.0.transport.accept_link(request.metadata(), &self.0.node).await?;
-        let _link = IncomingLink { transport: &self.0.transport, from };
-        tokio::select! {
-            () = self.receive_messages(from, request.into_inner()) => (),
-            () = self.leadership_transferred() => (),
-        }
-        Ok(Response::new(pb::LinkResponse {}))
+        let from = NodeId(request.get_ref().leader_id);
+        let message = wire::decode_append_entries(request.into_inner())?;
+        let response = self.call_protocol(from, message, RpcKind::AppendEntries).await?;
+        let Message::AppendEntriesResponse(it) = response else {
+            return Err(unexpected_response());
+        };
+        Ok(Response::new(wire::encode_append_entries_response(&it)))
     }
 }

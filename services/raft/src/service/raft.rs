@@ -5,14 +5,18 @@ use std::time::Duration;
 use chassis::server::status::invalid;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_server::RaftService;
-use raft_protocol::Route;
+use proto::etcdserverpb as etcd;
+use proto::etcdserverpb::request_op::Request as Wire;
+use raft_protocol::store::Output;
 use tonic::{Code, Request, Response, Status};
 
 use super::Service;
 use super::error::status_with_reason;
-use crate::wire;
+use super::etcd::convert::decode;
+use super::store::{CallOptions, Routing};
 
 const SUSPEND_LIMIT: u32 = 600;
+const OPTIONS: CallOptions = CallOptions { routing: Routing::WITHOUT_WAIT, session_sequence: None };
 
 impl Service {
     /// Disconnects this node from its peers and clients for this many seconds.
@@ -20,11 +24,11 @@ impl Service {
         if !(period > 0.0 && period <= f64::from(SUSPEND_LIMIT)) {
             return Err(invalid("period", format!("{period} s; use 1 to {SUSPEND_LIMIT}")));
         }
-        let Some(faults) = &self.0.node.faults else {
+        if !self.0.node.accepts_suspend {
             let message = "faults are off; start the node with ENSEMBLE_FAULTS=on".into();
             return Err(status_with_reason(Code::FailedPrecondition, "FAULTS_OFF", message, []));
-        };
-        faults.suspend(Duration::from_secs_f64(period));
+        }
+        self.0.faults.suspend(Duration::from_secs_f64(period));
         Ok(())
     }
 }
@@ -37,8 +41,7 @@ impl RaftService for Service {
     ) -> Result<Response<pb::GetLeaderResponse>, Status> {
         let view = self.view().await?;
         let leader = view.leader.or(view.vote);
-        let address =
-            leader.and_then(|leader| self.0.transport.address(leader)).unwrap_or_default();
+        let address = leader.and_then(|leader| self.address(leader)).unwrap_or_default();
         Ok(Response::new(pb::GetLeaderResponse { id: leader.map(|leader| leader.0), address }))
     }
 
@@ -55,21 +58,23 @@ impl RaftService for Service {
         request: Request<pb::SetValRequest>,
     ) -> Result<Response<pb::SetValResponse>, Status> {
         let pb::SetValRequest { key, value } = request.into_inner();
-        let put = pb::PutRequest { key: key.into(), value: value.into(), ..<_>::default() };
-        let done = self.put_value(put).await?.done;
-        Ok(Response::new(pb::SetValResponse { success: done }))
+        let put = etcd::PutRequest { key: key.into(), value: value.into(), ..<_>::default() };
+        self.execute(decode(Wire::RequestPut(put))?, false, OPTIONS, |_, _| ()).await?;
+        Ok(Response::new(pb::SetValResponse { success: true }))
     }
 
     async fn get_val(
         &self,
         request: Request<pb::GetValRequest>,
     ) -> Result<Response<pb::GetValResponse>, Status> {
-        let key = wire::entry::key(request.into_inner().key.as_bytes())?;
-        let found = self.look_up(key, false, Route::Forward).await?;
-        let (success, value) = match found.item {
-            Some(item) => (true, String::from_utf8_lossy(&item.value).into_owned()),
-            None => (false, String::new()),
+        let get = etcd::RangeRequest { key: request.into_inner().key.into(), ..<_>::default() };
+        let text = |_, output| {
+            let Output::Range(found) = output else { return None };
+            Some(String::from_utf8_lossy(&found.items.first()?.1.value).into_owned())
         };
+        let (value, _) =
+            self.execute(decode(Wire::RequestRange(get))?, false, OPTIONS, text).await?;
+        let (success, value) = (value.is_some(), value.unwrap_or_default());
         Ok(Response::new(pb::GetValResponse { success, value }))
     }
 }

@@ -1,5 +1,4 @@
-//! Trace spans of commands: their proposal by a follower, their commit by the leader, and their
-//! write to the disk of each member.
+//! Trace spans of commands: their commit by the leader, and their write to the disk of each member.
 //!
 //! Reads have no spans, because a follower batches them. Membership changes have none either.
 
@@ -7,25 +6,17 @@ use std::sync::Arc;
 
 use chassis::telemetry::{Span, Spans, Telemetry, names};
 use opentelemetry::trace::SpanKind;
-use protocol::{NodeId, RequestId, Trace};
-use raft_protocol::store::Command;
-use raft_protocol::{Index, Message, Payload, Record};
+use protocol::Trace;
+use raft_protocol::{Index, Payload, Record};
 
 /// The maximum number of spans for one write to disk. Further entries get none.
 const APPEND_SPANS_LIMIT: usize = 64;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum SpanKey {
-    /// A command that this member forwarded to the leader.
-    Proposal(NodeId, RequestId),
-    /// An entry that is not committed yet.
-    Commit(Index),
-}
-
 #[derive(Debug)]
 pub(super) struct CommandSpans {
     telemetry: Arc<Telemetry>,
-    spans: Spans<SpanKey>,
+    /// The spans of the entries that are not committed yet.
+    spans: Spans<Index>,
 }
 
 impl CommandSpans {
@@ -33,38 +24,15 @@ impl CommandSpans {
         Self { telemetry: telemetry.clone(), spans: Spans::default() }
     }
 
-    /// Starts a span for a forwarded command, and makes it the parent of later spans.
-    pub(super) fn received(&self, from: NodeId, message: &mut Message) {
-        let Message::Propose(_, request_id, Command { trace, .. }) = message else { return };
-        let span = self.telemetry.child_span("raft propose", SpanKind::Server, *trace);
-        if !span.is_none() {
-            *trace = span.trace();
-            self.spans.insert(SpanKey::Proposal(from, *request_id), span);
-        }
-    }
-
-    /// Ends the span of a forwarded command when its outcome is sent.
-    pub(super) fn sent(&self, to: NodeId, message: &Message) {
-        if self.telemetry.traces()
-            && let Message::ProposeResponse(request_id, outcome) = message
-        {
-            self.spans.end(SpanKey::Proposal(to, *request_id), |span| {
-                if let Err(error) = outcome {
-                    span.fail(format!("{error:?}"));
-                }
-            });
-        }
-    }
-
     /// Starts the commit span of a command that the leader has appended.
     pub(super) fn appended(&self, index: Index, trace: Trace) {
         let span = self.telemetry.child_span("raft commit", SpanKind::Internal, trace);
         set_index(&span, index);
-        self.spans.insert(SpanKey::Commit(index), span);
+        self.spans.insert(index, span);
     }
 
     pub(super) fn committed(&self, index: Index) {
-        self.spans.end(SpanKey::Commit(index), |_| ());
+        self.spans.end(index, |_| ());
     }
 
     /// Starts spans for the commands in these records. The caller drops them after the write.

@@ -1,284 +1,218 @@
-//! `StoreService`: keys and values, leases, sessions, watches.
+//! How a request reaches the store: its route, its session, and the wait for a leader.
 
-#![expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "each function expects one kind of response: all others are the same error"
-)]
-
-use std::pin::Pin;
 use std::time::Duration;
 
 use chassis::server::status::invalid;
 use chassis::telemetry::Span;
 use proto::ensemble::raft::v1 as pb;
-use proto::ensemble::raft::v1::store_service_server::StoreService;
-use raft_protocol::store::{Action, Command, Key, Query, StoreResponse};
-use raft_protocol::{Request, Route};
-use tokio_stream::Stream;
+use proto::ensemble::raft::v1::session_service_server::SessionService;
+use protocol::RequestId;
+use raft_protocol::store::{
+    Action, Command, Operation, Output, Query, Revision, SessionId, SessionSequence, StoreResponse,
+};
+use raft_protocol::{ConfChange, Error, Request, Route};
+use tokio::time::{Instant, timeout_at};
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Response, Status};
 
 use super::error::status_with_reason;
-use super::{Service, route, unexpected_response};
-use crate::wire;
-use crate::wire::entry::millis;
+use super::etcd::convert::store_error;
+use super::{Service, shutting_down, unexpected_response};
 
-const RANGE_DEFAULT: usize = 1000;
-const RANGE_LIMIT: u32 = 10_000;
+const ROUTE_KEY: &str = "ensemble-route";
+const SESSION_KEY: &str = "ensemble-session";
+/// etcd's clients set this to `true` if they prefer an error to waiting for a leader.
+const REQUIRE_LEADER_KEY: &str = "hasleader";
+
+/// The time limit of a request, as in etcd.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long a request that requires a leader waits for one. An election takes less.
+pub(super) const ELECTION_WAIT: Duration = Duration::from_secs(1);
+/// The time between two attempts, unless the leader changes earlier.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// What a follower does with a request that needs the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Routing {
+    /// Forwards it, and waits this long for a leader, because etcd's clients do not retry writes.
+    Forward(Duration),
+    /// Rejects it, and names the leader.
+    Redirect,
+}
+
+impl Routing {
+    pub(super) const WITHOUT_WAIT: Self = Self::Forward(Duration::ZERO);
+
+    pub(super) fn of(metadata: &MetadataMap) -> Result<Self, Status> {
+        match metadata.get(ROUTE_KEY).map(|route| route.as_bytes()) {
+            None if requires_leader(metadata) => Ok(Self::Forward(ELECTION_WAIT)),
+            None => Ok(Self::Forward(REQUEST_TIMEOUT)),
+            Some(b"forward") => Ok(Self::WITHOUT_WAIT),
+            Some(b"redirect") => Ok(Self::Redirect),
+            Some(_) => Err(invalid(ROUTE_KEY, "use `forward` or `redirect`")),
+        }
+    }
+}
+
+pub(super) fn requires_leader(metadata: &MetadataMap) -> bool {
+    metadata.get(REQUIRE_LEADER_KEY).is_some_and(|value| value == "true")
+}
+
+/// The metadata of a call.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CallOptions {
+    pub(super) routing: Routing,
+    pub(super) session_sequence: Option<SessionSequence>,
+}
+
+impl CallOptions {
+    pub(super) fn of(metadata: &MetadataMap) -> Result<Self, Status> {
+        let session_sequence = metadata.get(SESSION_KEY).map(|value| {
+            let malformed =
+                || invalid(SESSION_KEY, "use SESSION/SEQUENCE/ACKNOWLEDGED, as in 7/1/0");
+            value.to_str().ok().and_then(parse_session).ok_or_else(malformed)
+        });
+        Ok(Self {
+            routing: Routing::of(metadata)?,
+            session_sequence: session_sequence.transpose()?,
+        })
+    }
+}
+
+fn parse_session(text: &str) -> Option<SessionSequence> {
+    let numbers = text.split('/').map(|number| number.parse().ok()).collect::<Option<Vec<_>>>()?;
+    let [session, sequence @ 1..=u64::MAX, acknowledged] = numbers[..] else { return None };
+    Some(SessionSequence { session: SessionId(session), sequence, acknowledged })
+}
 
 impl Service {
-    /// Replicates a command and returns its response.
-    async fn propose(
+    /// Passes a request to the protocol, and repeats it while it has certainly had no effect and
+    /// `routing` allows.
+    pub(super) async fn submit(
+        &self,
+        routing: Routing,
+        request: impl Fn(RequestId, Route) -> Request,
+    ) -> Result<Option<StoreResponse>, Status> {
+        let (route, wait) = match routing {
+            Routing::Forward(wait) => (Route::Forward, wait),
+            Routing::Redirect => (Route::Redirect, Duration::ZERO),
+        };
+        let started = Instant::now();
+        loop {
+            self.check_membership()?;
+            let call = self.0.pending_requests.call(|id| request(id, route));
+            let error = match timeout_at(started + REQUEST_TIMEOUT, call).await {
+                Ok(Some(Ok(response))) => return Ok(response),
+                Ok(Some(Err(error))) => error,
+                Ok(None) => return Err(shutting_down()),
+                Err(_) => Error::Unknown,
+            };
+            let is_temporary = matches!(
+                error,
+                Error::NotLeader(_) | Error::Overwritten | Error::TransferInProgress
+            );
+            let retry_at = Instant::now() + RETRY_INTERVAL;
+            // The last attempt needs time for its response, or its outcome would be unknown.
+            if !is_temporary || started + wait.min(REQUEST_TIMEOUT - ELECTION_WAIT) < retry_at {
+                return Err(self.error_status(error, route));
+            }
+            let _ = timeout_at(retry_at, self.0.leadership.subscribe().changed()).await;
+            self.check_running()?;
+        }
+    }
+
+    fn check_running(&self) -> Result<(), Status> {
+        if self.0.shutdown.is_requested() { Err(shutting_down()) } else { Ok(()) }
+    }
+
+    pub(super) async fn change_cluster(
+        &self,
+        change: ConfChange,
+        routing: Routing,
+    ) -> Result<(), Status> {
+        let request = |id, route| Request::ConfChange(id, change.clone(), route);
+        self.submit(routing, request).await.map(drop)
+    }
+
+    /// Replicates a command, and returns the store's response.
+    pub(super) async fn propose(
         &self,
         action: Action,
-        session_sequence: Option<pb::SessionSequence>,
-        route: Route,
+        CallOptions { routing, session_sequence }: CallOptions,
     ) -> Result<StoreResponse, Status> {
-        let session_sequence =
-            session_sequence.map(wire::entry::decode_session_sequence).transpose()?;
-        let command = Command { session_sequence, action, trace: Span::current().trace() };
-        let outcome =
-            self.submit(route, |request_id| Request::Propose(request_id, command, route)).await?;
-        check_response(outcome.ok_or_else(unexpected_response)?.0)
+        self.check_running()?;
+        let (quota_bytes, trace) = (self.0.node.quota_bytes, Span::current().trace());
+        let command = Command { session_sequence, quota_bytes, trace, ..action.into() };
+        let request = |id, route| Request::Propose(id, command.clone(), route);
+        self.submit(routing, request).await?.ok_or_else(unexpected_response)
     }
 
-    /// Returns the response to a query, and the applied index that it reflects.
-    async fn read(
+    /// Reads linearizably, or without a `routing` from this node's own copy.
+    pub(super) async fn query(
         &self,
         query: Query,
-        stale: bool,
-        route: Route,
-    ) -> Result<(StoreResponse, u64), Status> {
-        let request = |request_id| match stale {
-            true => Request::StaleRead(request_id, query),
-            false => Request::Read(request_id, query, route),
+        routing: Option<Routing>,
+    ) -> Result<StoreResponse, Status> {
+        self.check_running()?;
+        let request = |id, route| match routing {
+            Some(_) => Request::Read(id, query.clone(), route),
+            None => Request::StaleRead(id, query.clone()),
         };
-        let outcome = self.submit(route, request).await?;
-        let (response, applied) = outcome.ok_or_else(unexpected_response)?;
-        Ok((check_response(response)?, applied.0))
+        if routing.is_none() && !self.has_data().await? {
+            let message = format!("this node has no data yet: {}; try another", self.problem());
+            return Err(status_with_reason(Code::Unavailable, "NO_DATA", message, []));
+        }
+        let response = self.submit(routing.unwrap_or(Routing::WITHOUT_WAIT), request).await;
+        response?.ok_or_else(unexpected_response)
     }
 
-    pub(super) async fn put_value(&self, put: pb::PutRequest) -> Result<pb::PutResponse, Status> {
-        let route_to = route(put.route());
-        let key = wire::entry::key(&put.key)?;
-        let action = Action::Put {
-            key: key.clone(),
-            value: wire::entry::value(&put.value)?,
-            lease: put.lease.map(wire::entry::lease_id).transpose()?,
-            condition: wire::entry::decode_condition(put.condition)?,
-        };
-        write_response(&key, self.propose(action, put.session_sequence, route_to).await?)
-    }
-
-    pub(super) async fn look_up(
+    /// Executes an operation. A read that takes long runs on a copy of the store in another thread,
+    /// because it would delay heartbeats. The result says whether it did.
+    pub(super) async fn execute<T: Send + 'static>(
         &self,
-        key: Key,
-        stale: bool,
-        route: Route,
-    ) -> Result<pb::GetResponse, Status> {
-        match self.read(Query::Get(key.clone()), stale, route).await? {
-            (StoreResponse::Item(item), applied) => {
-                let item = item.map(|item| wire::state::encode_item(&key, &item));
-                Ok(pb::GetResponse { item, applied })
-            }
-            _ => Err(unexpected_response()),
+        operation: Operation,
+        is_stale: bool,
+        options: CallOptions,
+        convert: impl FnOnce(Revision, Output) -> T + Send + 'static,
+    ) -> Result<(T, bool), Status> {
+        let finish = |response| unpack(response).map(|(revision, it)| convert(revision, it));
+        if !operation.is_read_only() {
+            return Ok((finish(self.propose(operation.into(), options).await?)?, false));
         }
+        let routing = (!is_stale).then_some(options.routing);
+        let response = self.query(Query::Operation(operation.clone()), routing).await?;
+        let Ok(Output::Copy(store)) = response.outcome else {
+            return Ok((finish(response)?, false));
+        };
+        let read = tokio::task::spawn_blocking(move || finish(store.read(&operation)));
+        Ok((read.await.map_err(|_| shutting_down())??, true))
     }
 }
 
-/// Converts the result of a put or a deletion, whose responses have the same fields.
-fn write_response(key: &Key, response: StoreResponse) -> Result<pb::PutResponse, Status> {
-    match response {
-        StoreResponse::Put { version, previous } | StoreResponse::Deleted { version, previous } => {
-            let (version, previous) = (version.0, previous.map(|previous| previous.0));
-            Ok(pb::PutResponse { done: true, version, previous, current: None })
-        }
-        StoreResponse::ConditionFailed(item) => {
-            let current = item.map(|item| wire::state::encode_item(key, &item));
-            Ok(pb::PutResponse { current, ..<_>::default() })
-        }
-        _ => Err(unexpected_response()),
-    }
-}
-
-/// Converts responses about missing leases, sessions and stored responses into errors.
-fn check_response(response: StoreResponse) -> Result<StoreResponse, Status> {
-    match response {
-        StoreResponse::NoLease(lease) => {
-            let message = format!("there is no lease {}; it may have expired", lease.0);
-            Err(status_with_reason(Code::NotFound, "NO_LEASE", message, []))
-        }
-        StoreResponse::NoSession(session) => {
-            let message = format!(
-                "there is no session {}; it may have expired, and its last commands may have been \
-                 executed",
-                session.0
-            );
-            Err(status_with_reason(Code::NotFound, "NO_SESSION", message, []))
-        }
-        StoreResponse::ResponseDiscarded => {
-            let message = "the response to this command of the session is no longer stored";
-            Err(status_with_reason(
-                Code::FailedPrecondition,
-                "RESPONSE_DISCARDED",
-                message.into(),
-                [],
-            ))
-        }
-        response => Ok(response),
-    }
+/// Returns the revision and the output, or the error as a status.
+pub(super) fn unpack(response: StoreResponse) -> Result<(Revision, Output), Status> {
+    Ok((response.revision, response.outcome.map_err(store_error)?))
 }
 
 #[tonic::async_trait]
-impl StoreService for Service {
-    type WatchStream =
-        Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send + 'static>>;
-
-    async fn put(
-        &self,
-        request: tonic::Request<pb::PutRequest>,
-    ) -> Result<Response<pb::PutResponse>, Status> {
-        self.put_value(request.into_inner()).await.map(Response::new)
-    }
-
-    async fn get(
-        &self,
-        request: tonic::Request<pb::GetRequest>,
-    ) -> Result<Response<pb::GetResponse>, Status> {
-        let request = request.get_ref();
-        let key = wire::entry::key(&request.key)?;
-        self.look_up(key, request.stale, route(request.route())).await.map(Response::new)
-    }
-
-    async fn delete(
-        &self,
-        request: tonic::Request<pb::DeleteRequest>,
-    ) -> Result<Response<pb::DeleteResponse>, Status> {
-        let request = request.into_inner();
-        let route_to = route(request.route());
-        let key = wire::entry::key(&request.key)?;
-        let condition = wire::entry::decode_condition(request.condition)?;
-        let action = Action::Delete { key: key.clone(), condition };
-        let response = self.propose(action, request.session_sequence, route_to).await?;
-        let pb::PutResponse { done, version, previous, current } = write_response(&key, response)?;
-        Ok(Response::new(pb::DeleteResponse { done, version, previous, current }))
-    }
-
-    async fn range(
-        &self,
-        request: tonic::Request<pb::RangeRequest>,
-    ) -> Result<Response<pb::RangeResponse>, Status> {
-        let request = request.into_inner();
-        let route_to = route(request.route());
-        if request.limit > RANGE_LIMIT {
-            return Err(invalid("limit", format!("{RANGE_LIMIT} at most")));
-        }
-        let limit = match request.limit {
-            0 => RANGE_DEFAULT,
-            limit => limit as usize,
-        };
-        let query = Query::Range {
-            prefix: request.prefix[..].into(),
-            after: request.after.map(|after| after[..].into()),
-            limit,
-        };
-        match self.read(query, request.stale, route_to).await? {
-            (StoreResponse::Items(items, more), applied) => {
-                let items =
-                    items.iter().map(|(key, item)| wire::state::encode_item(key, item)).collect();
-                Ok(Response::new(pb::RangeResponse { items, more, applied }))
-            }
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    async fn watch(
-        &self,
-        request: tonic::Request<pb::WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let request = request.into_inner();
-        let stream = self.start_watch(request.prefix[..].into(), request.after).await?;
-        Ok(Response::new(Box::pin(stream)))
-    }
-
-    async fn grant_lease(
-        &self,
-        request: tonic::Request<pb::GrantLeaseRequest>,
-    ) -> Result<Response<pb::GrantLeaseResponse>, Status> {
-        let request = request.into_inner();
-        let action = Action::Grant(Duration::from_millis(request.ttl_ms));
-        match self.propose(action, request.session_sequence, route(request.route())).await? {
-            StoreResponse::Granted(lease, ttl) => {
-                Ok(Response::new(pb::GrantLeaseResponse { lease: lease.0, ttl_ms: millis(ttl) }))
-            }
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    async fn keep_lease_alive(
-        &self,
-        request: tonic::Request<pb::KeepLeaseAliveRequest>,
-    ) -> Result<Response<pb::KeepLeaseAliveResponse>, Status> {
-        let request = request.into_inner();
-        let action = Action::KeepAlive(wire::entry::lease_id(request.lease)?);
-        match self.propose(action, None, route(request.route())).await? {
-            StoreResponse::KeptAlive(_, ttl) => {
-                Ok(Response::new(pb::KeepLeaseAliveResponse { ttl_ms: millis(ttl) }))
-            }
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    async fn revoke_lease(
-        &self,
-        request: tonic::Request<pb::RevokeLeaseRequest>,
-    ) -> Result<Response<pb::RevokeLeaseResponse>, Status> {
-        let request = request.into_inner();
-        let action = Action::Revoke(wire::entry::lease_id(request.lease)?);
-        match self.propose(action, request.session_sequence, route(request.route())).await? {
-            StoreResponse::Revoked(keys) => Ok(Response::new(pb::RevokeLeaseResponse { keys })),
-            _ => Err(unexpected_response()),
-        }
-    }
-
-    async fn get_lease(
-        &self,
-        request: tonic::Request<pb::GetLeaseRequest>,
-    ) -> Result<Response<pb::GetLeaseResponse>, Status> {
-        let request = request.get_ref();
-        let query = Query::Lease(wire::entry::lease_id(request.lease)?);
-        match self.read(query, false, route(request.route())).await? {
-            (StoreResponse::Lease { ttl, left, keys }, _) => {
-                Ok(Response::new(pb::GetLeaseResponse {
-                    ttl_ms: millis(ttl),
-                    left_ms: millis(left),
-                    keys,
-                }))
-            }
-            _ => Err(unexpected_response()),
-        }
-    }
-
+impl SessionService for Service {
     async fn open_session(
         &self,
         request: tonic::Request<pb::OpenSessionRequest>,
     ) -> Result<Response<pb::OpenSessionResponse>, Status> {
-        match self.propose(Action::OpenSession, None, route(request.get_ref().route())).await? {
-            StoreResponse::Opened(session) => {
-                Ok(Response::new(pb::OpenSessionResponse { session: session.0 }))
-            }
-            _ => Err(unexpected_response()),
-        }
+        let response = self.propose(Action::OpenSession, CallOptions::of(request.metadata())?);
+        let (_, Output::Opened(session)) = unpack(response.await?)? else {
+            return Err(unexpected_response());
+        };
+        Ok(Response::new(pb::OpenSessionResponse { session: session.0 }))
     }
 
     async fn close_session(
         &self,
         request: tonic::Request<pb::CloseSessionRequest>,
     ) -> Result<Response<pb::CloseSessionResponse>, Status> {
-        let request = request.get_ref();
-        let action = Action::CloseSession(wire::entry::session_id(request.session)?);
-        match self.propose(action, None, route(request.route())).await? {
-            StoreResponse::Closed => Ok(Response::new(pb::CloseSessionResponse {})),
-            _ => Err(unexpected_response()),
-        }
+        let action = Action::CloseSession(SessionId(request.get_ref().session));
+        unpack(self.propose(action, CallOptions::of(request.metadata())?).await?)?;
+        Ok(Response::new(pb::CloseSessionResponse {}))
     }
 }

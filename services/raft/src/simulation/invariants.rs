@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use protocol::{NodeId, RequestId};
-use raft_protocol::store::StoreResponse;
+use raft_protocol::store::{Output, Revision, StoreResponse};
 use raft_protocol::{Entry, EntryId, Index, Notification, Raft, Term, View};
 use stepper::{Observation, Violation};
 
@@ -28,6 +28,9 @@ pub(super) const ALL: &[(&str, &str)] = &[
 /// An entry, and the term of the entry before it.
 type LinkedEntry = (Entry, Option<Term>);
 
+/// The revision after a write, and the index of its entry.
+type Write = (Revision, Index);
+
 /// A fact, and the event in which it was first seen.
 #[derive(Clone)]
 struct Seen<T> {
@@ -48,10 +51,10 @@ pub(super) struct Invariants {
     checked: BTreeMap<NodeId, (Term, &'static str, Option<EntryId>, Index)>,
     /// The key of each write.
     writes: BTreeMap<RequestId, String>,
-    /// The version of the last acknowledged write of each key, and whether it has a value.
-    acknowledged: BTreeMap<String, Seen<(Index, bool)>>,
+    /// The last acknowledged write of each key.
+    acknowledged: BTreeMap<String, Seen<Write>>,
     /// The key of each read, and its last acknowledged write when the read began.
-    reads: BTreeMap<RequestId, (String, Seen<(Index, bool)>)>,
+    reads: BTreeMap<RequestId, (String, Seen<Write>)>,
 }
 
 type Step<'a> = Observation<'a, SimulatedRaft>;
@@ -148,24 +151,19 @@ impl Invariants {
         response: &StoreResponse,
         applied: Index,
     ) -> Result<(), Violation> {
-        if let StoreResponse::Put { version, .. } | StoreResponse::Deleted { version, .. } =
-            response
+        let revision = response.revision;
+        if let Ok(Output::Put(_) | Output::Deleted(..)) = response.outcome
             && let Some(key) = self.writes.remove(&id)
-            && self.acknowledged.get(&key).is_none_or(|last| last.fact.0 < *version)
+            && self.acknowledged.get(&key).is_none_or(|last| last.fact.0 < revision)
         {
-            let has_value = matches!(response, StoreResponse::Put { .. });
-            self.acknowledged.insert(key, seen(step, (*version, has_value)));
+            self.acknowledged.insert(key, seen(step, (revision, applied)));
         }
-        let (StoreResponse::Item(item), Some((key, write))) = (response, self.reads.remove(&id))
-        else {
-            return Ok(());
-        };
-        let (version, has_value) = write.fact;
-        // A missing key may have been deleted by a later entry that the node has applied.
-        if item.as_ref().map_or(has_value && applied < version, |item| item.version < version) {
+        let Some((key, write)) = self.reads.remove(&id) else { return Ok(()) };
+        let (written, index) = write.fact;
+        if revision < written {
             let reason = format!(
                 "{} reads {key} without the acknowledged write in entry {}",
-                step.node, version.0
+                step.node, index.0
             );
             return violation(FRESH_READS, reason, &write);
         }

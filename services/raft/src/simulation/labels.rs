@@ -14,13 +14,14 @@ pub(super) fn describe_request(request: &Request) -> String {
         Request::Read(_, query, _) | Request::StaleRead(_, query) => format!("{query:?}"),
         Request::ConfChange(_, change, _) => describe_change(change),
         Request::Compact(_) => "take a snapshot".to_owned(),
-        Request::History(..) | Request::Cancel(_) => format!("{request:?}"),
+        Request::Bootstrap | Request::Cancel(_) => format!("{request:?}"),
     }
 }
 
 pub(super) fn describe_change(change: &ConfChange) -> String {
     match change {
         ConfChange::Add(node, ..) => format!("add {node}"),
+        ConfChange::SetAddress(node, _) => format!("update the address of {node}"),
         ConfChange::Promote(node) => format!("promote {node}"),
         ConfChange::Remove(node) => format!("remove {node}"),
         ConfChange::Transfer(Some(node)) => format!("make {node} the leader"),
@@ -93,10 +94,13 @@ pub(super) fn label(message: &Message) -> Label {
         Message::TimeoutNow { term } => {
             request("TimeoutNow", 5, "take over", numbers([("term", term.0)]))
         }
+        Message::Syncing { term } => {
+            Label { is_routine: true, ..request("Syncing", 6, "", numbers([("term", term.0)])) }
+        }
         Message::Propose(..) | Message::ReadIndex(_) | Message::ConfChange(..) => {
             request("Forwarded request", 1, "request", vec![("content", format!("{message:?}"))])
         }
-        Message::ProposeResponse(..)
+        Message::ProposeRejected(..)
         | Message::ReadIndexResponse(..)
         | Message::ConfChangeResponse(..) => {
             response("Forwarded response", 1, "response", vec![("content", format!("{message:?}"))])

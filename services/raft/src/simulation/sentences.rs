@@ -5,7 +5,7 @@ mod elections;
 mod replication;
 
 use protocol::NodeId;
-use raft_protocol::store::StoreResponse;
+use raft_protocol::store::Output;
 use raft_protocol::{Error, Message, Notification, Record, ServerEvent, Timer};
 use stepper::{Sentence, Trigger};
 
@@ -126,6 +126,9 @@ fn on_message(step: &Step, from: NodeId, message: &Message) -> Sentence {
         Message::TimeoutNow { .. } => {
             Sentence::routine(format!("{me} ignores an old request to take over"), "")
         }
+        Message::Syncing { .. } => {
+            Sentence::routine(format!("{me} learns that {from} waits for its disk"), "")
+        }
         Message::Propose(_, _, command) => {
             on_request(step, &format!("{:?}", command.action), &from.to_string())
         }
@@ -140,7 +143,7 @@ fn on_message(step: &Step, from: NodeId, message: &Message) -> Sentence {
             READ_INDEX,
         ),
         Message::ReadIndexResponse(..)
-        | Message::ProposeResponse(..)
+        | Message::ProposeRejected(..)
         | Message::ConfChangeResponse(..) => Sentence::routine(
             format!("{me} gets the response of {from} to a request that it has forwarded"),
             "",
@@ -203,10 +206,11 @@ fn describe_notification(step: &Step, notification: &Notification) -> Option<Str
             && !matches!(step.trigger, Trigger::Request(_));
         return is_change.then(|| "the operator learns that the change is done".to_owned());
     };
-    let StoreResponse::Item(item) = response else {
+    let Ok(Output::Range(range)) = &response.outcome else {
         return Some("it acknowledges the write to its client".to_owned());
     };
-    let value = item.as_ref().map(|item| format!("“{}”", String::from_utf8_lossy(&item.value)));
+    let item = range.items.first();
+    let value = item.map(|(_, item)| format!("“{}”", String::from_utf8_lossy(&item.value)));
     Some(format!("its client reads {}", value.as_deref().unwrap_or("no value")))
 }
 
@@ -220,12 +224,10 @@ fn describe_error(error: &Error) -> String {
         Error::LastVoter => "the last voter cannot be removed",
         Error::NoMember(node) => return format!("{node} is no member"),
         Error::Busy
-        | Error::Full
         | Error::AlreadyVoter(_)
         | Error::Behind(..)
         | Error::NoTransferTarget
-        | Error::TooManyMembers
-        | Error::Invalid(..) => return format!("{error:?}"),
+        | Error::TooManyMembers => return format!("{error:?}"),
     };
     text.to_owned()
 }

@@ -116,8 +116,8 @@ impl Directory {
     /// An error about a damaged file.
     pub(super) fn damage_error(&self, name: &str, reason: &str) -> anyhow::Error {
         anyhow!(
-            "{}: {reason}: the state of this node is damaged. Remove this member from the cluster, \
-             and add it again with an empty directory; the other nodes have the data",
+            "{}: {reason}: the state of this node is damaged. If the other nodes have the data, \
+             remove this member, and add it again with an empty directory",
             self.path.join(name).display()
         )
     }

@@ -5,6 +5,7 @@
 //! CRC-32C checksums also cover the file's name and the frame's offset, so that bytes of another
 //! file or offset are never accepted as a frame.
 
+use std::io::{self, Read};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -85,31 +86,49 @@ impl Header {
     }
 
     /// The number and the payload range of the frame at this offset, if its header is valid.
+    /// `bytes` start at the offset.
     fn frame_header(&self, bytes: &[u8], offset: usize) -> Option<(u64, Range<usize>)> {
-        let frame_header = bytes.get(offset..offset + FRAME_HEADER)?;
+        let frame_header = bytes.get(..FRAME_HEADER)?;
         let (number, length) = (u64_at(frame_header, 0), u32_at(frame_header, 8) as usize);
         let is_valid = number > 0
             && length > 0
             && crc32c_append(self.seed(offset as u64), &frame_header[..16])
                 == u32_at(frame_header, 16);
-        is_valid.then(|| (number, offset + FRAME_HEADER..offset + FRAME_HEADER + length))
+        is_valid.then(|| (number, FRAME_HEADER..FRAME_HEADER + length))
     }
 
+    /// The frame at this offset, if it is valid. `bytes` start at the offset.
     fn frame(&self, bytes: &Bytes, offset: usize) -> Option<Frame> {
         let (number, range) = self.frame_header(bytes, offset)?;
         let payload = bytes.get(range.clone())?;
-        let end = range.end.next_multiple_of(ALIGNMENT);
-        let padding = bytes.get(range.end..end)?;
-        let is_valid = crc32c_append(self.seed(offset as u64), payload)
-            == u32_at(bytes, offset + 12)
+        let length = range.end.next_multiple_of(ALIGNMENT);
+        let padding = bytes.get(range.end..length)?;
+        let is_valid = crc32c_append(self.seed(offset as u64), payload) == u32_at(bytes, 12)
             && padding.iter().all(|&byte| byte == 0);
+        let end = offset + length;
         is_valid.then(|| Frame { number, offset, payload: bytes.slice(range), end })
+    }
+
+    /// Reads the next frame of a file that is at this offset. Returns none if the frame is invalid
+    /// or incomplete.
+    pub(super) fn read_frame(
+        &self,
+        file: &mut impl Read,
+        offset: usize,
+    ) -> io::Result<Option<Frame>> {
+        let mut bytes = Vec::new();
+        file.take(FRAME_HEADER as u64).read_to_end(&mut bytes)?;
+        let Some((_, range)) = self.frame_header(&bytes, offset) else { return Ok(None) };
+        let rest = range.len().next_multiple_of(ALIGNMENT);
+        bytes.reserve_exact(rest);
+        file.take(rest as u64).read_to_end(&mut bytes)?;
+        Ok(self.frame(&bytes.into(), offset))
     }
 
     /// Reads the frames of a file from its complete content.
     pub(super) fn scan(&self, bytes: &Bytes) -> Scan {
         let mut scan = Scan { frames: Vec::new(), end: Self::LENGTH, tail: Tail::Zeros };
-        while let Some(frame) = self.frame(bytes, scan.end) {
+        while let Some(frame) = self.frame(&bytes.slice(scan.end..), scan.end) {
             scan.end = frame.end;
             scan.frames.push(frame);
         }
@@ -123,13 +142,13 @@ impl Header {
         let last = end + last;
         // Frames are written one at a time, so data after this frame means that it was once
         // durable.
-        if let Some((_, range)) = self.frame_header(bytes, end)
-            && range.end.next_multiple_of(ALIGNMENT) <= last
+        if let Some((_, range)) = self.frame_header(tail, end)
+            && end + range.end.next_multiple_of(ALIGNMENT) <= last
         {
             return Tail::Damaged;
         }
         let mut later = (end + ALIGNMENT..=last).step_by(ALIGNMENT);
-        if later.any(|offset| self.frame_header(bytes, offset).is_some()) {
+        if later.any(|offset| self.frame_header(&bytes[offset..], offset).is_some()) {
             return Tail::Damaged;
         }
         Tail::Torn { until: last as u64 + 1 }
@@ -140,7 +159,7 @@ pub(super) struct Frame {
     pub(super) number: u64,
     pub(super) offset: usize,
     pub(super) payload: Bytes,
-    end: usize,
+    pub(super) end: usize,
 }
 
 pub(super) struct Scan {

@@ -13,16 +13,27 @@ use super::directory::Directory;
 
 pub(super) const NAME: &str = "meta";
 const KIND: &str = "ensemble-raft";
-const FORMAT: u32 = 1;
+/// The format of the whole directory. Format 1 is the one before revisions. Its programs would read
+/// a newer command as a no-op, so [`Meta::upgrade`] locks them out.
+const FORMAT: u32 = 2;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Meta {
     pub(super) cluster: String,
     pub(super) node: NodeId,
-    /// The random identity of the directory.
+    /// The random identity of the directory, which is in the header of each file.
     pub(super) identity: u64,
+    /// The identity that peers see instead, since the last recovery.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) recovered_identity: Option<u64>,
     pub(super) initial_members: BTreeSet<NodeId>,
     pub(super) peers: BTreeMap<NodeId, u64>,
+    /// Whether this node may form a new cluster; none until that is decided.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) bootstrap: Option<bool>,
+    /// Whether the file has an earlier format.
+    #[serde(skip)]
+    is_outdated: bool,
 }
 
 impl Meta {
@@ -31,9 +42,17 @@ impl Meta {
             cluster: owner.cluster.clone(),
             node: owner.node,
             identity: chassis::seed(),
+            recovered_identity: None,
             initial_members: owner.initial_members.clone(),
             peers: BTreeMap::new(),
+            bootstrap: None,
+            is_outdated: false,
         }
+    }
+
+    /// Rewrites a file of an earlier format. This must precede any other write in the new format.
+    pub(super) fn upgrade(&mut self, directory: &Directory) -> io::Result<()> {
+        if std::mem::take(&mut self.is_outdated) { self.write(directory) } else { Ok(()) }
     }
 
     pub(super) fn write(&self, directory: &Directory) -> io::Result<()> {
@@ -59,7 +78,7 @@ impl Meta {
             None => {
                 return Err(directory.damage_error(NAME, "its first line is damaged"));
             }
-            Some(FORMAT) => (),
+            Some(1..=FORMAT) => (),
             Some(format) => bail!(
                 "data directory {}: its format is {format}, and this program supports {FORMAT}; \
                  use the program version that created it, or a later one",
@@ -69,8 +88,9 @@ impl Meta {
         if format!("{:08x}", crc32c::crc32c(content.as_bytes())) != checksum {
             return Err(directory.damage_error(NAME, "its content has a wrong checksum"));
         }
-        let meta = serde_json::from_str(content);
-        meta.with_context(|| directory.damage_error(NAME, "its content is malformed")).map(Some)
+        let meta: Self = serde_json::from_str(content)
+            .with_context(|| directory.damage_error(NAME, "its content is malformed"))?;
+        Ok(Some(Self { is_outdated: format != Some(FORMAT), ..meta }))
     }
 
     pub(super) fn check_owner(&self, directory: &Directory, owner: &Owner) -> anyhow::Result<()> {

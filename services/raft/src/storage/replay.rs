@@ -18,7 +18,7 @@ use raft_protocol::{Entry, EntryId, Index, Term};
 use super::directory::Directory;
 use super::frame::{Frame, Header, Origin, Tail, u64_at};
 use super::segment::{self, Segment};
-use crate::wire::decode_entries;
+use crate::wire::entry::decode_entries;
 
 /// The size of the last entry's index and term, with which the first frame of a segment starts.
 const LAST_BYTES: usize = 16;
@@ -295,7 +295,7 @@ mod tests {
 
     use super::super::frame::{FRAME_HEADER, Scan};
     use super::*;
-    use crate::wire::encode_entries;
+    use crate::wire::entry::encode_entries;
 
     const ORIGIN: Origin = Origin { node: 2, identity: 77 };
     const FRAMES: usize = 12;
@@ -314,7 +314,7 @@ mod tests {
                 let (index, term) = (Index(number - 1), Term(1));
                 // The length of the time varies, so that some frames need padding.
                 let time = Time(1 << (3 * number));
-                let entry = Entry { index, term, time, payload: Payload::Noop };
+                let entry = Entry { index, term, time, forwarded_by: None, payload: Payload::Noop };
                 let entries = pb::Entries { entries: encode_entries(&[Arc::new(entry)]) };
                 let record = Some(pb::record::Record::Append(entries));
                 records.push(pb::Record { record });

@@ -1,17 +1,15 @@
 //! Snapshots: files with a frame for each chunk, and a last frame with their count.
 
-use std::fs;
-use std::io::{self, Write as _};
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
 
-use bytes::Bytes;
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
-use raft_protocol::store::StoreBuilder;
-use raft_protocol::{EntryId, Snapshot, SnapshotChunk};
+use raft_protocol::{EntryId, Snapshot};
 
 use super::directory::Directory;
-use super::frame::{FRAME_HEADER, Header, Origin, Tail, u64_at};
-use crate::wire::{decode_chunk, encode_chunk};
+use super::frame::{FRAME_HEADER, Header, Origin};
+use crate::wire::snapshot::{SnapshotDecoder, encode_chunks};
 
 const KIND: [u8; 8] = *b"ENSRSNAP";
 /// The number of the last frame, which contains the count of the others.
@@ -40,11 +38,9 @@ pub(super) fn write(directory: &Directory, origin: Origin, snapshot: &Snapshot) 
         file.write_all(&header.encode())?;
         let (mut offset, mut count, mut unsynced) = (Header::LENGTH as u64, 0_u64, 0);
         let mut frame = vec![0; FRAME_HEADER];
-        let members = SnapshotChunk::Configuration(snapshot.configuration.clone());
-        for chunk in [members].into_iter().chain(snapshot.store.chunks().map(SnapshotChunk::Store))
-        {
+        for chunk in encode_chunks(snapshot) {
             count += 1;
-            encode_chunk(&chunk).encode(&mut frame).expect("memory grows as it must");
+            chunk.encode(&mut frame).expect("memory grows as it must");
             header.seal(offset, count, &mut frame);
             file.write_all(&frame)?;
             offset += frame.len() as u64;
@@ -62,7 +58,7 @@ pub(super) fn write(directory: &Directory, origin: Origin, snapshot: &Snapshot) 
     Ok(())
 }
 
-/// Reads the snapshot that ends with the entry `last`.
+/// Reads the snapshot that ends with the entry `last`, with one frame in memory at a time.
 pub(super) fn read(
     directory: &Directory,
     origin: Origin,
@@ -70,42 +66,40 @@ pub(super) fn read(
 ) -> anyhow::Result<Snapshot> {
     let name = name(last);
     let damage = |reason: String| directory.damage_error(&name, &reason);
-    let bytes: Bytes = match fs::read(directory.path.join(&name)) {
+    let failed = |error| directory.io_error(&format!("read {name}"), &error);
+    let mut file = match File::open(directory.path.join(&name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(damage("the log refers to it, but it does not exist".into()));
         }
-        read => read.map_err(|error| directory.io_error(&format!("read {name}"), &error))?.into(),
+        file => file.map_err(failed)?,
     };
+    let length = file.metadata().map_err(failed)?.len();
+    let mut bytes = Vec::new();
+    (&mut file).take(Header::LENGTH as u64).read_to_end(&mut bytes).map_err(failed)?;
     let found = Header::decode(KIND, &bytes).map_err(damage)?;
     if found != header(origin, last) {
         return Err(damage("it belongs to another snapshot or node".into()));
     }
-    let mut scan = found.scan(&bytes);
-    if scan.tail != Tail::Zeros {
-        return Err(damage(format!("the frame at offset {} has a wrong checksum", scan.end)));
-    }
-    let count = scan.frames.len().saturating_sub(1) as u64;
-    let end = scan.frames.pop().filter(|end| end.number == END && end.payload.len() == 8);
-    if end.is_none_or(|end| u64_at(&end.payload, 0) != count) {
-        return Err(damage("its end is missing".into()));
-    }
-    let mut configuration = None;
-    let mut builder = StoreBuilder::default();
-    for (number, frame) in (1..).zip(scan.frames) {
-        let error_at =
-            |reason: &str| damage(format!("the frame at offset {}: {reason}", frame.offset));
-        if frame.number != number {
+    let (mut decoder, mut offset, mut count) = (SnapshotDecoder::default(), Header::LENGTH, 0_u64);
+    while (offset as u64) < length {
+        let error_at = |reason: &str| damage(format!("the frame at offset {offset}: {reason}"));
+        let Some(frame) = found.read_frame(&mut file, offset).map_err(failed)? else {
+            return Err(damage(format!("the frame at offset {offset} has a wrong checksum")));
+        };
+        if frame.number == END && *frame.payload == count.to_le_bytes() {
+            if (frame.end as u64) < length {
+                return Err(error_at("it is the last one, but other bytes follow"));
+            }
+            return decoder.finish(last).map_err(|error| damage(error.to_string()));
+        }
+        count += 1;
+        if frame.number != count {
             return Err(error_at("it is out of order"));
         }
         let chunk = pb::SnapshotChunk::decode(frame.payload)
             .map_err(|error| error_at(&error.to_string()))?;
-        match decode_chunk(chunk).map_err(|error| error_at(&error.to_string()))? {
-            SnapshotChunk::Configuration(members) if number == 1 => configuration = Some(members),
-            SnapshotChunk::Configuration(_) => return Err(error_at("it has members twice")),
-            SnapshotChunk::Store(chunk) => builder.add(chunk).map_err(error_at)?,
-        }
+        decoder.add(chunk).map_err(|error| error_at(&error.to_string()))?;
+        offset = frame.end;
     }
-    let configuration = configuration.ok_or_else(|| damage("it has no members".into()))?;
-    let store = builder.finish().map_err(|reason| damage(reason.into()))?;
-    Ok(Snapshot { last, configuration, store })
+    Err(damage("its end is missing".into()))
 }

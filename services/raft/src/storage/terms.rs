@@ -61,7 +61,13 @@ mod tests {
     fn entries(first: u64, terms: &[u64]) -> Vec<Arc<Entry>> {
         let entry = |(index, &term)| {
             let (index, term) = (Index(index), Term(term));
-            Arc::new(Entry { index, term, time: Time(0), payload: Payload::Noop })
+            Arc::new(Entry {
+                index,
+                term,
+                time: Time(0),
+                forwarded_by: None,
+                payload: Payload::Noop,
+            })
         };
         (first..).zip(terms).map(entry).collect()
     }

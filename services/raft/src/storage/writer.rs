@@ -1,10 +1,11 @@
-//! The writer, which owns the files and makes records durable in order.
+//! The writer, which owns the files and makes records durable in order. It has a thread of its own,
+//! so that a slow sync blocks no task.
 //!
 //! Other threads create the next segment and write the node's own snapshots. After the first
 //! failure nothing is written any more, because the state of a failed disk is unknown.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::{io, mem};
 
@@ -21,7 +22,7 @@ use super::replay::{ClosedSegment, ReplayedLog, encode_last};
 use super::segment::{self, MAX_BYTES, Segment};
 use super::snapshot;
 use super::terms::LogTerms;
-use crate::wire::{ENTRIES_LIMIT, encode_for_disk};
+use crate::wire::entry::{ENTRIES_LIMIT, encode_entries};
 
 type Reply<T> = oneshot::Sender<anyhow::Result<T>>;
 
@@ -66,28 +67,6 @@ pub(super) struct Writer {
     closing: Option<Reply<()>>,
 }
 
-/// The writer until it stops. Its thread locks it for each job, and callers with small batches lock
-/// it directly.
-pub(super) type SharedWriter = Arc<Mutex<Option<Writer>>>;
-
-/// Executes jobs until the storage is closed or dropped.
-pub(super) fn run(shared: &SharedWriter, mut jobs: mpsc::Receiver<Job>) {
-    while let Some(job) = jobs.blocking_recv() {
-        let mut guard = shared.lock().expect("no holder panics");
-        let Some(writer) = guard.as_mut() else { return };
-        writer.execute(job);
-        if writer.closing.is_some() && !writer.writing_snapshot {
-            break;
-        }
-    }
-    // Later jobs fail from here on.
-    drop(jobs);
-    let writer = shared.lock().expect("no holder panics").take();
-    if let Some(writer) = writer {
-        writer.stop();
-    }
-}
-
 impl Writer {
     pub(super) fn new(
         directory: Arc<Directory>,
@@ -121,10 +100,23 @@ impl Writer {
         writer
     }
 
+    /// Executes jobs until the storage is closed or dropped.
+    pub(super) fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
+        while let Some(job) = jobs.blocking_recv() {
+            self.execute(job);
+            if self.closing.is_some() && !self.writing_snapshot {
+                break;
+            }
+        }
+        // Later jobs fail from here on.
+        drop(jobs);
+        self.stop();
+    }
+
     fn execute(&mut self, job: Job) {
         match job {
             Job::Persist(records, done) => {
-                let _ = done.send(self.persist(records));
+                let _ = done.send(self.run_unless_failed(|writer| writer.write_records(records)));
             }
             Job::WriteMeta(meta, done) => {
                 let outcome = self.run_unless_failed(|writer| {
@@ -172,10 +164,6 @@ impl Writer {
         })
     }
 
-    pub(super) fn persist(&mut self, records: Vec<Record>) -> anyhow::Result<()> {
-        self.run_unless_failed(|writer| writer.write_records(records))
-    }
-
     fn write_records(&mut self, records: Vec<Record>) -> anyhow::Result<()> {
         let mut batch = Vec::with_capacity(records.len());
         for record in records {
@@ -188,7 +176,7 @@ impl Writer {
                     self.log.append(&entries);
                     self.last_index = self.last_index.max(self.log.last().index);
                     for entries in entries.chunks(ENTRIES_LIMIT) {
-                        let entries = pb::Entries { entries: encode_for_disk(entries) };
+                        let entries = pb::Entries { entries: encode_entries(entries) };
                         let record = Some(pb::record::Record::Append(entries));
                         batch.push(pb::Record { record });
                     }

@@ -1,43 +1,26 @@
-//! Round trips of all messages, and rejected fields.
+//! Round trips and rejected fields.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+mod format;
+mod legacy;
 
 use prost::Message as _;
-use proto::ensemble::raft::v1 as pb;
 use protocol::{NodeId, RequestId, Trace};
 use raft_protocol::store::{
-    self, Action, Command, Condition, Event, Item, LeaseId, Session, SessionId, SessionSequence,
-    StoreChunk, StoreResponse,
+    Command, Comparison, KeyRange, Operand, Operation, Output, Range, Relation, SessionId,
+    SessionSequence, Sort, Store, Transaction,
 };
 use raft_protocol::{
-    AppendEntries, AppendEntriesResponse, ConfChange, Configuration, Entry, EntryId, Error, Index,
-    InstallSnapshot, InstallSnapshotResponse, Member, MemberRole, Message, Mismatch, Payload,
-    RequestVote, RequestVoteResponse, SnapshotChunk, Term, Time,
+    Configuration, InstallSnapshot, Member, MemberRole, Mismatch, Payload, Snapshot, SnapshotChunk,
+    StateMachine as _,
 };
 
-use super::entry::{decode_configuration, decode_session_sequence};
+use super::entry::{ENTRIES_LIMIT, decode_configuration, encode_configuration, encode_entries};
+use super::snapshot::{SnapshotDecoder, encode_chunks};
 use super::*;
 
-const PEER: NodeId = NodeId(2);
-
-fn assert_round_trip(message: &Message) {
-    let bytes = encode(message, PEER).encode_to_vec();
-    let decoded = decode(pb::LinkRequest::decode(&bytes[..]).unwrap(), PEER).unwrap();
-    assert!(decoded == *message, "{message:?} came back as {decoded:?}");
-}
-
-fn command(action: Action) -> Command {
-    Command { session_sequence: None, action, trace: Trace::default() }
-}
-
-fn put(key: &[u8], value: &[u8], condition: Condition) -> Action {
-    Action::Put { key: key.into(), value: value.into(), lease: None, condition }
-}
-
 fn entry(index: u64, payload: Payload) -> Arc<Entry> {
-    Arc::new(Entry { index: Index(index), term: Term(3), time: Time(7), payload })
+    let (index, term, time) = (Index(index), Term(3), Time(7));
+    Arc::new(Entry { index, term, time, forwarded_by: None, payload })
 }
 
 fn members() -> Arc<Configuration> {
@@ -47,180 +30,141 @@ fn members() -> Arc<Configuration> {
     Arc::new(Configuration { members })
 }
 
-fn every_action() -> Vec<Action> {
-    let lease = Some(LeaseId(4));
-    let condition = Condition::Version(Index(9));
-    vec![
-        put(b"k", b"", Condition::Always),
-        put(b"k", b"v", Condition::Absent),
-        put(b"k", &vec![7; store::VALUE_LIMIT], Condition::Value(b"old"[..].into())),
-        Action::Put { key: b"\xff\0"[..].into(), value: b"v"[..].into(), lease, condition },
-        Action::Delete { key: vec![1; store::KEY_LIMIT].into(), condition: Condition::Always },
-        Action::Delete { key: b"k"[..].into(), condition: Condition::Value(b""[..].into()) },
-        Action::Grant(Duration::from_millis(100)),
-        Action::KeepAlive(LeaseId(1)),
-        Action::Revoke(LeaseId(2)),
-        Action::OpenSession,
-        Action::CloseSession(SessionId(3)),
-    ]
+fn snapshot(state: Store) -> Snapshot {
+    let last = EntryId { index: Index(9), term: Term(3) };
+    Snapshot { last, time: state.time(), configuration: members(), state }
 }
 
-fn item(lease: Option<LeaseId>) -> Item {
-    Item { value: b"value"[..].into(), version: Index(8), created: Index(5), lease }
+fn decode_chunks(chunks: impl IntoIterator<Item = pb::SnapshotChunk>) -> Parsed<Snapshot> {
+    let mut decoder = SnapshotDecoder::default();
+    for chunk in chunks {
+        decoder.add(pb::SnapshotChunk::decode(&chunk.encode_to_vec()[..]).unwrap())?;
+    }
+    decoder.finish(EntryId::default())
 }
 
-fn every_response() -> Vec<StoreResponse> {
-    let (version, ttl) = (Index(7), Duration::from_secs(60));
-    vec![
-        StoreResponse::Put { version, previous: None },
-        StoreResponse::Put { version, previous: Some(Index(6)) },
-        StoreResponse::Deleted { version, previous: None },
-        StoreResponse::Deleted { version, previous: Some(Index(6)) },
-        StoreResponse::ConditionFailed(None),
-        StoreResponse::ConditionFailed(Some(item(Some(LeaseId(1))))),
-        StoreResponse::Granted(LeaseId(1), ttl),
-        StoreResponse::KeptAlive(LeaseId(1), ttl),
-        StoreResponse::Revoked(3),
-        StoreResponse::Opened(SessionId(1)),
-        StoreResponse::Closed,
-        StoreResponse::NoLease(LeaseId(5)),
-        StoreResponse::NoSession(SessionId(5)),
-        StoreResponse::ResponseDiscarded,
-    ]
+fn in_session(session: u64, sequence: u64, action: impl Into<Action>) -> Command {
+    let position = SessionSequence { session: SessionId(session), sequence, acknowledged: 0 };
+    Command { session_sequence: Some(position), ..action.into().into() }
 }
 
-fn every_error() -> Vec<Error> {
-    vec![
-        Error::NotLeader(None),
-        Error::NotLeader(Some(NodeId(3))),
-        Error::Busy,
-        Error::Full,
-        Error::TransferInProgress,
-        Error::Overwritten,
-        Error::Unknown,
-        Error::ChangePending,
-        Error::NoMember(NodeId(9)),
-        Error::AlreadyVoter(NodeId(9)),
-        Error::Behind(NodeId(9), 1_000),
-        Error::LastVoter,
-        Error::NoTransferTarget,
-        Error::TooManyMembers,
-        Error::Invalid("command", "contradicts the limits of the leader"),
-    ]
-}
-
-fn every_chunk() -> Vec<SnapshotChunk> {
-    let responses: BTreeMap<_, _> = (1..).zip(every_response()).collect();
-    let session = Session { id: SessionId(1), used: Time(2), discarded: 3, responses };
-    let event = |item: Option<Item>, expired| {
-        Arc::new(Event { version: Index(8), key: b"k"[..].into(), item, expired })
+/// A transaction of this many levels, with the deepest fields in the innermost one.
+fn nested(levels: usize) -> Operation {
+    let keys = KeyRange::single("k");
+    let (relation, operand) = (Relation::Less, Operand::Version(9));
+    let comparisons = vec![Comparison { keys: keys.clone(), relation, operand }];
+    let sort = Sort { is_descending: Some(true), ..Sort::default() };
+    let read = Operation::Range(Box::new(Range { keys, sort, ..Range::default() }));
+    let wrap = |success| {
+        let comparisons = comparisons.clone();
+        Operation::Transaction(Transaction { comparisons, success, failure: Vec::new() })
     };
-    let events = vec![event(Some(item(None)), false), event(None, false), event(None, true)];
-    let leases = vec![(LeaseId(1), Duration::from_secs(1), Time(1_007))];
-    let items = vec![(b"a"[..].into(), item(None)), (b"b"[..].into(), item(Some(LeaseId(1))))];
-    vec![
-        SnapshotChunk::Configuration(members()),
-        SnapshotChunk::Store(StoreChunk::Head { time: Time(9), earliest: Index(4) }),
-        SnapshotChunk::Store(StoreChunk::Items(items)),
-        SnapshotChunk::Store(StoreChunk::Leases(leases)),
-        SnapshotChunk::Store(StoreChunk::Sessions(vec![session])),
-        SnapshotChunk::Store(StoreChunk::History(events)),
-    ]
+    (1..levels).fold(wrap(vec![Operation::put("k", "v"), read]), |inner, _| wrap(vec![inner]))
 }
 
 #[test]
-fn rpcs_survive_a_round_trip() {
-    let (term, index) = (Term(5), Index(4));
-    for (pre_vote, transfer) in [(false, false), (true, false), (false, true)] {
-        assert_round_trip(&Message::RequestVote(RequestVote {
-            term,
-            last_log: EntryId { index, term: Term(3) },
+fn deepest_transaction_fits_into_the_log_and_into_a_message() {
+    let deepest = nested(store::DEPTH_LIMIT);
+    assert!(store::check(&deepest).is_ok());
+    assert!(store::check(&nested(store::DEPTH_LIMIT + 1)).is_err());
+    let entries = vec![entry(1, Payload::Command(deepest.into()))];
+    assert_eq!(decode_entries(encode_entries(&entries)).unwrap(), entries);
+    let message: Message = Message::AppendEntries(AppendEntries {
+        term: Term(3),
+        prev_log: EntryId::default(),
+        entries,
+        leader_commit: Index(0),
+        round: 1,
+        time: Time(7),
+    });
+    // The links between the members have the same encoding and the same limit.
+    assert_eq!(unpack::<Message>("message", &pack(&message)).unwrap(), message);
+}
+
+#[test]
+fn response_of_the_deepest_transaction_fits_into_a_snapshot_and_into_a_message() {
+    let mut store = Store::default();
+    store.apply(Index(1), Time(1), Some(&Action::OpenSession.into()));
+    let command = in_session(1, 1, nested(store::DEPTH_LIMIT));
+    let response = store.apply(Index(2), Time(2), Some(&command)).response.unwrap();
+    assert!(matches!(response.outcome, Ok(Output::Transaction(true, _))), "{response:?}");
+    assert_eq!(decode_chunks(encode_chunks(&snapshot(store.clone()))).unwrap().state, store);
+    for chunk in store.chunks() {
+        let message: Message = Message::InstallSnapshot(InstallSnapshot {
+            term: Term(3),
+            last_included: EntryId::default(),
+            time: Time(2),
+            chunk_index: 1,
+            chunk: SnapshotChunk::State(chunk),
+            done: false,
+        });
+        assert_eq!(unpack::<Message>("message", &pack(&message)).unwrap(), message);
+    }
+}
+
+#[test]
+fn endless_nesting_is_rejected_before_it_exhausts_the_stack() {
+    let level = b"\x81\xabTransaction\x81\xa7success\x91";
+    let bytes = [&b"\x81\xa6action\x81\xa9Operation"[..], &level.repeat(100_000)].concat();
+    let error = unpack::<Command>("command", &bytes).unwrap_err();
+    assert!(error.reason.contains("depth"), "{error}");
+}
+
+#[test]
+fn log_has_the_forwarding_node_but_not_the_trace() {
+    let command = Command::from(Operation::put("k", "v"));
+    let traced = Command { trace: Trace(Some([7; 25])), ..command.clone() };
+    let forwarded = |command| {
+        let forwarded_by = Some((NodeId(0), RequestId(u64::MAX)));
+        vec![Arc::new(Entry { forwarded_by, ..(*entry(1, Payload::Command(command))).clone() })]
+    };
+    assert_eq!(decode_entries(encode_entries(&forwarded(traced))).unwrap(), forwarded(command));
+}
+
+#[test]
+fn requests_of_the_course_become_messages() {
+    let (term, last_log) = (Term(5), EntryId { index: Index(4), term: Term(3) });
+    for (pre_vote, transfer) in [(true, false), (false, true)] {
+        let request = pb::RequestVoteRequest {
+            term: 5,
+            candidate_id: 2,
+            last_log_index: 4,
+            last_log_term: 3,
             pre_vote,
             transfer,
-        }));
-        assert_round_trip(&Message::RequestVoteResponse(RequestVoteResponse {
-            term,
-            vote_granted: transfer,
-            pre_vote,
-        }));
+        };
+        let expected = Message::RequestVote(RequestVote { term, last_log, pre_vote, transfer });
+        assert_eq!(decode_request_vote(&request).unwrap(), expected);
     }
-    let (round, commit) = (u64::MAX, Index(2));
-    let session_sequence =
-        Some(SessionSequence { session: SessionId(1), sequence: 2, acknowledged: 1 });
-    let commands =
-        every_action().into_iter().map(|action| Command { session_sequence, ..command(action) });
-    let payloads = [Payload::Noop, Payload::Configuration(members())];
-    let payloads = payloads.into_iter().chain(commands.map(Payload::Command));
-    let entries: Vec<_> = (5..).zip(payloads).map(|(at, payload)| entry(at, payload)).collect();
-    for entries in [vec![], entries] {
-        let previous = EntryId { index, term: Term(3) };
-        assert_round_trip(&Message::AppendEntries(AppendEntries {
-            term,
-            prev_log: previous,
-            entries,
-            leader_commit: commit,
-            round,
-        }));
-    }
-    assert_round_trip(&Message::AppendEntriesResponse(AppendEntriesResponse {
-        term,
-        round,
-        outcome: Ok(index),
-    }));
-    for conflict_term in [None, Some(Term(2))] {
-        let mismatch = Mismatch { prev_log_index: index, conflict_term, conflict_index: Index(1) };
-        assert_round_trip(&Message::AppendEntriesResponse(AppendEntriesResponse {
-            term,
-            round,
-            outcome: Err(mismatch),
-        }));
-    }
-    for (number, chunk) in (0..).zip(every_chunk()) {
-        let last = EntryId { index, term: Term(3) };
-        let done = number == 5;
-        assert_round_trip(&Message::InstallSnapshot(InstallSnapshot {
-            term,
-            last_included: last,
-            chunk_index: number,
-            chunk,
-            done,
-        }));
-    }
-    assert_round_trip(&Message::InstallSnapshotResponse(InstallSnapshotResponse {
-        term,
-        last_included_index: index,
-        next_chunk: 6,
-    }));
-    assert_round_trip(&Message::TimeoutNow { term });
+    let entries = vec![entry(5, Payload::Command(Operation::put("k", "v").into()))];
+    let request = pb::AppendEntriesRequest {
+        term: 5,
+        leader_id: 2,
+        prev_log_index: 4,
+        prev_log_term: 3,
+        entries: encode_entries(&entries),
+        leader_commit: 2,
+        round: 8,
+    };
+    let (prev_log, leader_commit, time) = (last_log, Index(2), Time(0));
+    let expected = AppendEntries { term, prev_log, entries, leader_commit, round: 8, time };
+    assert_eq!(decode_append_entries(request).unwrap(), Message::AppendEntries(expected));
 }
 
 #[test]
-fn forwarded_requests_survive_a_round_trip() {
-    let (term, index, request_id) = (Term(5), Index(4), RequestId(u64::MAX));
-    for action in every_action() {
-        assert_round_trip(&Message::Propose(term, request_id, command(action)));
-    }
-    for response in every_response() {
-        assert_round_trip(&Message::ProposeResponse(request_id, Ok(response)));
-    }
-    for error in every_error() {
-        assert_round_trip(&Message::ProposeResponse(request_id, Err(error.clone())));
-        assert_round_trip(&Message::ReadIndexResponse(request_id, Err(error.clone())));
-        assert_round_trip(&Message::ConfChangeResponse(request_id, Err(error)));
-    }
-    assert_round_trip(&Message::ReadIndex(request_id));
-    assert_round_trip(&Message::ReadIndexResponse(request_id, Ok(index)));
-    assert_round_trip(&Message::ConfChangeResponse(request_id, Ok(())));
-    for change in [
-        ConfChange::Add(NodeId(4), "raft-4:50074".into(), MemberRole::Joining),
-        ConfChange::Add(NodeId(4), "raft-4:50074".into(), MemberRole::Learner),
-        ConfChange::Promote(NodeId(4)),
-        ConfChange::Remove(NodeId(4)),
-        ConfChange::Transfer(None),
-        ConfChange::Transfer(Some(NodeId(4))),
-    ] {
-        assert_round_trip(&Message::ConfChange(request_id, change));
-    }
+fn response_of_the_course_has_the_match_or_the_conflict() {
+    let encode = |outcome| {
+        encode_append_entries_response(&AppendEntriesResponse { term: Term(5), round: 8, outcome })
+    };
+    let common = pb::AppendEntriesResponse { term: 5, round: 8, ..<_>::default() };
+    let matched = pb::AppendEntriesResponse { success: true, match_index: 4, ..common };
+    assert_eq!(encode(Ok(Index(4))), matched);
+    let (prev_log_index, conflict_index) = (Index(4), Index(1));
+    let mismatch = Mismatch { prev_log_index, conflict_term: Some(Term(2)), conflict_index };
+    let (prev_log_index, conflict_term, conflict_index) = (4, Some(2), 1);
+    let conflict =
+        pb::AppendEntriesResponse { prev_log_index, conflict_term, conflict_index, ..common };
+    assert_eq!(encode(Err(mismatch)), conflict);
 }
 
 /// Returns the field that a decoder has rejected.
@@ -229,76 +173,36 @@ fn field<T: std::fmt::Debug>(outcome: Parsed<T>) -> String {
 }
 
 #[test]
-fn malformed_messages_are_rejected_by_field() {
-    use pb::link_request::Message as Wire;
-    use pb::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshot, RequestVoteRequest};
-    let (term, too_large) = (7, 1_u64 << 63);
-    let vote = RequestVoteRequest { term, candidate_id: PEER.0, ..<_>::default() };
-    let response = AppendEntriesResponse { success: true, ..<_>::default() };
-    let entry = pb::Entry { index: 5, term: 3, ..<_>::default() };
-    let append = AppendEntriesRequest {
-        term,
-        leader_id: PEER.0,
-        prev_log_index: 4,
-        entries: vec![entry],
-        ..<_>::default()
-    };
-    let chunk = Some(encode_chunk(&SnapshotChunk::Configuration(members())));
-    let install = InstallSnapshot { term, last_index: 1, chunk, ..<_>::default() };
-    for (message, expected) in [
-        (Wire::RequestVote(RequestVoteRequest { term: too_large, ..vote }), "term"),
-        (Wire::RequestVote(RequestVoteRequest { last_log_term: 8, ..vote }), "last_log_term"),
-        (Wire::RequestVote(RequestVoteRequest { candidate_id: 3, ..vote }), "candidate_id"),
-        (
-            Wire::AppendEntriesResponse(AppendEntriesResponse {
-                match_index: too_large,
-                ..response
-            }),
-            "match_index",
-        ),
-        (Wire::AppendEntries(AppendEntriesRequest { leader_id: 3, ..append.clone() }), "leader_id"),
-        (
-            Wire::AppendEntries(AppendEntriesRequest { prev_log_index: 5, ..append.clone() }),
-            "entries[0].index",
-        ),
-        (
-            Wire::AppendEntries(AppendEntriesRequest { prev_log_term: 4, ..append.clone() }),
-            "entries[0].term",
-        ),
-        (Wire::AppendEntries(AppendEntriesRequest { term: 2, ..append }), "term"),
-        (Wire::InstallSnapshot(InstallSnapshot { last_index: 0, ..install.clone() }), "last_index"),
-        (Wire::InstallSnapshot(InstallSnapshot { last_term: 8, ..install.clone() }), "last_term"),
-        (Wire::InstallSnapshot(InstallSnapshot { chunk: None, ..install }), "chunk"),
-        (Wire::Propose(<_>::default()), "command"),
-        (Wire::ConfChange(<_>::default()), "change"),
+fn malformed_requests_are_rejected_by_field() {
+    use pb::{AppendEntriesRequest, RequestVoteRequest};
+    let vote = RequestVoteRequest { term: 7, ..<_>::default() };
+    for (request, expected) in [
+        (RequestVoteRequest { term: 1 << 63, ..vote }, "term"),
+        (RequestVoteRequest { last_log_term: 8, ..vote }, "last_log_term"),
     ] {
-        assert_eq!(field(decode(pb::LinkRequest { message: Some(message) }, PEER)), expected);
+        assert_eq!(field(decode_request_vote(&request)), expected);
     }
-    assert_eq!(field(decode(pb::LinkRequest::default(), PEER)), "message");
-}
-
-#[test]
-fn malformed_outcomes_are_rejected_by_field() {
-    use pb::link_request::Message as Wire;
-    let error = |reason| Outcome::Error(pb::Error { reason, ..<_>::default() });
-    let behind = pb::error::Reason::Behind.into();
-    for (wire, outcome, expected) in [
-        (Wire::ProposeResponse as fn(_) -> _, None, "outcome"),
-        (Wire::ProposeResponse, Some(error(0)), "reason"),
-        (Wire::ProposeResponse, Some(error(behind)), "member"),
-        (Wire::ProposeResponse, Some(Outcome::Index(1)), "outcome"),
-        (Wire::ProposeResponse, Some(Outcome::Response(<_>::default())), "response"),
-        (Wire::ReadIndexResponse, Some(Outcome::Done(pb::Empty {})), "outcome"),
-        (Wire::ConfChangeResponse, Some(Outcome::Index(1)), "outcome"),
+    let put = |key| encode_entries(&[entry(5, Payload::Command(Operation::put(key, "v").into()))]);
+    let append =
+        AppendEntriesRequest { term: 7, prev_log_index: 4, entries: put("k"), ..<_>::default() };
+    for (request, expected) in [
+        (AppendEntriesRequest { prev_log_index: 5, ..append.clone() }, "entries[0].index"),
+        (AppendEntriesRequest { prev_log_term: 4, ..append.clone() }, "entries[0].term"),
+        (AppendEntriesRequest { entries: put(""), ..append.clone() }, "entries[0].command"),
+        (AppendEntriesRequest { term: 2, ..append }, "term"),
     ] {
-        let message = Some(wire(pb::Outcome { request_id: 1, outcome }));
-        assert_eq!(field(decode(pb::LinkRequest { message }, PEER)), expected);
+        assert_eq!(field(decode_append_entries(request)), expected);
     }
 }
 
 #[test]
 fn malformed_entries_are_rejected_by_field() {
-    let good = |index| pb::Entry { index, term: 3, time_ms: 7, payload: None };
+    let good = |index| pb::Entry { index, term: 3, time_ms: 7, ..<_>::default() };
+    let with_command = |bytes: &'static [u8]| pb::Entry {
+        payload: Some(pb::entry::Payload::Command(bytes.into())),
+        ..good(1)
+    };
+    let legacy = Some(pb::entry::Payload::LegacyCommand(<_>::default()));
     for (entries, expected) in [
         (vec![good(1), good(1)], "entries[1].index"),
         (vec![good(1), good(3)], "entries[1].index"),
@@ -306,12 +210,12 @@ fn malformed_entries_are_rejected_by_field() {
         (vec![good(1), pb::Entry { time_ms: 6, ..good(2) }], "entries[1].time_ms"),
         (vec![good(0)], "entries[0].index"),
         (vec![pb::Entry { term: 0, ..good(1) }], "entries[0].term"),
+        (vec![with_command(b"\x80")], "entries[0].command"),
+        (vec![pb::Entry { payload: legacy, ..good(1) }], "entries[0].action"),
         ((1..=ENTRIES_LIMIT as u64 + 1).map(good).collect(), "entries"),
     ] {
         assert_eq!(field(decode_entries(entries)), expected);
     }
-    let session_sequence = pb::SessionSequence { session: 1, sequence: 0, acknowledged: 0 };
-    assert_eq!(field(decode_session_sequence(session_sequence)), "sequence");
 }
 
 #[test]
@@ -330,65 +234,19 @@ fn malformed_members_are_rejected_by_field() {
 }
 
 #[test]
-fn malformed_snapshot_chunks_are_rejected_by_field() {
+fn malformed_snapshots_are_rejected_by_field() {
     use pb::snapshot_chunk::Chunk as Wire;
-    let item = pb::Item { key: "k".into(), version: 2, created: 3, ..<_>::default() };
-    let event = pb::Event { version: 2, expired: true, item: Some(item.clone()), deleted: false };
-    let session = |responses: u64| {
-        let responses =
-            (0..responses).map(|number| (number, pb::StoreResponse::default())).collect();
-        let session = pb::sessions::Session { id: 1, responses, ..<_>::default() };
-        Some(Wire::Sessions(pb::Sessions { sessions: vec![session] }))
-    };
-    let history = |event| Some(Wire::History(pb::History { events: vec![event] }));
-    for (chunk, expected) in [
-        (None, "chunk"),
-        (Some(Wire::Items(pb::Items { items: vec![item] })), "created"),
-        (session(1), "response"),
-        (session(1_000), "responses"),
-        (history(pb::Event { item: None, ..event.clone() }), "item"),
-        (history(event), "expired"),
+    let members = Some(Wire::Configuration(encode_configuration(&members())));
+    let leases = pb::Leases { leases: vec![pb::leases::Lease { id: 1, ..<_>::default() }; 2] };
+    for (chunks, expected) in [
+        (vec![], "configuration"),
+        (vec![members.clone(), members], "configuration"),
+        (vec![None], "chunk"),
+        (vec![Some(Wire::Store(pack(&"Colours")))], "store"),
+        (vec![Some(Wire::Leases(leases))], "store"),
+        (vec![Some(Wire::History(<_>::default()))], "events"),
     ] {
-        assert_eq!(field(decode_chunk(pb::SnapshotChunk { chunk })), expected);
+        let chunks = chunks.into_iter().map(|chunk| pb::SnapshotChunk { chunk });
+        assert_eq!(field(decode_chunks(chunks)), expected);
     }
-}
-
-/// A leader would never commit again after accepting a command that its peers or its disk reject.
-#[test]
-fn decoder_accepts_exactly_the_valid_commands() {
-    let (min, max) = store::TTL_LIMITS;
-    let numbers = [0, 1, (1 << 63) - 1, 1 << 63, u64::MAX];
-    let lengths = |limit| [0, 1, limit, limit + 1].map(|length: usize| vec![b'x'; length]);
-    let mut actions = every_action();
-    for number in numbers {
-        let (lease, session) = (LeaseId(number), SessionId(number));
-        let (key, value) = (b"k"[..].into(), b"v"[..].into());
-        let condition = Condition::Version(Index(number));
-        actions.extend([
-            Action::Put { key, value, lease: Some(lease), condition: Condition::Always },
-            Action::Delete { key: b"k"[..].into(), condition },
-            Action::KeepAlive(lease),
-            Action::Revoke(lease),
-            Action::CloseSession(session),
-        ]);
-    }
-    for key in lengths(store::KEY_LIMIT) {
-        actions.push(put(&key, b"v", Condition::Always));
-        actions.push(Action::Delete { key: key[..].into(), condition: Condition::Always });
-    }
-    for value in lengths(store::VALUE_LIMIT) {
-        actions.push(put(b"k", &value, Condition::Always));
-        actions.push(put(b"k", b"v", Condition::Value(value[..].into())));
-    }
-    let millisecond = Duration::from_millis(1);
-    let times = [Duration::ZERO, min - millisecond, min, max, max + millisecond];
-    actions.extend(times.map(Action::Grant));
-    let mut rejected = 0;
-    for action in actions {
-        let allowed = store::check(&action);
-        let decoded = decode_command(encode_command(&command(action.clone())));
-        assert_eq!(allowed.is_ok(), decoded.is_ok(), "{action:?}: {allowed:?}, {decoded:?}");
-        rejected += usize::from(allowed.is_err());
-    }
-    assert!(rejected > 10, "{rejected}");
 }

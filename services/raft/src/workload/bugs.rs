@@ -9,7 +9,7 @@ use fault_test::{
     persist_last, simulate,
 };
 use protocol::{Effect, Input, NodeId, RequestId};
-use raft_protocol::store::{Action, Condition, Event, Item, Query, StoreResponse};
+use raft_protocol::store::{Event, Item, Operation, Output, Put, Query, Revision, StoreResponse};
 use raft_protocol::{
     Config, Configuration, EntryId, Error, Index, Member, MemberRole, Message, Notification, Raft,
     Record, Request, RequestVote, RequestVoteResponse, Route, ServerEvent, Term,
@@ -167,11 +167,9 @@ fn read_locally(_: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
 }
 
 fn describe_local_read(node: NodeId, _: &Raft, effects: &[Effect<Raft>]) -> Option<String> {
-    let [Effect::Notify(Notification::Response(_, StoreResponse::Item(_), applied))] = effects
-    else {
-        return None;
-    };
-    Some(format!("{node} serves a read alone, from its copy up to version {applied}"))
+    let [Effect::Notify(Notification::Response(_, response, _))] = effects else { return None };
+    let (is_read, version) = (matches!(response.outcome, Ok(Output::Range(_))), response.revision);
+    is_read.then(|| format!("{node} serves a read alone, from its copy up to version {version}"))
 }
 
 /// Returns the term if the message grants a vote.
@@ -190,22 +188,23 @@ fn granted_vote(message: &Message) -> Option<Term> {
 struct Cluster<const CLOSE_ELECTIONS: bool = false> {
     last_value: u64,
     leaders: BTreeMap<Term, NodeId>,
-    /// The change that each entry has made, and the node that applied it first.
-    applied: BTreeMap<Index, (NodeId, String)>,
+    /// The change that each revision has made, and the node that applied it first.
+    applied: BTreeMap<Revision, (NodeId, String)>,
 }
 
 impl<const CLOSE_ELECTIONS: bool> Cluster<CLOSE_ELECTIONS> {
-    /// Checks that all nodes apply the same entry at an index (State Machine Safety).
+    /// Checks that all nodes make the same change at a revision (State Machine Safety).
     fn check_change(&mut self, node: NodeId, event: &Event) -> Result<(), String> {
         let value = event.item.as_ref().map(|item| String::from_utf8_lossy(&item.value));
         let change =
             format!("{}={}", String::from_utf8_lossy(&event.key), value.unwrap_or_default());
-        let index = event.version;
-        let (first, expected) = self.applied.entry(index).or_insert_with(|| (node, change.clone()));
+        let revision = event.revision;
+        let (first, expected) =
+            self.applied.entry(revision).or_insert_with(|| (node, change.clone()));
         match *expected == change {
             true => Ok(()),
             false => Err(format!(
-                "{node} applies {change} as entry {index}, where {first} has applied {expected}"
+                "{node} applies {change} as version {revision}, where {first} applied {expected}"
             )),
         }
     }
@@ -242,16 +241,16 @@ impl<const CLOSE_ELECTIONS: bool> Model for Cluster<CLOSE_ELECTIONS> {
         random: &mut StdRng,
     ) -> (&'static str, Value, Request) {
         let name = format!("k{}", random.random_range(1..=2));
-        let key = name.as_bytes().into();
+        let key = name.as_str();
         if random.random_bool(0.4) {
-            let request = Request::Read(request_id, Query::Get(key), Route::Forward);
+            let request = Request::Read(request_id, Query::get(key), Route::Forward);
             return ("get", json!({ "key": name }), request);
         }
         self.last_value += 1;
         let text = self.last_value.to_string();
-        let (value, condition) = (text.as_bytes().into(), Condition::Always);
-        let action = Action::Put { key, value, lease: None, condition };
-        let request = Request::Propose(request_id, action.into(), Route::Forward);
+        let (key, value) = (key.into(), text.as_str().into());
+        let put = Operation::Put(Put { key, value, with_previous: true, ..Put::default() });
+        let request = Request::Propose(request_id, put.into(), Route::Forward);
         ("put", json!({ "key": name, "value": text }), request)
     }
 
@@ -266,8 +265,8 @@ impl<const CLOSE_ELECTIONS: bool> Model for Cluster<CLOSE_ELECTIONS> {
     }
 
     fn check(&mut self, node: NodeId, notification: &Notification) -> Result<(), String> {
-        if let Notification::KeysChanged(events) = notification {
-            return events.iter().try_for_each(|event| self.check_change(node, event));
+        if let Notification::Changed(changes) = notification {
+            return changes.events.iter().try_for_each(|event| self.check_change(node, event));
         }
         let Notification::Event(ServerEvent::BecameLeader(term)) = notification else {
             return Ok(());
@@ -297,13 +296,14 @@ impl<const CLOSE_ELECTIONS: bool> Model for Cluster<CLOSE_ELECTIONS> {
 fn response_json(response: &StoreResponse) -> Value {
     let item = |item: &Item| {
         let value = String::from_utf8_lossy(&item.value);
-        json!({ "value": value, "version": item.version, "created": item.created })
+        json!({ "value": value, "version": item.mod_revision, "created": item.create_revision })
     };
-    if let StoreResponse::Put { version, previous } = response {
-        return json!({ "version": version, "previous": previous });
+    if let Ok(Output::Put(previous)) = &response.outcome {
+        let previous = previous.as_ref().map(|(_, item)| item.mod_revision);
+        return json!({ "version": response.revision, "previous": previous });
     }
-    let StoreResponse::Item(found) = response else { return json!(format!("{response:?}")) };
-    json!({ "found": found.as_ref().map(item) })
+    let Ok(Output::Range(range)) = &response.outcome else { return json!(format!("{response:?}")) };
+    json!({ "found": range.items.first().map(|(_, found)| item(found)) })
 }
 
 #[cfg(test)]

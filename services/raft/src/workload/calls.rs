@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use etcd::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd::request_op::Request;
+use etcd::response_op::Response;
 use fault_test::{Client, Operation, Violation};
-use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb as etcd;
+use proto::mvccpb::KeyValue;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -46,12 +50,46 @@ pub(super) async fn record<T>(
     result.ok()
 }
 
-/// Waits until a node has applied everything that was acknowledged so far. Returns its applied
-/// index.
-pub(super) async fn catch_up(store: &client::Client, address: &str) -> Result<u64, Error> {
+/// Waits until a node has applied everything that was acknowledged so far. Returns its revision.
+pub(super) async fn catch_up(store: &client::Client, address: &str) -> Result<i64, Error> {
     // A node serves a linearizable read from its own copy, and any key will do.
-    let read = pb::GetRequest { key: "test".into(), ..<_>::default() };
-    Ok(store.send_to(address, read).await?.applied)
+    let read = etcd::RangeRequest { key: "test".into(), ..<_>::default() };
+    Ok(revision(&store.send_to(address, read).await?.header))
+}
+
+/// Returns the revision of the store after a request.
+pub(super) fn revision(header: &Option<etcd::ResponseHeader>) -> i64 {
+    header.as_ref().map_or(0, |header| header.revision)
+}
+
+/// Creates a read of all keys with a prefix.
+pub(super) fn with_prefix(prefix: &str) -> etcd::RangeRequest {
+    let range_end = client::prefix_end(prefix.as_bytes());
+    etcd::RangeRequest { key: prefix.to_owned().into(), range_end, ..<_>::default() }
+}
+
+/// Creates the condition that a key was last written at this revision, or is absent if it is 0.
+pub(super) fn has_revision(key: String, revision: i64) -> etcd::Compare {
+    etcd::Compare {
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Mod.into(),
+        key: key.into(),
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..<_>::default()
+    }
+}
+
+/// Makes a request an operation of a transaction.
+pub(super) fn operation(request: Request) -> etcd::RequestOp {
+    etcd::RequestOp { request: Some(request) }
+}
+
+/// Returns the keys that the reads of a transaction have found.
+pub(super) fn ranges(txn: &etcd::TxnResponse) -> impl Iterator<Item = &KeyValue> {
+    txn.responses.iter().flat_map(|operation| {
+        let Some(Response::ResponseRange(range)) = &operation.response else { return &[][..] };
+        &range.kvs
+    })
 }
 
 /// The retries of one final step.
@@ -81,13 +119,16 @@ pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+/// Returns the name of a key in the history, which lacks the id of the run.
+pub(super) fn name(key: &[u8]) -> String {
+    let key = text(key);
+    key.split_once('/').map_or(key.as_str(), |(_, name)| name).to_owned()
+}
+
 /// Returns the version at which a put or a delete has changed its key, if it was acknowledged.
 pub(super) fn changed_version(operation: &Operation) -> Option<u64> {
-    let response = operation.response()?;
-    // The deletion of a key that does not exist changes nothing.
-    let is_change =
-        operation.name == "put" || (operation.name == "delete" && response["previous"].is_u64());
-    response["version"].as_u64().filter(|_| is_change)
+    let response = operation.response().filter(|_| matches!(operation.name, "put" | "delete"))?;
+    response["version"].as_u64()
 }
 
 /// Creates a violation that these operations show.

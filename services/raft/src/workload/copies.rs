@@ -6,16 +6,20 @@
 use std::collections::BTreeMap;
 
 use fault_test::{CheckResult, Client, Failure, History, Operation, Outcome, Violation};
-use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb as etcd;
 use serde_json::{Map, Value, json};
 
 use super::calls::{
-    Retries, catch_up, changed_version, connect_with_long_deadline, number, record, text, violation,
+    Retries, catch_up, changed_version, connect_with_long_deadline, name, number, record, revision,
+    text, violation, with_prefix,
 };
 use crate::client::{self, Error};
 
+/// The number of keys in one response.
+const PAGE_KEYS: i64 = 1_000;
+
 /// Records the copy of each of these nodes, and whether it has the lease of the write-once keys.
-pub(super) async fn read(client: &Client, nodes: &[String], lease: u64) -> Result<(), Failure> {
+pub(super) async fn read(client: &Client, nodes: &[String], lease: i64) -> Result<(), Failure> {
     let (store, retries) = (connect_with_long_deadline(client)?, Retries::new());
     let prefix = format!("{}/", client.run());
     for address in nodes {
@@ -36,30 +40,31 @@ async fn read_copy(
     store: &client::Client,
     address: &str,
     prefix: &str,
-    lease: u64,
+    lease: i64,
 ) -> Result<Value, Error> {
     let required = catch_up(store, address).await?;
     // A node responds to this from its own copy too.
-    let has_lease = match store.send_to(address, pb::GetLeaseRequest { lease, route: 0 }).await {
+    let time_to_live = etcd::LeaseTimeToLiveRequest { id: lease, keys: false };
+    let has_lease = match store.send_to(address, time_to_live).await {
         Err(Error::NoLease(_)) => false,
-        result => result.map(|_| true)?,
+        result => result?.ttl >= 0,
     };
     let mut range =
-        pb::RangeRequest { prefix: prefix.to_owned().into(), stale: true, ..<_>::default() };
+        etcd::RangeRequest { serializable: true, limit: PAGE_KEYS, ..with_prefix(prefix) };
     let mut items = Map::new();
     loop {
         let page = store.send_to(address, range.clone()).await?;
-        if page.applied < required {
+        if revision(&page.header) < required {
             return Err(Error::Unavailable("the node has restarted".to_owned()));
         }
-        for item in &page.items {
-            let copy = json!({ "value": text(&item.value), "version": item.version });
-            items.insert(text(&item.key).replacen(prefix, "", 1), copy);
+        for item in &page.kvs {
+            let copy = json!({ "value": text(&item.value), "version": item.mod_revision });
+            items.insert(name(&item.key), copy);
         }
-        if !page.more {
-            return Ok(json!({ "has_lease": has_lease, "items": items }));
+        match page.kvs.last().filter(|_| page.more) {
+            Some(last) => range.key = [&last.key[..], b"\0"].concat().into(),
+            None => return Ok(json!({ "has_lease": has_lease, "items": items })),
         }
-        range.after = page.items.last().map(|item| item.key.clone());
     }
 }
 

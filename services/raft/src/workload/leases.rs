@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use fault_test::{CheckResult, Client, Failure, History, Operation, Outcome, Violation};
-use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb as etcd;
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::calls::{
-    Retries, SECOND_US, connect, connect_with_long_deadline, record, text, violation,
+    Retries, SECOND_US, connect, connect_with_long_deadline, record, text, violation, with_prefix,
 };
 use crate::client;
 
@@ -32,11 +32,11 @@ enum Ending {
 }
 
 impl Ending {
-    fn ttl_ms(self) -> u64 {
+    fn ttl_seconds(self) -> i64 {
         match self {
-            Self::Expiry => 2_000,
+            Self::Expiry => 2,
             // On a busy machine, a short lease would expire before it is revoked.
-            Self::Revocation => 6_000,
+            Self::Revocation => 6,
         }
     }
 }
@@ -44,7 +44,7 @@ impl Ending {
 struct Holder<'a> {
     client: &'a Client,
     store: &'a client::Client,
-    lease: u64,
+    lease: i64,
 }
 
 /// Holds leases until the future is dropped.
@@ -52,7 +52,8 @@ pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
     let store = connect(&client)?;
     for ending in [Ending::Revocation, Ending::Expiry].into_iter().cycle() {
         let renewals = client.random.random_range(1..=2);
-        if let Some(holder) = Holder::hold(&client, &store, ending.ttl_ms(), renewals, ending).await
+        if let Some(holder) =
+            Holder::hold(&client, &store, ending.ttl_seconds(), renewals, ending).await
         {
             while !holder.is_gone().await {
                 sleep(READ_INTERVAL).await;
@@ -66,7 +67,7 @@ pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
 /// Waits for the end of the last lease, and holds more until one has expired and one was revoked.
 pub(super) async fn finish(client: &Client) -> Result<(), Failure> {
     let (store, retries) = (connect_with_long_deadline(client)?, Retries::new());
-    let mut last = leases(&client.history()).into_keys().next_back();
+    let mut last = client.history().succeeded("grant").last().and_then(|it| it.2["lease"].as_i64());
     // On a busy machine, each attempt needs a longer lease.
     for attempt in 1.. {
         if let Some(lease) = last {
@@ -78,7 +79,7 @@ pub(super) async fn finish(client: &Client) -> Result<(), Failure> {
         if !retries.wait().await {
             break;
         }
-        let holder = Holder::hold(client, &store, attempt * ending.ttl_ms(), 1, ending).await;
+        let holder = Holder::hold(client, &store, attempt * ending.ttl_seconds(), 1, ending).await;
         last = holder.map(|holder| holder.lease);
     }
     Ok(())
@@ -89,25 +90,25 @@ impl<'a> Holder<'a> {
     async fn hold(
         client: &'a Client,
         store: &'a client::Client,
-        ttl_ms: u64,
+        ttl: i64,
         renewals: u32,
         ending: Ending,
     ) -> Option<Self> {
-        let grant = store.send(pb::GrantLeaseRequest { ttl_ms, ..<_>::default() });
-        let to_json = |granted: &pb::GrantLeaseResponse| json!({ "lease": granted.lease });
-        let input = json!({ "ttl_ms": ttl_ms });
-        let lease = record(client, "grant", input, grant, to_json).await?.lease;
+        let grant = store.send(etcd::LeaseGrantRequest { ttl, id: 0 });
+        let to_json = |granted: &etcd::LeaseGrantResponse| json!({ "lease": granted.id });
+        let input = json!({ "ttl_ms": ttl * 1_000 });
+        let lease = record(client, "grant", input, grant, to_json).await?.id;
         let holder = Self { client, store, lease };
         tokio::join!(holder.attach("a"), holder.attach("b"), holder.attach("c"));
         for _ in 0..renewals {
             if tokio::join!(holder.is_gone(), sleep(RENEWAL_INTERVAL)).0 {
                 return None;
             }
-            let renew = store.send(pb::KeepLeaseAliveRequest { lease, ..<_>::default() });
+            let renew = store.send(etcd::LeaseKeepAliveRequest { id: lease });
             record(client, "renew", json!({ "lease": lease }), renew, |_| json!({})).await;
         }
         if ending == Ending::Revocation {
-            let revoke = store.send(pb::RevokeLeaseRequest { lease, ..<_>::default() });
+            let revoke = store.send(etcd::LeaseRevokeRequest { id: lease });
             record(client, "revoke", json!({ "lease": lease }), revoke, |_| json!({})).await;
         }
         Some(holder)
@@ -115,7 +116,7 @@ impl<'a> Holder<'a> {
 
     async fn attach(&self, name: &str) {
         let (key, lease) = (format!("{}{name}", self.prefix()).into(), self.lease);
-        let put = self.store.send(pb::PutRequest { key, lease: Some(lease), ..<_>::default() });
+        let put = self.store.send(etcd::PutRequest { key, lease, ..<_>::default() });
         record(self.client, "attach", json!({ "lease": lease, "key": name }), put, |_| json!({}))
             .await;
     }
@@ -127,14 +128,14 @@ impl<'a> Holder<'a> {
     /// Reads the keys, and returns whether there are none.
     async fn is_gone(&self) -> bool {
         let prefix = self.prefix();
-        let range = pb::RangeRequest { prefix: prefix.clone().into(), ..<_>::default() };
-        let to_json = |found: &pb::RangeResponse| {
-            let keys = found.items.iter().map(|item| text(&item.key).replacen(&prefix, "", 1));
+        let range = with_prefix(&prefix);
+        let to_json = |found: &etcd::RangeResponse| {
+            let keys = found.kvs.iter().map(|item| text(&item.key).replacen(&prefix, "", 1));
             json!({ "keys": keys.collect::<Vec<_>>() })
         };
         let (input, read) = (json!({ "lease": self.lease }), self.store.send_to_any(range));
         let found = record(self.client, "read_lease", input, read, to_json).await;
-        found.is_some_and(|found| found.items.is_empty())
+        found.is_some_and(|found| found.kvs.is_empty())
     }
 }
 

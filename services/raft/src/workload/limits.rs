@@ -6,6 +6,7 @@ pub(super) const LIMITS: &[(&str, &str)] = &[
         "raft/linearizable",
         "Not for reads with --stale; with RAFT_LEASE_READS, clocks may drift by at most a tenth",
     ),
+    ("raft/transactions", "At most 128 operations and 1.5 MiB; not for reads with --stale"),
     (
         "raft/durability",
         "A majority of the voters keeps its disks, and a disk keeps what it has synced",
@@ -15,10 +16,13 @@ pub(super) const LIMITS: &[(&str, &str)] = &[
         "One of the two within 10 s, both within 30 s, and only with at least three voters",
     ),
     ("raft/exactly-once", "A session ends after an idle hour, and keeps its last 256 responses"),
+    ("raft/gapless-watch", "A watch whose next change was compacted ends with an error"),
+    ("raft/atomic-watch", "Only the changes of the keys that it watches"),
     (
-        "raft/gapless-watch",
-        "A watch that is behind by more than 4 MiB of changes ends with an error",
+        "raft/resumable-watch",
+        "The history is compacted on request, or beyond an eighth of the quota",
     ),
+    ("raft/watch-notifications", "The revision may be old if the node is behind or cut off"),
     ("raft/watch-progress", "It may be behind for 10 s, not counting the time without a majority"),
     (
         "raft/lease-duration",

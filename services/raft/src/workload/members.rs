@@ -12,6 +12,7 @@ use std::time::Duration;
 use fault_test::{CheckResult, Client, Failure, History, Outcome};
 use pb::member::MemberRole;
 use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb as etcd;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -164,9 +165,9 @@ impl Operator {
 
     /// Returns committed members that reflect every acknowledged change.
     async fn list_at(&self, address: &str) -> Result<Listing, Error> {
-        let applied = catch_up(&self.store, address).await?;
+        let revision = catch_up(&self.store, address).await?;
         let status = self.store.send_to(address, pb::GetStatusRequest {}).await?;
-        match status.change_pending || status.applied < applied {
+        match status.change_pending || status.revision < revision {
             true => Err(Error::Unavailable("the members are not committed yet".to_owned())),
             false => Ok(Listing { status, address: address.to_owned() }),
         }
@@ -180,18 +181,17 @@ impl Operator {
         };
         let input = json!({ "id": id });
         if listing.member(id).is_some() {
-            let promote = self.store.send(pb::PromoteMemberRequest { id, route: 0 });
+            let promote = self.store.send(pb::PromoteMemberRequest { id });
             record(client, "promote_member", input, promote, |_| json!({})).await;
         } else {
-            let add =
-                pb::AddMemberRequest { id, address: address.clone(), learner: true, route: 0 };
+            let add = pb::AddMemberRequest { id, address: address.clone(), learner: true };
             record(client, "add_member", input, self.store.send(add), |_| json!({})).await;
         }
         false
     }
 
     async fn transfer(&self, client: &Client, to: u64) {
-        let transfer = self.store.send(pb::TransferLeadershipRequest { to: Some(to), route: 0 });
+        let transfer = self.store.send(pb::TransferLeadershipRequest { to: Some(to) });
         record(client, "transfer", json!({ "to": to }), transfer, |_| json!({})).await;
     }
 
@@ -203,24 +203,20 @@ impl Operator {
         };
         self.removed.insert(id, member.address.clone());
         let input = json!({ "id": id, "address": member.address });
-        let remove = self.store.send(pb::RemoveMemberRequest { id, route: 0 });
+        let remove = self.store.send(pb::RemoveMemberRequest { id });
         if record(client, "remove_member", input, remove, |_| json!({})).await.is_none() {
             return false;
         }
-        let compact = self.compact_without(listing);
+        let compact = self.compact_without(client, listing);
         record(client, "compact", json!({ "without": id }), compact, Clone::clone).await.is_some()
     }
 
     /// Compacts the logs of the other members. Succeeds if none of them has the entry that the
     /// removed node needs next.
-    async fn compact_without(&self, removed: &Listing) -> Result<Value, Error> {
-        // This appends an entry that the removed node does not receive. It deletes nothing, because
-        // the first entry of a log is never a put.
-        let never = pb::condition::Condition::Version(1);
-        let condition = Some(pb::Condition { condition: Some(never) });
-        self.store
-            .send(pb::DeleteRequest { key: "test".into(), condition, ..<_>::default() })
-            .await?;
+    async fn compact_without(&self, client: &Client, removed: &Listing) -> Result<Value, Error> {
+        // This appends an entry that the removed node does not receive.
+        let key = format!("{}/absent", client.run()).into();
+        self.store.send(etcd::DeleteRangeRequest { key, ..<_>::default() }).await?;
         let mut first_indexes = BTreeMap::new();
         for address in self.nodes.iter().filter(|address| **address != removed.address) {
             catch_up(&self.store, address).await?;

@@ -10,18 +10,20 @@ use std::time::Duration;
 
 use fault_test::{CheckResult, Client, Failure, History, Outcome};
 use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb as etcd;
 use rand::Rng as _;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::calls::{Retries, connect_with_long_deadline, number, record, violation};
-use crate::client::{self, Error};
+use super::calls::{Retries, connect_with_long_deadline, number, record, revision, violation};
+use super::change_json;
+use crate::client::{self, Error, InSession};
 
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of recent commands whose responses the client does not acknowledge, so that it may
 /// repeat them.
 const WINDOW: u64 = 100;
-const TTL_MS: u64 = 3_600_000;
+const TTL_SECONDS: i64 = 3_600;
 /// Begins the reason of a command that failed because the store has lost something.
 const LOST: &str = "the store has lost its state";
 
@@ -29,7 +31,7 @@ const LOST: &str = "the store has lost its state";
 pub(super) struct Writer {
     store: client::Client,
     session: u64,
-    pub(super) lease: u64,
+    pub(super) lease: i64,
     /// The first command that was not acknowledged.
     next: u64,
 }
@@ -74,15 +76,15 @@ impl Writer {
         let next = sequences.max().unwrap_or(1);
         let open = async {
             let session = store.send(pb::OpenSessionRequest::default()).await?.session;
-            let grant = pb::GrantLeaseRequest { ttl_ms: TTL_MS, ..<_>::default() };
-            Ok(json!({ "session": session, "lease": store.send(grant).await?.lease }))
+            let grant = etcd::LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 };
+            Ok(json!({ "session": session, "lease": store.send(grant).await?.id }))
         };
         let known = history.succeeded("open_session").next().map(|(_, _, ids)| ids.clone());
         let ids = match known {
             Some(ids) => ids,
             None => record(client, "open_session", json!({}), open, Clone::clone).await?,
         };
-        let (session, lease) = (number(&ids, "session"), number(&ids, "lease"));
+        let (session, lease) = (number(&ids, "session"), ids["lease"].as_i64()?);
         Some(Self { store: store.clone(), session, lease, next })
     }
 
@@ -95,8 +97,7 @@ impl Writer {
         self.send(client, repeated).await;
         if self.next.is_multiple_of(WINDOW) {
             // A later renewal makes up for one that fails.
-            let _ =
-                self.store.send(pb::KeepLeaseAliveRequest { lease: self.lease, route: 0 }).await;
+            let _ = self.store.send(etcd::LeaseKeepAliveRequest { id: self.lease }).await;
         }
         self.next += 1;
         true
@@ -105,18 +106,18 @@ impl Writer {
     async fn send(&self, client: &Client, sequence: u64) -> bool {
         let (key, value) = (format!("once/{sequence}"), format!("value {sequence}"));
         let (session, acknowledged) = (self.session, sequence.saturating_sub(WINDOW));
-        let put = pb::PutRequest {
+        let request = etcd::PutRequest {
             key: format!("{}/{key}", client.run()).into(),
             value: value.clone().into(),
-            lease: Some(self.lease),
-            session_sequence: Some(pb::SessionSequence { session, sequence, acknowledged }),
+            lease: self.lease,
+            prev_kv: true,
             ..<_>::default()
         };
         let input = json!({ "sequence": sequence, "key": key, "value": value });
         let call = client.begin("write_once", input);
-        let result = self.store.send(put).await;
+        let result = self.store.send(InSession { request, session, sequence, acknowledged }).await;
         match &result {
-            Ok(put) => call.succeeded(json!({ "version": put.version, "previous": put.previous })),
+            Ok(put) => call.succeeded(change_json(revision(&put.header), put.prev_kv.as_ref())),
             Err(error @ (Error::NoSession(_) | Error::NoLease(_) | Error::ResponseDiscarded)) => {
                 call.failed(format!("{LOST}: {error}"));
             }
@@ -129,8 +130,8 @@ impl Writer {
     /// Removes the keys and the session. If that fails, they expire.
     pub(super) async fn close(self) {
         let Self { store, session, lease, .. } = self;
-        let _ = store.send(pb::RevokeLeaseRequest { lease, ..<_>::default() }).await;
-        let _ = store.send(pb::CloseSessionRequest { session, route: 0 }).await;
+        let _ = store.send(etcd::LeaseRevokeRequest { id: lease }).await;
+        let _ = store.send(pb::CloseSessionRequest { session }).await;
     }
 }
 

@@ -4,17 +4,20 @@ use std::time::{Duration, Instant};
 
 use chassis::client::channel::Connector;
 use chassis::server::status::exhausted;
+use proto::etcdserverpb::request_op::Request as Operation;
+use proto::etcdserverpb::{RequestOp, TxnRequest};
 use raft::COMMANDS;
-use raft::client::{Client, Error, Options};
+use raft::client::{Client, Error, Options, prefix_end};
 use testing::commands::Shell;
 use tonic::Status;
 
-use crate::fake::{Fake, Fault, TEST_TIMEOUT};
+use crate::fake::{Fake, Fault, TEST_TIMEOUT, unavailable};
 use crate::{client, get, put};
 
 #[tokio::test]
 async fn write_with_unknown_outcome_is_not_retried() {
     for fault in [
+        Fault::After(unavailable("UNKNOWN")),
         Fault::After(Status::unknown("the leader is gone")),
         Fault::After(Status::deadline_exceeded("no majority")),
         Fault::Break,
@@ -27,7 +30,7 @@ async fn write_with_unknown_outcome_is_not_retried() {
         assert!(matches!(error, Error::Unknown(_)), "{fault:?}: {error:?}");
         assert!(error.may_have_been_executed());
         assert_eq!(fake.calls("put").len(), 1, "{fault:?}");
-        assert_eq!(fake.state().versions().len(), 1, "{fault:?}: it was done, once");
+        assert_eq!(fake.state().revisions().len(), 1, "{fault:?}: it was done, once");
     }
 }
 
@@ -37,12 +40,12 @@ async fn write_that_was_not_executed_is_retried() {
     let client = client(&fake);
     client.send(get()).await.unwrap();
     fake.fail("put", Fault::Before(Status::unavailable("it begins to stop")));
-    fake.fail("put", Fault::Before(Status::aborted("another entry took its place")));
+    fake.fail("put", Fault::Before(unavailable("OVERWRITTEN")));
     fake.fail("put", Fault::Before(exhausted("busy", Duration::from_millis(300))));
     let started = Instant::now();
     client.send(put("1")).await.unwrap();
     assert!(started.elapsed() >= Duration::from_millis(300), "{:?}", started.elapsed());
-    assert_eq!(fake.state().versions().len(), 1);
+    assert_eq!(fake.state().revisions().len(), 1);
 }
 
 #[tokio::test]
@@ -53,8 +56,23 @@ async fn reads_are_always_retried() {
     fake.fail("get", Fault::Before(Status::unknown("")));
     fake.fail("get", Fault::Break);
     fake.fail("get", Fault::Hang);
-    assert_eq!(client.send(get()).await.unwrap().item.expect("there").value, "1");
+    assert_eq!(client.send(get()).await.unwrap().kvs[0].value, "1");
     assert!(fake.state().faults.is_empty());
+}
+
+#[tokio::test]
+async fn transaction_with_unknown_outcome_is_retried_only_if_it_cannot_write() {
+    let fake = Fake::start(1).await;
+    let txn = |request| TxnRequest {
+        failure: vec![RequestOp { request: Some(request) }],
+        ..<_>::default()
+    };
+    let nested = |request| txn(Operation::RequestTxn(txn(request)));
+    fake.fail("txn", Fault::After(unavailable("UNKNOWN")));
+    client(&fake).send(nested(Operation::RequestRange(get()))).await.unwrap();
+    fake.fail("txn", Fault::After(unavailable("UNKNOWN")));
+    let error = client(&fake).send(nested(Operation::RequestPut(put("1")))).await.unwrap_err();
+    assert!(matches!(error, Error::Unknown(_)), "{error:?}");
 }
 
 #[tokio::test]
@@ -81,8 +99,8 @@ async fn unknown_outcome_of_a_write_is_reported() {
     let fake = Fake::start(1).await;
     let shell = Shell::new(&COMMANDS, &fake.addresses());
     // The first attempt takes effect without a response, and the second one is rejected.
-    fake.fail("put", Fault::After(Status::unknown("the leader is gone")));
-    fake.fail("put", Fault::Before(Status::invalid_argument("no")));
+    fake.fail("txn", Fault::After(unavailable("UNKNOWN")));
+    fake.fail("txn", Fault::Before(Status::invalid_argument("no")));
     let error = shell.fail("put k 1", 1).await;
     assert!(error.contains("it may have been executed; read the state before a retry"), "{error}");
     assert_eq!(shell.succeed("get k").await.json[0]["value"], "1");
@@ -127,4 +145,11 @@ fn invalid_addresses_are_rejected() {
     }
     assert!(Client::new(connector(), [""; 0], Options::default()).is_err());
     assert!(Client::new(connector(), ["[::1]:50071"], Options::default()).is_ok());
+}
+
+#[test]
+fn prefix_ends_after_its_last_byte_that_can_grow() {
+    assert_eq!(prefix_end(b"users/"), "users0");
+    assert_eq!(prefix_end(b"a\xff\xff"), "b");
+    assert_eq!([prefix_end(b""), prefix_end(b"\xff")], ["\0", "\0"]);
 }

@@ -44,7 +44,7 @@ async fn unreachable_leader_is_called_through_another_node() {
     for value in ["1", "2", "3"] {
         client.send(put(value)).await.unwrap();
     }
-    assert_eq!(fake.state().versions().len(), 3);
+    assert_eq!(fake.state().revisions().len(), 3);
     assert!(fake.calls("put").iter().all(|call| call.node != 1));
 }
 

@@ -9,7 +9,7 @@ mod watches;
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
-use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb::{PutRequest, RangeRequest};
 use raft::client::{Client, Options};
 
 use crate::fake::{Fake, TEST_TIMEOUT};
@@ -27,11 +27,11 @@ fn client_of(endpoints: &[String]) -> Client {
     Client::new(Connector::new(None), endpoints, options).expect("addresses")
 }
 
-fn put(value: &str) -> pb::PutRequest {
+fn put(value: &str) -> PutRequest {
     let value = value.to_owned().into();
-    pb::PutRequest { key: "k".into(), value, ..<_>::default() }
+    PutRequest { key: "k".into(), value, ..<_>::default() }
 }
 
-fn get() -> pb::GetRequest {
-    pb::GetRequest { key: "k".into(), ..<_>::default() }
+fn get() -> RangeRequest {
+    RangeRequest { key: "k".into(), ..<_>::default() }
 }

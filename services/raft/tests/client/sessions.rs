@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use raft::client::Error;
-use raft_protocol::store::{Action, SessionId};
 use tonic::Status;
 
-use crate::fake::{Fake, Fault};
+use crate::fake::{Fake, Fault, unavailable};
 use crate::{client, put};
 
 #[tokio::test]
 async fn command_with_unknown_outcome_is_retried_with_the_same_number() {
     for fault in [
-        Fault::After(Status::unknown("the leader is gone")),
+        Fault::After(unavailable("UNKNOWN")),
         Fault::After(Status::deadline_exceeded("no majority")),
         Fault::Break,
         Fault::Hang,
@@ -22,7 +21,7 @@ async fn command_with_unknown_outcome_is_retried_with_the_same_number() {
         session.send(put("1")).await.unwrap();
         let before = fake.calls("put").len();
         fake.fail("put", fault.clone());
-        let written = session.send(put("2")).await.unwrap();
+        let written = session.send(put("2")).await.unwrap().header.unwrap().revision;
         let calls = fake.calls("put").split_off(before);
         assert!(calls.len() >= 2, "{fault:?}: {calls:?}");
         assert!(
@@ -31,8 +30,8 @@ async fn command_with_unknown_outcome_is_retried_with_the_same_number() {
         );
         let session_sequence = calls[0].session_sequence.expect("numbered");
         assert_eq!((session_sequence.sequence, session_sequence.acknowledged), (2, 1));
-        let versions = fake.state().versions();
-        assert_eq!((versions.len(), versions[1]), (2, written.version), "{fault:?}: done once");
+        let revisions = fake.state().revisions();
+        assert_eq!((revisions.len(), revisions[1]), (2, written), "{fault:?}: done once");
     }
 }
 
@@ -42,7 +41,7 @@ async fn closed_session_is_not_reopened() {
     let mut session = client(&fake).session();
     session.send(put("1")).await.unwrap();
     let id = fake.calls("put")[0].session_sequence.expect("numbered").session;
-    fake.state().apply(None, Action::CloseSession(SessionId(id))).unwrap();
+    fake.state().sessions.remove(&id).unwrap();
     for _ in 0..2 {
         let error = session.send(put("2")).await.expect_err("it is gone");
         assert!(matches!(error, Error::NoSession(_)), "{error:?}");

@@ -10,7 +10,7 @@ from support.load import Background
 from support.privileges import assert_unprivileged
 from support.wait import wait_until
 
-STORE = "ensemble.raft.v1.StoreService"
+STORE = "etcdserverpb.KV"
 PROFILE = ("--profile", "raft")
 NODES = [f"raft-{number}" for number in range(1, 6)]
 # The output of a fault test that has passed.
@@ -38,9 +38,14 @@ def start() -> None:
     wait_until_ready()
 
 
-def contents(node: str) -> str:
-    """All keys with their values and versions, as a node returns them."""
-    return cli.ensemble("raft", "--endpoints", f"127.0.0.1:{port(node)}", "range", "--json")
+def contents(node: str) -> dict[bytes, tuple[bytes, int]]:
+    """The value and the revision of each key that cannot expire, as a node returns them."""
+    address, everything = port(node), {"key": b"\0", "range_end": b"\0"}
+    response = wait_until(
+        f"{node} responds",
+        lambda: rpc.call(rpc.schema(address), address, f"{STORE}/Range", **everything),
+    )
+    return {it.key: (it.value, it.mod_revision) for it in response.kvs if not it.lease}
 
 
 def network_address(node: str) -> str:
@@ -115,7 +120,7 @@ def test_isolated_leader_is_replaced_without_wrong_responses(cluster):
 def test_keys_survive_compose_down_and_up(cluster):
     wait_until("a key is set", lambda: cli.ensemble("raft", "put", "colour", "blue"))
     before = contents(NODES[0])
-    assert "colour" in before
+    assert b"colour" in before
     topology.down(PROFILE)
     assert [each for each in topology.leftovers("raft") if not each.startswith("volume")] == []
     start()

@@ -1,49 +1,88 @@
 //! Invalid, malicious or misconfigured input gets a clear error and does no harm.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
-use chassis::client::channel::{Channel, Connector};
-use chassis::client::health;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::peer_service_client::PeerServiceClient;
 use proto::ensemble::raft::v1::raft_service_client::RaftServiceClient;
-use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
-use tonic::{Code, Request};
+use proto::etcdserverpb as etcd;
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::lease_client::LeaseClient;
+use proto::etcdserverpb::request_op::Request as Operation;
+use raft_protocol::store::{DEPTH_LIMIT, REQUEST_LIMIT};
+use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, NODE, TEST_TIMEOUT, put};
+use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, NODE, TEST_TIMEOUT, get, put};
 use testing::process::{Process, free_address};
 use testing::wait::until;
 
-async fn channel(cluster: &Cluster, id: u64) -> Channel {
-    Connector::new(None).connect(cluster.address(id), TEST_TIMEOUT).await.unwrap()
+fn txn(operations: impl IntoIterator<Item = Operation>) -> etcd::TxnRequest {
+    let success = operations.into_iter().map(|it| etcd::RequestOp { request: Some(it) });
+    etcd::TxnRequest { success: success.collect(), ..<_>::default() }
+}
+
+#[track_caller]
+fn assert_status<T: Debug>(outcome: Result<T, Status>, code: Code, text: &str) {
+    let status = outcome.unwrap_err();
+    assert_eq!((status.code(), status.message()), (code, &*format!("etcdserver: {text}")));
 }
 
 #[tokio::test]
-async fn invalid_requests_are_rejected_by_field() {
-    let cluster = Cluster::start(2, &LONG_ELECTION_TIMEOUTS).await;
-    // A follower does not forward them.
+async fn invalid_requests_get_the_errors_of_etcd() {
+    let mut cluster = Cluster::start(2, &LONG_ELECTION_TIMEOUTS).await;
     let (_, follower) = cluster.leader_and_follower().await;
-    let mut store = StoreServiceClient::new(channel(&cluster, follower).await);
-    for (key, value, field) in [(0, 1, "key"), (4097, 1, "key"), (1, (1 << 20) + 1, "value")] {
-        let status = store.put(put(vec![b'k'; key], vec![b'v'; value])).await.unwrap_err();
-        assert_eq!(status.code(), Code::InvalidArgument, "{status}");
-        assert!(status.message().starts_with(field), "{status}");
+    let channel = cluster.channel(follower).await;
+    let mut store = KvClient::new(channel.clone());
+    for (request, text) in [
+        (put("", "v"), "key is not provided"),
+        (put("k", vec![b'v'; REQUEST_LIMIT]), "request is too large"),
+        (etcd::PutRequest { ignore_value: true, ..put("k", "v") }, "value is provided"),
+        (etcd::PutRequest { ignore_lease: true, lease: 1, ..put("k", "") }, "lease is provided"),
+        (etcd::PutRequest { ignore_value: true, ..put("k", "") }, "key not found"),
+    ] {
+        assert_status(store.put(request).await, Code::InvalidArgument, text);
     }
-    let session_sequence = Some(pb::SessionSequence { session: 999, sequence: 1, acknowledged: 0 });
-    let status = store.put(pb::PutRequest { session_sequence, ..put("k", "") }).await.unwrap_err();
-    assert_eq!(status.code(), Code::NotFound, "{status}");
-    // Ids beyond the limit must not enter the log, because the node could not read them back.
-    for (lease, code) in [(999, Code::NotFound), (u64::MAX, Code::InvalidArgument)] {
-        let status = store.put(pb::PutRequest { lease: Some(lease), ..put("k", "") }).await;
-        assert_eq!(status.unwrap_err().code(), code);
-        let keep = pb::KeepLeaseAliveRequest { lease, ..<_>::default() };
-        assert_eq!(store.keep_lease_alive(keep).await.unwrap_err().code(), code);
-        let close = pb::CloseSessionRequest { session: lease, ..<_>::default() };
-        assert_eq!(store.close_session(close).await.unwrap_err().code(), code);
+    let write = || Operation::RequestPut(put("k", "v"));
+    let nested = |depth| (1..depth).fold(txn([write()]), |it, _| txn([Operation::RequestTxn(it)]));
+    for (request, text) in [
+        (txn([write(), write()]), "duplicate key given in txn request"),
+        (txn(vec![Operation::RequestRange(get("k")); 129]), "too many operations in txn request"),
+        (nested(DEPTH_LIMIT + 1), "too many operations in txn request"),
+        (
+            txn([Operation::RequestRange(etcd::RangeRequest { sort_target: 7, ..get("k") })]),
+            "invalid sort option",
+        ),
+    ] {
+        assert_status(store.txn(request).await, Code::InvalidArgument, text);
     }
-    let grant = pb::GrantLeaseRequest { ttl_ms: 1, ..<_>::default() };
-    assert_eq!(store.grant_lease(grant).await.unwrap_err().code(), Code::InvalidArgument);
-    store.put(put("k", "")).await.unwrap();
+    let future = store.range(etcd::RangeRequest { revision: i64::MAX, ..get("k") }).await;
+    assert_status(future, Code::OutOfRange, "mvcc: required revision is a future revision");
+    for lease in [999, i64::MIN] {
+        let outcome = store.put(etcd::PutRequest { lease, ..put("k", "") }).await;
+        assert_status(outcome, Code::NotFound, "requested lease not found");
+    }
+    let grant = etcd::LeaseGrantRequest { ttl: i64::MAX, id: 0 };
+    let outcome = LeaseClient::new(channel).lease_grant(grant).await;
+    assert_status(outcome, Code::OutOfRange, "too large lease TTL");
+    for (session, code) in [
+        ("999/1/0", Code::NotFound),
+        ("18446744073709551615/18446744073709551615/0", Code::NotFound),
+        ("999/1", Code::InvalidArgument),
+    ] {
+        let mut request = Request::new(put("k", ""));
+        request.metadata_mut().insert("ensemble-session", session.parse().unwrap());
+        assert_eq!(store.put(request).await.unwrap_err().code(), code, "{session}");
+    }
+    // The deepest transaction passes through the link and the log, and is the first change.
+    let written = store.txn(nested(DEPTH_LIMIT)).await.unwrap().into_inner();
+    assert_eq!(written.header.unwrap().revision, 2);
+    // Both nodes can read back what the invalid requests have left in their logs.
+    for id in [1, 2] {
+        cluster.kill(id);
+        cluster.run(id);
+        cluster.status(id).await;
+    }
 }
 
 #[tokio::test]
@@ -55,7 +94,7 @@ async fn forged_votes_do_not_depose_the_leader() {
     for term in [before.term + 1, 1 << 40, (1 << 63) - 1, u64::MAX] {
         for (candidate_id, id) in [(other, leader), (other, follower), (99, leader), (99, follower)]
         {
-            let mut node = PeerServiceClient::new(channel(&cluster, id).await);
+            let mut node = PeerServiceClient::new(cluster.channel(id).await);
             let vote = pb::RequestVoteRequest {
                 term,
                 candidate_id,
@@ -92,7 +131,7 @@ async fn forged_entries_crash_no_node() {
             entries: vec![pb::Entry { index, term, ..<_>::default() }],
             ..<_>::default()
         };
-        let mut node = PeerServiceClient::new(channel(&cluster, id).await);
+        let mut node = PeerServiceClient::new(cluster.channel(id).await);
         for entry in [forged(status.applied + 1, 1), forged(status.applied + 7, status.term)] {
             let mut request = Request::new(entry);
             request.set_timeout(Duration::from_millis(500));
@@ -108,7 +147,7 @@ async fn forged_entries_crash_no_node() {
 async fn unary_calls_of_the_course_document_work() {
     let cluster = Cluster::start(3, &LONG_ELECTION_TIMEOUTS).await;
     let (_, follower) = cluster.leader_and_follower().await;
-    let mut node = RaftServiceClient::new(channel(&cluster, follower).await);
+    let mut node = RaftServiceClient::new(cluster.channel(follower).await);
     let set = pb::SetValRequest { key: "a".into(), value: "1".into() };
     assert!(node.set_val(set).await.unwrap().get_ref().success);
     for (key, value) in [("a", "1"), ("b", "")] {
@@ -121,7 +160,7 @@ async fn unary_calls_of_the_course_document_work() {
     assert_eq!(response.address, cluster.address(leader));
     // A candidate with an older term receives the current one.
     let vote = pb::RequestVoteRequest { candidate_id: leader, ..<_>::default() };
-    let mut peer = PeerServiceClient::new(channel(&cluster, follower).await);
+    let mut peer = PeerServiceClient::new(cluster.channel(follower).await);
     let vote = peer.request_vote(vote).await.unwrap().into_inner();
     assert!(!vote.vote_granted && vote.term > 0, "{vote:?}");
 }
@@ -154,7 +193,7 @@ async fn second_node_with_the_same_id_does_not_start() {
     variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
     variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
     let output = Process::start(NODE, &variables).expect_failure(TEST_TIMEOUT).await;
-    assert!(output.contains("runs twice"), "{output}");
+    assert!(output.contains("claims to be node 1"), "{output}");
 }
 
 #[tokio::test]
@@ -168,7 +207,7 @@ async fn node_with_swapped_addresses_of_its_peers_does_not_start() {
     variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
     variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
     let output = Process::start(NODE, &variables).expect_failure(TEST_TIMEOUT).await;
-    assert!(output.contains(&format!("{two} is the address of node 2, not 3")), "{output}");
+    assert!(output.contains("this is 2 (node 2), not node 3"), "{output}");
 }
 
 #[tokio::test]
@@ -188,17 +227,15 @@ async fn member_survives_another_cluster_at_the_addresses_of_its_peers() {
         foreign_nodes.push(variables);
     }
     let foreign_nodes = foreign_nodes.iter().map(|it| Process::start(NODE, it)).collect::<Vec<_>>();
-    let address = cluster.address(member).parse().unwrap();
-    let is_ready = async || {
-        let status = health::check(address, None, "ensemble.raft.v1.StoreService", TEST_TIMEOUT);
-        matches!(status.await.unwrap(), health::Status::Serving)
-    };
     let node = &cluster.nodes[&member];
-    let message = "is not ready, because most voters reject it: this is cluster";
-    until(node, async || (node.log().contains(message) && !is_ready().await).then_some(())).await;
+    let message = "is not ready, because most voters reject it: this node belongs to";
+    until(node, async || {
+        (node.log().contains(message) && !cluster.is_ready(member).await).then_some(())
+    })
+    .await;
     drop(foreign_nodes);
     for id in others {
         cluster.run(id);
     }
-    until(&cluster.nodes[&member], async || is_ready().await.then_some(())).await;
+    until(&cluster.nodes[&member], async || cluster.is_ready(member).await.then_some(())).await;
 }

@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use chassis::client::channel::Connector;
+use chassis::client::channel::{Channel, Connector};
+use chassis::client::health;
 use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb as etcd;
 use raft::client::{Client, Options};
 use tempfile::TempDir;
 
@@ -28,13 +30,24 @@ pub(crate) struct Cluster {
     addresses: BTreeMap<u64, String>,
     initial_size: u64,
     variables: Vec<(&'static str, String)>,
+    connector: Connector,
     pub(crate) nodes: BTreeMap<u64, Process>,
 }
 
 impl Cluster {
     /// Starts nodes with these variables, and waits for a leader.
     pub(crate) async fn start(initial_size: u64, variables: &[(&'static str, &str)]) -> Self {
+        Self::start_with(Connector::new(None), initial_size, variables).await
+    }
+
+    /// Like [`Self::start`], for nodes that are reached with this connector.
+    pub(crate) async fn start_with(
+        connector: Connector,
+        initial_size: u64,
+        variables: &[(&'static str, &str)],
+    ) -> Self {
         let mut cluster = Self {
+            connector,
             root: TempDir::new().unwrap(),
             addresses: (1..=initial_size).map(|id| (id, free_address())).collect(),
             initial_size,
@@ -87,6 +100,35 @@ impl Cluster {
         self.nodes.remove(&id);
     }
 
+    /// Kills a node and deletes its data.
+    pub(crate) fn wipe(&mut self, id: u64) {
+        self.kill(id);
+        std::fs::remove_dir_all(self.directory(id)).unwrap();
+    }
+
+    /// Gives each node another address for its next start.
+    pub(crate) fn change_addresses(&mut self) {
+        self.addresses.values_mut().for_each(|address| *address = free_address());
+    }
+
+    /// Starts a node with a new id, and waits until it votes.
+    pub(crate) async fn grow(&mut self, id: u64) {
+        self.run(id);
+        self.wait_for_voter(id).await;
+        self.wait_for_replication().await;
+    }
+
+    pub(crate) async fn channel(&self, id: u64) -> Channel {
+        self.connector.connect(self.address(id), TEST_TIMEOUT).await.unwrap()
+    }
+
+    /// Whether the node runs and reports that it serves requests.
+    pub(crate) async fn is_ready(&self, id: u64) -> bool {
+        let address = self.address(id).parse().unwrap();
+        let status = health::check(address, None, "etcdserverpb.KV", TEST_TIMEOUT).await;
+        matches!(status, Ok(health::Status::Serving))
+    }
+
     pub(crate) fn ids(&self) -> Vec<u64> {
         self.nodes.keys().copied().collect()
     }
@@ -98,7 +140,7 @@ impl Cluster {
     /// A client of all nodes with this deadline per call.
     pub(crate) fn client_within(&self, deadline: Duration) -> Client {
         let options = Options { deadline, ..Options::default() };
-        Client::new(Connector::new(None), self.addresses.values(), options).unwrap()
+        Client::new(self.connector.clone(), self.addresses.values(), options).unwrap()
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -110,7 +152,7 @@ impl Cluster {
         wait::until(&self.nodes[&id], async || self.try_status(id).await).await
     }
 
-    async fn try_status(&self, id: u64) -> Option<pb::GetStatusResponse> {
+    pub(crate) async fn try_status(&self, id: u64) -> Option<pb::GetStatusResponse> {
         let client = self.client_within(Duration::from_secs(1));
         client.send_to(self.address(id), pb::GetStatusRequest {}).await.ok()
     }
@@ -119,7 +161,7 @@ impl Cluster {
     /// success if an earlier attempt may have been executed.
     pub(crate) async fn remove(&self, id: u64) {
         let (client, started, mut may_be_executed) = (self.client(), Instant::now(), false);
-        while let Err(error) = client.send(pb::RemoveMemberRequest { id, route: 0 }).await {
+        while let Err(error) = client.send(pb::RemoveMemberRequest { id }).await {
             if may_be_executed && error.to_string().contains("does not exist") {
                 return;
             }
@@ -190,10 +232,15 @@ impl Cluster {
     }
 }
 
-pub(crate) fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> pb::PutRequest {
-    pb::PutRequest { key: key.into(), value: value.into(), ..<_>::default() }
+pub(crate) fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> etcd::PutRequest {
+    etcd::PutRequest { key: key.into(), value: value.into(), ..<_>::default() }
 }
 
-pub(crate) fn get(key: &'static str) -> pb::GetRequest {
-    pb::GetRequest { key: key.into(), ..<_>::default() }
+pub(crate) fn get(key: &'static str) -> etcd::RangeRequest {
+    etcd::RangeRequest { key: key.into(), ..<_>::default() }
+}
+
+/// A read that a node answers from its own store.
+pub(crate) fn get_stale(key: &'static str) -> etcd::RangeRequest {
+    etcd::RangeRequest { serializable: true, ..get(key) }
 }

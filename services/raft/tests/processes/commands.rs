@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use chassis::client::channel::Connector;
 use proto::compat;
 use proto::compat::raft_service_client::RaftServiceClient;
+use proto::etcdserverpb::RangeRequest;
 use raft::COMMANDS;
 use raft::client::Error;
 use serde_json::{Value, json};
 use testing::commands::Shell;
 
-use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, put};
+use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, get, put};
 
 async fn start(nodes: u64, timeouts: &[(&'static str, &str)]) -> (Cluster, Shell) {
     let variables = [&[("ENSEMBLE_FAULTS", "on")][..], timeouts].concat();
@@ -34,21 +35,21 @@ async fn eventually(shell: &Shell, command: &str) -> Value {
 async fn keys_are_set_read_and_deleted() {
     let (_cluster, shell) = start(1, &[]).await;
     let first = shell.succeed("put greeting hello").await;
-    assert!(first.text.starts_with("greeting is set at version "), "{}", first.text);
+    assert!(first.text.starts_with("greeting is set at revision 2"), "{}", first.text);
     let item = &shell.succeed("get greeting --stale").await.json[0];
     assert_eq!([&item["key"], &item["value"]], ["greeting", "hello"]);
     let second = &shell.succeed("put greeting -x").await.json[0];
-    assert_eq!([&second["done"], &second["previous"]], [&json!(true), &item["version"]]);
+    assert_eq!([&second["done"], &second["previous"]], [&json!(true), &item["mod_revision"]]);
     shell.succeed("delete greeting").await;
     for command in ["get greeting", "delete greeting"] {
         assert_eq!(shell.fail(command, 1).await, "greeting: there is no such key");
     }
     // Conditions.
-    let version = &shell.succeed("put k 1 --if-absent").await.json[0]["version"];
+    let revision = &shell.succeed("put k 1 --if-absent").await.json[0]["revision"];
     let error = shell.fail("put k 2 --if-absent", 3).await;
-    assert_eq!(error, format!("k: the condition does not hold: it has 1 at version {version}"));
-    shell.succeed(&format!("put k 2 --if-version {version}")).await;
-    shell.fail(&format!("put k 3 --if-version {version}"), 3).await;
+    assert_eq!(error, format!("k: the condition does not hold: it has 1 at revision {revision}"));
+    shell.succeed(&format!("put k 2 --if-revision {revision}")).await;
+    shell.fail(&format!("put k 3 --if-revision {revision}"), 3).await;
     shell.succeed("put k 3 --if-value 2").await;
     shell.fail("delete k --if-value 2", 3).await;
     shell.succeed("cas k 3 4").await;
@@ -59,7 +60,8 @@ async fn keys_are_set_read_and_deleted() {
 
 #[tokio::test]
 async fn keys_and_changes_are_listed_in_order() {
-    let (cluster, shell) = start(1, &[]).await;
+    let cluster = Cluster::start(1, &[("RAFT_STORE_MIB", "16")]).await;
+    let shell = Shell::new(&COMMANDS, &cluster.addresses());
     for key in ["b/2", "a", "b/1", "b/3", "c"] {
         shell.succeed(&format!("put {key} x")).await;
     }
@@ -68,9 +70,9 @@ async fn keys_and_changes_are_listed_in_order() {
     let lines = changes.text.lines().collect::<Vec<_>>();
     assert!(lines[0].ends_with(" set b/2 x") && lines[3].ends_with(" deleted b/2"), "{lines:?}");
     assert_eq!([&changes.json[0]["value"], &changes.json[3]["event"]], ["x", "deleted"]);
-    // These values exceed both a page and the history.
+    // These values exceed a page, and those that are replaced exceed the history.
     let client = cluster.client();
-    for number in 0..6 {
+    for number in (0..6).chain(0..3) {
         client.send(put(format!("d/{number}"), vec![b'x'; 1 << 20])).await.unwrap();
     }
     for (command, expected) in [
@@ -84,10 +86,11 @@ async fn keys_and_changes_are_listed_in_order() {
         let items = pages.iter().flat_map(|page| page.as_array().expect("a list"));
         assert_eq!(items.map(|item| &item["key"]).collect::<Vec<_>>(), expected, "{command}");
     }
-    let Err(Error::Compacted { earliest }) = client.watch("", Some(1)).await else { panic!() };
+    let first = RangeRequest { revision: 2, ..get("a") };
+    let Err(Error::Compacted { earliest }) = client.send(first).await else { panic!() };
     let error = shell.fail("watch --after 1", 1).await;
-    assert!(error.contains(&format!("before version {earliest} was compacted")), "{error}");
-    shell.succeed(&format!("watch --after {earliest} --count 1")).await;
+    assert!(error.contains(&format!("before revision {earliest} was compacted")), "{error}");
+    shell.succeed(&format!("watch --after {} --count 1", earliest - 1)).await;
 }
 
 #[tokio::test]
@@ -107,12 +110,12 @@ async fn lease_is_kept_alive_until_it_is_revoked() {
         let other = &shell.succeed("lease grant 10").await.json[0]["id"];
         shell.succeed(&format!("put other me --lease {other}")).await;
         let ended = shell.succeed("watch other --after 0 --count 2").await;
-        assert_eq!(ended.json[1]["event"], "expired");
+        assert_eq!(ended.json[1]["event"], "deleted");
         shell.succeed(&format!("lease revoke {id}")).await.json
     };
     let (error, revoked) = tokio::join!(shell.fail(&keep, 1), revoke);
     assert_eq!(error, format!("lease {id} has ended"));
-    assert_eq!(revoked, [json!({ "done": true, "keys": 1 })]);
+    assert_eq!(revoked, [json!({ "done": true, "revision": 5 })]);
     let error = shell.fail(&keep, 1).await;
     assert_eq!(error, format!("keep: there is no lease {id}; it may have expired"));
 }

@@ -7,11 +7,14 @@ use chassis::client::channel::Connector;
 use chassis::client::health::{self, Status};
 use chassis::client::inject::{Direction, Injection};
 use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb::kv_client::KvClient;
 use raft::client::{Client, Error, Options};
 use rustix::process::Signal;
+use testing::wait::until;
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, get, put};
+use crate::cluster::{Cluster, TEST_TIMEOUT, get, get_stale, put};
 use crate::load::Load;
+use crate::watches::watch_of;
 
 #[tokio::test]
 async fn restarts_lose_no_data() {
@@ -46,8 +49,7 @@ async fn node_without_its_data_must_rejoin_as_a_new_member() {
     let victim = cluster.leader().await;
     // The second round loses the data of the new member.
     for _ in 0..2 {
-        cluster.kill(victim);
-        std::fs::remove_dir_all(cluster.directory(victim)).unwrap();
+        cluster.wipe(victim);
         cluster.run(victim);
         let status = cluster.node(victim).wait_for_exit(TEST_TIMEOUT).await;
         let log = cluster.node(victim).log();
@@ -98,15 +100,15 @@ async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
     for direction in [Direction::Both, Direction::Out] {
         let address = cluster.address(cluster.leader_and_follower().await.1);
         let client = Client::new(connector.clone(), [address], Options::default()).unwrap();
-        let mut watch = client.watch("", None).await.unwrap();
+        let mut watch = client.watch(watch_of("during")).await.unwrap();
         let partition = Injection::Partition { peers: Vec::new(), direction };
         partition.inject(&connector, address).await.unwrap();
         let result = tokio::time::timeout(TEST_TIMEOUT, watch.next()).await.expect("it is silent");
         assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
-        let version = session.send(put("during", "1")).await.unwrap().version;
+        let written = session.send(put("during", "1")).await.unwrap().header.unwrap();
         Injection::Heal.inject(&connector, address).await.unwrap();
         cluster.wait_for_replication().await;
-        assert_eq!(watch.next().await.unwrap().version, version);
+        assert_eq!(watch.next().await.unwrap().kv.unwrap().mod_revision, written.revision);
     }
 }
 
@@ -120,7 +122,7 @@ async fn node_without_a_majority_is_alive_but_not_ready() {
     cluster.kill(2);
     let address = cluster.address(3).parse().unwrap();
     let started = Instant::now();
-    let store = "ensemble.raft.v1.StoreService";
+    let store = "etcdserverpb.KV";
     while health::check(address, None, store, TEST_TIMEOUT).await.unwrap() != Status::NotServing {
         assert!(started.elapsed() < TEST_TIMEOUT, "it seems ready");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -129,14 +131,52 @@ async fn node_without_a_majority_is_alive_but_not_ready() {
     // The node still names the last leader, which does not respond.
     assert!(client.leader().await.is_err());
     let error = client.send(put("during", "1")).await.unwrap_err();
-    let stale = pb::GetRequest { stale: true, ..get("before") };
-    let old = cluster.client().send_to_any(stale).await.unwrap();
-    assert_eq!(old.item.unwrap().value, "1");
+    let old = cluster.client().send_to_any(get_stale("before")).await.unwrap();
+    assert_eq!(old.kvs[0].value, "1");
     cluster.run(1);
     cluster.leader().await;
     let client = cluster.client();
     client.session().send(put("after", "1")).await.unwrap();
     // A write that was reported as not executed has no effect.
-    let during = client.send(get("during")).await.unwrap().item;
-    assert!(during.is_none() || error.may_have_been_executed(), "{error}");
+    let during = client.send(get("during")).await.unwrap().kvs;
+    assert!(during.is_empty() || error.may_have_been_executed(), "{error}");
+}
+
+#[tokio::test]
+async fn write_through_a_follower_survives_the_death_of_the_leader() {
+    let timeouts = [("RAFT_ELECTION_MIN_MS", "1500"), ("RAFT_ELECTION_MAX_MS", "2500")];
+    let variables = [&[("ENSEMBLE_FAULTS", "on")][..], &timeouts].concat();
+    let mut cluster = Cluster::start(3, &variables).await;
+    cluster.client().send(put("before", "1")).await.unwrap();
+    cluster.wait_for_replication().await;
+    let (leader, follower) = cluster.leader_and_follower().await;
+    // The leader dies after it has sent the entry, and before it receives an acknowledgement.
+    let delay = Injection::Delay { min_ms: 500, max_ms: 500 };
+    delay.inject(&Connector::new(None), cluster.address(leader)).await.unwrap();
+    let before = cluster.status(follower).await.last_index;
+    let mut store = KvClient::new(cluster.channel(follower).await);
+    let crash = async {
+        let has_entry = async || (before < cluster.status(follower).await.last_index).then_some(());
+        until(&cluster.nodes[&follower], has_entry).await;
+        cluster.kill(leader);
+    };
+    let (written, ()) = tokio::join!(store.put(put("k", "1")), crash);
+    let revision = written.unwrap().into_inner().header.unwrap().revision;
+    let item = cluster.client().send(get("k")).await.unwrap().kvs.remove(0);
+    assert_eq!((item.mod_revision, item.version), (revision, 1));
+}
+
+#[tokio::test]
+async fn request_waits_for_the_election_after_the_death_of_the_leader() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    cluster.client().session().send(put("before", "1")).await.unwrap();
+    cluster.wait_for_replication().await;
+    let (leader, follower) = cluster.leader_and_follower().await;
+    let mut writer = KvClient::new(cluster.channel(follower).await);
+    let mut reader = writer.clone();
+    cluster.kill(leader);
+    let (written, read) = tokio::join!(writer.put(put("k", "1")), reader.range(get("before")));
+    written.unwrap();
+    assert_eq!(read.unwrap().get_ref().kvs[0].value, "1");
+    assert_eq!(cluster.client().send(get("k")).await.unwrap().kvs[0].version, 1);
 }

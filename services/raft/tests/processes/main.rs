@@ -6,7 +6,12 @@
 mod bad_input;
 mod cluster;
 mod commands;
+mod disasters;
+mod gateway;
 mod guarantees;
 mod load;
 mod removal;
+mod rights;
+mod store;
 mod traces;
+mod watches;

@@ -4,13 +4,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use chassis::client::channel::Connector;
-use proto::ensemble::raft::v1 as pb;
-use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
+use proto::etcdserverpb::kv_client::KvClient;
 use raft::client::{Client, Options};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, get, put};
+use crate::cluster::{Cluster, TEST_TIMEOUT, get_stale, put};
+use crate::watches::{Stream, watch_of};
 
 /// Forwards each new connection to the target of that moment, as a Kubernetes Service does.
 async fn start_balancer(target: Arc<Mutex<String>>) -> String {
@@ -41,26 +41,19 @@ async fn removed_member_sends_its_clients_to_another_node() {
     let target = Arc::new(Mutex::new(cluster.address(removed).to_owned()));
     let address = start_balancer(target.clone()).await;
     let channel = Connector::new(None).connect(&address, TEST_TIMEOUT).await.unwrap();
-    let mut store = StoreServiceClient::new(channel);
-    let mut watch = store.watch(pb::WatchRequest::default()).await.unwrap().into_inner();
+    let mut store = KvClient::new(channel.clone());
+    let mut watch = Stream::open(channel).await;
+    watch.create(watch_of("k")).await;
 
     cluster.remove(removed).await;
-    let ended = async {
-        loop {
-            match watch.message().await {
-                Ok(response) => assert!(response.is_some(), "it ended without a reason"),
-                Err(status) => return status,
-            }
-        }
-    };
-    assert_removed(&tokio::time::timeout(TEST_TIMEOUT, ended).await.expect("the watch ends"));
-    let stale = pb::GetRequest { stale: true, ..get("k") };
-    assert_removed(&store.get(stale.clone()).await.unwrap_err());
+    assert_removed(&watch.failure().await);
+    let stale = get_stale("k");
+    assert_removed(&store.range(stale.clone()).await.unwrap_err());
 
     // The removed node closes the connection, and the next one goes elsewhere.
     cluster.address(leader).clone_into(&mut target.lock().unwrap());
     let started = Instant::now();
-    while let Err(status) = store.get(stale.clone()).await {
+    while let Err(status) = store.range(stale.clone()).await {
         assert!(started.elapsed() < TEST_TIMEOUT, "still connected to the removed node: {status}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

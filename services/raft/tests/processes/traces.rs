@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use chassis::client::channel::Connector;
 use chassis::telemetry::{Span, decode_trace};
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use proto::ensemble::raft::v1::store_service_client::StoreServiceClient;
+use proto::etcdserverpb::kv_client::KvClient;
 
 use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, put};
 use testing::collector::{Collector, children_named};
 
-const PUT: &str = "ensemble.raft.v1.StoreService/Put";
+const PUT: &str = "etcdserverpb.KV/Put";
 
 #[tokio::test]
 async fn write_through_a_follower_is_traced_on_all_members() {
@@ -24,27 +24,23 @@ async fn write_through_a_follower_is_traced_on_all_members() {
     let channel = connector.connect(cluster.address(follower), TEST_TIMEOUT).await.unwrap();
     let span = Span::from_trace(decode_trace(&[&[7; 24][..], &[1]].concat()).expect("a trace"));
     let (trace, root) = ("07".repeat(16), "07".repeat(8));
-    let mut client = StoreServiceClient::new(channel);
+    let mut client = KvClient::new(channel);
     span.scope(client.put(put("k", "v"))).await.unwrap();
-    let all = |spans: &[_]| (spans.len() >= 6).then_some(());
+    let all = |spans: &[_]| (spans.len() >= 5).then_some(());
     let (_, spans) = collector.until(&trace, all).await;
     let [server] = children_named(&spans, &root, PUT)[..] else { panic!("{spans:#?}") };
     assert_eq!((server.node(), server.kind), (&*follower.to_string(), SpanKind::Server));
-    let [proposed] = children_named(&spans, &server.id, "raft propose")[..] else {
-        panic!("{spans:#?}")
-    };
-    assert_eq!((proposed.node(), proposed.kind), (&*leader.to_string(), SpanKind::Server));
-    let [commit] = children_named(&spans, &proposed.id, "raft commit")[..] else {
+    let [commit] = children_named(&spans, &server.id, "raft commit")[..] else {
         panic!("{spans:#?}")
     };
     assert_eq!(commit.node(), leader.to_string());
-    let appends = children_named(&spans, &proposed.id, "raft append");
+    let appends = children_named(&spans, &server.id, "raft append");
     let nodes: BTreeSet<_> = appends.iter().map(|append| append.node().to_owned()).collect();
     assert_eq!(nodes, cluster.ids().iter().map(u64::to_string).collect());
     for append in appends {
         let index = "ensemble.raft.index";
         assert_eq!(append.attributes[index], commit.attributes[index]);
     }
-    assert_eq!(spans.len(), 6, "{spans:#?}");
+    assert_eq!(spans.len(), 5, "{spans:#?}");
     assert!(spans.iter().all(|span| span.error.is_none()), "{spans:#?}");
 }

@@ -23,7 +23,7 @@ fn copy_with_change(
 fn assert_rejected(directory: &Path, file: &Path, at: usize) {
     let error = open_error(directory);
     let name = file.file_name().unwrap().to_str().unwrap();
-    for part in [name, "Remove this member", "empty directory"] {
+    for part in [name, "remove this member", "empty directory"] {
         assert!(error.contains(part), "byte {at} of {name}: no {part:?} in {error}");
     }
 }
@@ -53,6 +53,8 @@ async fn damaged_snapshot_is_rejected() {
         let directory = copy_with_change(original.path(), file, |bytes| bytes.truncate(kept_bytes));
         assert_rejected(directory.path(), file, kept_bytes);
     }
+    let directory = copy_with_change(original.path(), file, |bytes| bytes.push(1));
+    assert_rejected(directory.path(), file, length);
     fs::remove_file(file).unwrap();
     assert_rejected(original.path(), file, 0);
 }
@@ -84,7 +86,7 @@ async fn missing_segment_is_rejected() {
         let directory = copy(original.path());
         fs::remove_file(directory.path().join(log.file_name().unwrap())).unwrap();
         let error = open_error(directory.path());
-        assert!(error.contains("Remove this member"), "{error}");
+        assert!(error.contains("remove this member"), "{error}");
     }
 }
 

@@ -6,6 +6,8 @@ mod crashes;
 mod damage;
 mod model;
 mod owners;
+mod recovery;
+mod upgrade;
 
 use protocol::NodeId;
 use raft_protocol::{Index, Record, Term};

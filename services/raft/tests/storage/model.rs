@@ -5,11 +5,12 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use protocol::{NodeId, Trace};
+use protocol::{NodeId, RequestId};
 use raft::storage::{Owner, Storage};
-use raft_protocol::store::{Action, Command, Condition, Store};
+use raft_protocol::store::{Operation, Store};
 use raft_protocol::{
-    Configuration, Entry, EntryId, Index, Member, MemberRole, Payload, Record, Snapshot, Term, Time,
+    Configuration, Entry, EntryId, Index, Member, MemberRole, Payload, Record, Snapshot,
+    StateMachine as _, Term, Time,
 };
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -28,28 +29,21 @@ pub(crate) fn open_error(directory: &Path) -> String {
 }
 
 pub(crate) fn put(index: u64, term: u64, value: &[u8]) -> Arc<Entry> {
-    let key = format!("key {}", index % 50).into_bytes().into();
-    let (lease, condition) = (None, Condition::Always);
-    let action = Action::Put { key, value: value.into(), lease, condition };
-    let payload =
-        Payload::Command(Command { session_sequence: None, action, trace: Trace::default() });
-    Arc::new(Entry { index: Index(index), term: Term(term), time: Time(index), payload })
+    let key = format!("key {}", index % 50).into_bytes();
+    let payload = Payload::Command(Operation::put(key, value).into());
+    let forwarded_by = index.is_multiple_of(3).then_some((NodeId(1), RequestId(index)));
+    let (index, term, time) = (Index(index), Term(term), Time(index));
+    Arc::new(Entry { index, term, time, forwarded_by, payload })
 }
 
 /// A snapshot with this last entry and a unique store.
 pub(crate) fn snapshot(index: u64, term: u64) -> Arc<Snapshot> {
-    let mut store = Store::default();
+    let mut state = Store::default();
     let entry = put(index, term, format!("{index} of {term}").as_bytes());
-    if let Payload::Command(command) = &entry.payload {
-        store.apply(entry.index, entry.time, Some(command));
-    }
+    state.apply(entry.index, entry.time, entry.command());
     let member = Member { address: format!("at:{index}").into(), role: MemberRole::Voter };
     let configuration = Arc::new(Configuration { members: [(NodeId(1), member)].into() });
-    Arc::new(Snapshot {
-        last: EntryId { index: Index(index), term: Term(term) },
-        configuration,
-        store,
-    })
+    Arc::new(Snapshot { last: entry.id(), time: entry.time, configuration, state })
 }
 
 /// The state that the storage returned when it was opened.
@@ -74,7 +68,7 @@ impl Recovered {
                     assert!(recovered.entries.is_empty() && recovered.hard_state.is_none());
                     let expected = snapshot(read.last.index.0, read.last.term.0);
                     assert_eq!(read.configuration, expected.configuration);
-                    assert!(Iterator::eq(read.store.chunks(), expected.store.chunks()));
+                    assert_eq!((read.time, &read.state), (expected.time, &expected.state));
                     recovered.snapshot = read.last;
                 }
                 Record::Compact(_) => panic!("recovery returns no such record"),

@@ -47,8 +47,8 @@ async fn later_format_is_rejected() {
     open(directory.path()).0.close().await.unwrap();
     let meta = directory.path().join("meta");
     let text = fs::read_to_string(&meta).unwrap();
-    fs::write(&meta, text.replace("ensemble-raft 1", "ensemble-raft 2")).unwrap();
-    assert_rejected(directory.path(), &owner(), &["format is 2", "supports 1"]);
+    fs::write(&meta, text.replace("ensemble-raft 2", "ensemble-raft 3")).unwrap();
+    assert_rejected(directory.path(), &owner(), &["format is 3", "supports 2"]);
 }
 
 #[tokio::test]
@@ -81,6 +81,18 @@ async fn first_identity_of_a_peer_is_recorded() {
     assert_eq!(storage.peer_identities().await, [(NodeId(3), u64::MAX)].into());
     assert!(storage.record_peer(NodeId(1), 12).await.unwrap());
     storage.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn decision_about_the_first_start_survives_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    for (recorded, next) in [(None, true), (Some(true), false), (Some(false), true)] {
+        let (storage, _) = open(directory.path());
+        assert_eq!(storage.bootstrap().await, recorded);
+        storage.set_bootstrap(next).await.unwrap();
+        assert_eq!(storage.bootstrap().await, Some(next));
+        storage.close().await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -279,6 +279,10 @@ impl Frontend for Terminal {
         read_all(io::stdin())
     }
 
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn input(&self) -> io::Result<Vec<u8>> {
         if self.is_shell {
             return Err(io::Error::other("the shell reads its commands from standard input"));

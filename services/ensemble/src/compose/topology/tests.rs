@@ -115,7 +115,7 @@ fn raft_has_five_nodes_with_separate_volumes() {
         let volume = volumes.join(&unit.service);
         assert_eq!(unit.environment["RAFT_DIRECTORY"], volume.display().to_string());
         assert_eq!(unit.mounts, [MountedPath { path: volume, is_volume: true }]);
-        assert_eq!(unit.health_service, "ensemble.raft.v1.StoreService");
+        assert_eq!(unit.health_service, "etcdserverpb.KV");
     }
     let overlay =
         repository_topology(&caller).plan(&Selection::default(), &caller).expect("a plan");

@@ -192,7 +192,8 @@ impl InjectedFaults {
         state.draw_delivery(is_blocked)
     }
 
-    pub(crate) fn allows_sending_to(&self, to: NodeId) -> bool {
+    /// Whether no partition blocks a message to this peer.
+    pub fn allows_sending_to(&self, to: NodeId) -> bool {
         let mut state = self.state();
         let is_blocked = state.blocked_out.contains(to);
         state.affected_messages += u64::from(is_blocked);

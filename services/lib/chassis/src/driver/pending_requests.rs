@@ -40,6 +40,11 @@ impl<P: Protocol, O> PendingRequests<P, O> {
         RequestId(self.next.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// Whether no caller waits.
+    pub fn is_empty(&self) -> bool {
+        self.waiting().is_empty()
+    }
+
     /// Sends a request to the protocol and waits for its outcome. Returns `None` if the protocol
     /// ended before it received the request.
     pub async fn call(&self, request: impl FnOnce(RequestId) -> P::Request) -> Option<O> {

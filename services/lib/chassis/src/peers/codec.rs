@@ -9,7 +9,7 @@ use tracing::warn;
 use super::MESSAGE_LIMIT;
 
 /// Deeper messages are rejected before they exhaust the stack.
-const DEPTH_LIMIT: usize = 32;
+const DEPTH_LIMIT: usize = 96;
 /// Most messages fit into a buffer of this size.
 const INITIAL_CAPACITY: usize = 256;
 /// The first byte of a message that carries fingerprints. MessagePack never uses this byte.

@@ -38,7 +38,7 @@ impl StreamId {
     }
 }
 
-type Outgoing = crate::Outgoing<Bytes>;
+type Outgoing = super::queue::Outgoing<Bytes>;
 
 /// The messages for a stream that this node opens. They wait for the end of the handshake, so that
 /// none is lost if the other node rejects the stream in favour of its own.

@@ -57,7 +57,7 @@ impl<M> Queue<M> {
 
 /// The messages for one stream. They count as sent when the stream takes them.
 #[derive(Debug)]
-pub struct Outgoing<M> {
+pub(crate) struct Outgoing<M> {
     messages: mpsc::Receiver<(M, usize)>,
     bytes: Arc<AtomicUsize>,
     sent: Counter,

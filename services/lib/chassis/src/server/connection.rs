@@ -18,9 +18,11 @@ use tokio_rustls::TlsAcceptor;
 use tracing::{debug, warn};
 
 use crate::client::channel::Stream;
+use crate::server::authority::LenientAuthority;
 use crate::server::health;
 use crate::server::listener::{KEEP_ALIVE_INTERVAL, accept};
 use crate::server::middleware::Calls;
+use crate::server::rights::{Rights, common_name, denial};
 use crate::{Shutdown, Tls};
 
 /// A connection is closed if its TLS handshake or first request takes longer.
@@ -46,6 +48,7 @@ pub(super) struct Port {
     /// The part of `router` that clients without a certificate can use.
     pub(super) pages: Option<Router>,
     pub(super) health: health::Page,
+    pub(super) rights: Option<Rights>,
     pub(super) calls: Arc<Calls>,
     pub(super) shutdown: Shutdown,
 }
@@ -67,6 +70,7 @@ impl Port {
         if optional && begins_in_clear_text(&stream).await {
             self.tls = None;
         }
+        let mut client = None;
         let stream: Box<dyn Stream> = match &self.tls {
             None => Box::new(stream),
             Some(tls) => {
@@ -80,10 +84,12 @@ impl Port {
                 };
                 match accepted {
                     Ok(Ok(stream)) => {
-                        if let (Some(pages), None) = (pages, stream.get_ref().1.peer_certificates())
-                        {
+                        let chain = stream.get_ref().1.peer_certificates();
+                        if let (Some(pages), None) = (pages, chain) {
                             self.router = pages;
                         }
+                        let name = chain.and_then(|chain| common_name(chain.first()?));
+                        client = Some(name.unwrap_or_default());
                         Box::new(stream)
                     }
                     Ok(Err(error)) => {
@@ -94,24 +100,30 @@ impl Port {
                 }
             }
         };
-        self.serve_http(stream, peer).await;
+        self.serve_http(stream, peer, client).await;
     }
 
-    async fn serve_http(self, stream: Box<dyn Stream>, peer: SocketAddr) {
+    /// `client` is the name in its certificate; `None` without TLS.
+    async fn serve_http(self, stream: Box<dyn Stream>, peer: SocketAddr, client: Option<String>) {
         let has_request = Arc::new(AtomicBool::new(false));
         let closing = Arc::new(Notify::new());
         let service = service_fn({
             let (router, calls, has_request) =
                 (self.router, self.calls.clone(), has_request.clone());
             let (closing, health) = (closing.clone(), self.health);
+            let rights = self.rights.zip(client);
             move |request: Request<Incoming>| {
                 has_request.store(true, Ordering::Relaxed);
                 let (router, call) = (router.clone(), calls.begin(request.uri().path()));
                 let closing = closing.clone();
                 let is_health = request.uri().path() == health::Page::PATH;
                 let health = is_health.then(|| health.respond(request.method()));
+                let immediate = health.or_else(|| {
+                    let (check, client) = rights.as_ref()?;
+                    Some(denial(request.headers(), check(client, request.uri().path()).err()?))
+                });
                 async move {
-                    let mut response = match health {
+                    let mut response = match immediate {
                         Some(response) => call.record_response(response),
                         None => call.handle(router, request).await,
                     };
@@ -135,7 +147,8 @@ impl Port {
             .max_concurrent_streams(STREAM_LIMIT)
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(2 * WINDOW);
-        let connection = builder.serve_connection(TokioIo::new(stream), service);
+        let connection =
+            builder.serve_connection(TokioIo::new(LenientAuthority::new(stream)), service);
         tokio::pin!(connection);
         let mut shutdown = self.shutdown;
         let no_request = async {

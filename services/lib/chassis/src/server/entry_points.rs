@@ -184,10 +184,13 @@ impl Chassis {
         }
         let pages = services.pages.clone();
         let router = router(services.routes, services.pages, &self.telemetry, refresh.clone());
+        let router = services.http.into_iter().fold(router, axum::Router::merge);
         let listener = self.take_listener().await?;
         let (tls, shutdown) = (self.connector.tls().cloned(), self.shutdown.clone());
-        let page = health::Page { ready: ready.clone().into(), shutdown: shutdown.clone() };
-        let port = Port { tls, router, pages, health: page, calls, shutdown };
+        let (is_json, rights) = (services.has_json_health, services.rights);
+        let page =
+            health::Page { ready: ready.clone().into(), shutdown: shutdown.clone(), is_json };
+        let port = Port { tls, router, pages, health: page, rights, calls, shutdown };
         let second = match second {
             Some((address, router)) => {
                 let listener = listen(address, &self.shutdown).await?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::response::{IntoResponse as _, Response};
 use http::{Method, StatusCode, header};
+use serde_json::json;
 use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{StreamExt as _, StreamMap};
@@ -18,6 +19,7 @@ pub(crate) struct Page {
     /// The services that can be alive without being ready.
     pub(crate) ready: Arc<[(&'static str, watch::Receiver<bool>)]>,
     pub(crate) shutdown: Shutdown,
+    pub(crate) is_json: bool,
 }
 
 impl Page {
@@ -36,8 +38,16 @@ impl Page {
             Some((name, _)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{name} is not ready\n")),
             None => (StatusCode::OK, "ready\n".to_owned()),
         };
+        let (kind, text) = if self.is_json {
+            let reason = if status.is_success() { "" } else { text.trim_end() };
+            let health = status.is_success().to_string();
+            ("application/json", json!({ "health": health, "reason": reason }).to_string())
+        } else {
+            ("text/plain; charset=utf-8", text)
+        };
         let text = if method == Method::HEAD { String::new() } else { text };
-        (status, [(header::CACHE_CONTROL, "no-store")], text).into_response()
+        (status, [(header::CACHE_CONTROL, "no-store"), (header::CONTENT_TYPE, kind)], text)
+            .into_response()
     }
 }
 

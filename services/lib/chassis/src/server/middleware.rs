@@ -27,6 +27,11 @@ use crate::telemetry::{Span, Telemetry, names};
 /// more time.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(100);
 
+/// Marks a unary response, as an extension, that is encoded on another thread, because that would
+/// delay all other work of the process.
+#[derive(Clone, Copy, Debug)]
+pub struct LargeResponse;
+
 /// The state that all calls of a process share.
 pub(crate) struct Calls {
     /// By `package.Service/Method`.
@@ -141,7 +146,11 @@ impl Call {
                     .unwrap_or_else(|_| Ok(expired().into_http()))
             }
         };
-        self.record_response(response.unwrap_or_else(|error| match error {}))
+        let mut response = response.unwrap_or_else(|error| match error {});
+        if response.extensions().get::<LargeResponse>().is_some() {
+            response = encode_on_another_thread(response).await;
+        }
+        self.record_response(response)
     }
 
     /// Records the gRPC status: at once if it is in the headers, otherwise with the trailers.
@@ -202,6 +211,14 @@ impl Drop for Call {
             self.span.fail("the client disconnected".to_owned());
             self.end(Code::Cancelled);
         }
+    }
+}
+
+async fn encode_on_another_thread(response: Response<Body>) -> Response<Body> {
+    let ((head, body), runtime) = (response.into_parts(), tokio::runtime::Handle::current());
+    match tokio::task::spawn_blocking(move || runtime.block_on(body.collect())).await {
+        Ok(Ok(encoded)) => Response::from_parts(head, Body::new(encoded)),
+        Ok(Err(_)) | Err(_) => Status::internal("the response cannot be encoded").into_http(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use axum::Router;
@@ -13,6 +14,7 @@ use tonic::server::NamedService;
 use tonic::service::Routes;
 use tower::Service;
 
+use crate::server::rights::Rights;
 use crate::server::routes::grpc_methods;
 
 /// The services that a role offers.
@@ -24,6 +26,10 @@ pub struct Services {
     pub(crate) ready: Vec<(&'static str, watch::Receiver<bool>)>,
     /// Web pages on the same port.
     pub(crate) pages: Option<Router>,
+    /// HTTP routes on the same port. With TLS, they need a certificate.
+    pub(crate) http: Option<Router>,
+    pub(crate) has_json_health: bool,
+    pub(crate) rights: Option<Rights>,
     /// A second address and its routes. With TLS, all of them need a certificate.
     pub(crate) second_listener: Option<(SocketAddr, Router)>,
 }
@@ -70,6 +76,31 @@ impl Services {
     #[must_use]
     pub fn with_pages(mut self, pages: Router) -> Self {
         self.pages = Some(pages);
+        self
+    }
+
+    /// Serves HTTP routes on the same port, to the same clients as the gRPC services.
+    #[must_use]
+    pub fn with_http(mut self, routes: Router) -> Self {
+        self.http = Some(routes);
+        self
+    }
+
+    /// Makes `/health` respond with `{"health":"true","reason":""}`, as etcd does.
+    #[must_use]
+    pub fn with_json_health(mut self) -> Self {
+        self.has_json_health = true;
+        self
+    }
+
+    /// Checks each request over TLS. `check` receives the common name of the client's certificate
+    /// and the path of the request, and returns the reason for a rejection.
+    #[must_use]
+    pub fn with_rights(
+        mut self,
+        check: impl Fn(&str, &str) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        self.rights = Some(Arc::new(check));
         self
     }
 

@@ -20,8 +20,17 @@ const COLUMNS: usize = 100;
 /// Names that do not tell what a module or a package contains.
 const VAGUE_NAMES: [&str; 7] = ["common", "helper", "helpers", "misc", "shared", "util", "utils"];
 /// The only dependencies of a protocol, so that it cannot use a clock, a socket or a task.
-const PROTOCOL_DEPENDENCIES: [&str; 8] =
-    ["bytes", "foca", "goldenscript", "linearizability", "protocol", "rand", "serde", "simulator"];
+const PROTOCOL_DEPENDENCIES: [&str; 9] = [
+    "bytes",
+    "foca",
+    "goldenscript",
+    "linearizability",
+    "protocol",
+    "rand",
+    "rmp-serde",
+    "serde",
+    "simulator",
+];
 /// Signs of code for one operating system.
 const PLATFORM_CODE: [&str; 5] = ["(unix)", "(windows)", "target_os", "std::os::", "\"/proc/"];
 

@@ -1,51 +1,91 @@
 //! Splits a store into chunks for files and messages, and assembles a store from them.
+//!
+//! The store and its history share their values, and a snapshot has each value once too.
 
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::history::{self, event_bytes};
-use super::sessions::value_bytes;
-use super::{CHUNK_BYTES, Event, Item, Key, LeaseId, Session, SessionId, Store, take_within};
-use crate::{Index, Time};
+use serde::{Deserialize, Serialize};
 
-/// The overhead of an item, lease, session or response in a chunk, in bytes.
+use super::history::EventKey;
+use super::sessions::value_bytes;
+use super::{
+    CHUNK_BYTES, Event, Item, Key, LeaseId, Revision, Session, SessionId, Store, take_within,
+};
+use crate::Time;
+
+/// The overhead of an item, lease, session, response or event in a chunk, in bytes.
 const OVERHEAD_BYTES: usize = 64;
 
-/// A chunk of a copy of the store.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A chunk of a copy of the store. The variants follow each other in this order.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum StoreChunk {
-    /// The first chunk: the store's clock, and where its history starts.
-    Head {
-        /// The store's time.
-        time: Time,
-        /// The earliest version from which a watch can start.
-        earliest: Index,
-    },
-    /// Keys in order, continuing the previous chunk.
-    Items(Vec<(Key, Item)>),
+    /// The first chunk.
+    Head(Head),
     /// Leases in order: id, time to live, deadline.
     Leases(Vec<(LeaseId, Duration, Time)>),
+    /// Keys in order.
+    Items(Vec<(Key, Item)>),
     /// Sessions in order.
     Sessions(Vec<Session>),
     /// Events in order.
-    History(Vec<Arc<Event>>),
+    History(Vec<SavedEvent>),
+}
+
+/// The state of a store besides its collections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    /// The store's clock.
+    pub time: Time,
+    /// The revision of the last change.
+    pub revision: Revision,
+    /// The earliest revision that can be read and watched; 0 before the first compaction.
+    pub compacted: Revision,
+    /// Whether the alarm NOSPACE is active.
+    pub is_full: bool,
+    /// The id of the restore that is in progress.
+    pub restore: Option<u64>,
+    /// Whether all commands so far come from a log of the format before revisions. Their
+    /// comparisons refer to the indexes of entries, so until then a change has its index as its
+    /// revision.
+    pub is_legacy: bool,
+}
+
+impl Default for Head {
+    fn default() -> Self {
+        let time = Time(0);
+        Self { time, revision: 1, compacted: 0, is_full: false, restore: None, is_legacy: true }
+    }
+}
+
+/// An event in a snapshot: its revision, its key, its new item and the item before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedEvent(Revision, Key, SavedItem, SavedItem);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum SavedItem {
+    Absent,
+    /// The item that the key has in the store.
+    Current,
+    /// The new item of the key's event at this revision.
+    Earlier(Revision),
+    Own(Item),
 }
 
 /// An iterator over the chunks of a store.
-#[derive(Clone, Debug)]
-pub struct StoreChunks {
+pub(super) struct StoreChunks {
     store: Store,
     next: Cursor,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 enum Cursor {
     Head,
-    Items(Bound<Key>),
     Leases(Bound<LeaseId>),
+    Items(Bound<Key>),
     Sessions(Bound<SessionId>),
-    History(Bound<history::EventKey>),
+    History(Bound<EventKey>),
     End,
 }
 
@@ -54,42 +94,45 @@ impl StoreChunks {
         Self { store, next: Cursor::Head }
     }
 
+    fn leases(&mut self, after: Bound<&LeaseId>) -> Option<StoreChunk> {
+        let leases = take_chunk(self.store.leases.by_id.range(after), |_| 0);
+        self.next = Cursor::Leases(Bound::Excluded(*leases.last()?.0));
+        let leases = leases.into_iter().map(|(id, lease)| (*id, lease.ttl, lease.deadline));
+        Some(StoreChunk::Leases(leases.collect()))
+    }
+
     fn items(&mut self, after: Bound<&Key>) -> Option<StoreChunk> {
-        let size = |(key, item): &(&Key, &Item)| OVERHEAD_BYTES + key.len() + item.value.len();
+        let size = |(key, item): &(&Key, &Item)| key.len() + item.value.len();
         let items = take_chunk(self.store.items.range(after), size);
         self.next = Cursor::Items(Bound::Excluded(items.last()?.0.clone()));
         let items = items.into_iter().map(|(key, item)| (key.clone(), item.clone()));
         Some(StoreChunk::Items(items.collect()))
     }
 
-    fn leases(&mut self, after: Bound<&LeaseId>) -> Option<StoreChunk> {
-        let leases = take_chunk(self.store.leases.by_id.range(after), |_| OVERHEAD_BYTES);
-        self.next = Cursor::Leases(Bound::Excluded(*leases.last()?.0));
-        let leases = leases.into_iter().map(|(id, lease)| (*id, lease.ttl, lease.deadline));
-        Some(StoreChunk::Leases(leases.collect()))
-    }
-
     fn sessions(&mut self, after: Bound<&SessionId>) -> Option<StoreChunk> {
         let sessions = take_chunk(self.store.sessions.by_id.range(after), |(_, session)| {
-            let responses = session.responses.values();
-            OVERHEAD_BYTES
-                + responses.map(|response| OVERHEAD_BYTES + value_bytes(response)).sum::<usize>()
+            session.responses.values().map(|it| OVERHEAD_BYTES + value_bytes(it)).sum()
         });
         self.next = Cursor::Sessions(Bound::Excluded(*sessions.last()?.0));
         let sessions = sessions.into_iter().map(|(_, session)| Session::clone(session));
         Some(StoreChunk::Sessions(sessions.collect()))
     }
 
-    fn history(&mut self, after: Bound<&history::EventKey>) -> Option<StoreChunk> {
-        let events = self.store.history.events.range(after);
-        let events = take_chunk(events, |(_, event)| event_bytes(event));
-        self.next = Cursor::History(Bound::Excluded(*events.last()?.0));
-        Some(StoreChunk::History(events.into_iter().map(|(_, event)| event.clone()).collect()))
+    fn history(&mut self, after: Bound<&EventKey>) -> Option<StoreChunk> {
+        let store = &self.store;
+        let events = store.history.events.range(after).map(|(at, it)| (*at, store.save(it)));
+        let own =
+            |saved: &SavedItem| if let SavedItem::Own(it) = saved { it.value.len() } else { 0 };
+        let events = take_chunk(events, |(_, SavedEvent(_, key, item, previous))| {
+            key.len() + own(item) + own(previous)
+        });
+        self.next = Cursor::History(Bound::Excluded(events.last()?.0));
+        Some(StoreChunk::History(events.into_iter().map(|(_, event)| event).collect()))
     }
 }
 
 fn take_chunk<T>(entries: impl Iterator<Item = T>, size: impl Fn(&T) -> usize) -> Vec<T> {
-    take_within(entries, usize::MAX, CHUNK_BYTES, size).0
+    take_within(entries, usize::MAX, CHUNK_BYTES, |entry| OVERHEAD_BYTES + size(entry)).0
 }
 
 impl Iterator for StoreChunks {
@@ -99,15 +142,14 @@ impl Iterator for StoreChunks {
         loop {
             let (chunk, next_kind) = match self.next.clone() {
                 Cursor::Head => {
-                    self.next = Cursor::Items(Bound::Unbounded);
-                    let earliest = self.store.history.earliest;
-                    return Some(StoreChunk::Head { time: self.store.time, earliest });
-                }
-                Cursor::Items(after) => {
-                    (self.items(after.as_ref()), Cursor::Leases(Bound::Unbounded))
+                    self.next = Cursor::Leases(Bound::Unbounded);
+                    return Some(StoreChunk::Head(self.store.head));
                 }
                 Cursor::Leases(after) => {
-                    (self.leases(after.as_ref()), Cursor::Sessions(Bound::Unbounded))
+                    (self.leases(after.as_ref()), Cursor::Items(Bound::Unbounded))
+                }
+                Cursor::Items(after) => {
+                    (self.items(after.as_ref()), Cursor::Sessions(Bound::Unbounded))
                 }
                 Cursor::Sessions(after) => {
                     (self.sessions(after.as_ref()), Cursor::History(Bound::Unbounded))
@@ -123,100 +165,75 @@ impl Iterator for StoreChunks {
     }
 }
 
-/// Assembles a store from its chunks.
-///
-/// It only rejects what would damage the store later. It cannot detect missing chunks, so the
-/// caller must know which chunk is the last. The caller also checks each key, value and response
-/// when it decodes them.
-#[derive(Debug, Default)]
-pub struct StoreBuilder {
-    store: Store,
-    has_head: bool,
-    /// The leases of the keys, attached at the end because the leases arrive after the keys.
-    attached: Vec<(LeaseId, Key)>,
-}
+impl Store {
+    fn save(&self, Event { revision, key, item, previous }: &Event) -> SavedEvent {
+        let item = match item {
+            None => SavedItem::Absent,
+            Some(_) if self.get(key).is_some_and(|it| it.mod_revision == *revision) => {
+                SavedItem::Current
+            }
+            Some(item) => SavedItem::Own(item.clone()),
+        };
+        let previous = match previous {
+            None => SavedItem::Absent,
+            Some(it) if self.written_at(key, it.mod_revision).is_some() => {
+                SavedItem::Earlier(it.mod_revision)
+            }
+            Some(item) => SavedItem::Own(item.clone()),
+        };
+        SavedEvent(*revision, key.clone(), item, previous)
+    }
 
-impl StoreBuilder {
-    /// Adds the next chunk. The builder is unusable after an error.
-    ///
-    /// # Errors
-    ///
-    /// Describes why the chunk is invalid or out of order.
-    pub fn add(&mut self, chunk: StoreChunk) -> Result<(), &'static str> {
-        if self.has_head == matches!(chunk, StoreChunk::Head { .. }) {
-            return Err("the first chunk must be the only head");
-        }
+    /// The item that a key got at this revision, if the history has it.
+    fn written_at(&self, key: &Key, revision: Revision) -> Option<&Item> {
+        let mut events = self.history.from(revision).take_while(|it| it.revision == revision);
+        events.find(|event| event.key == *key)?.item.as_ref()
+    }
+
+    /// Adds a chunk. It only rejects what would damage the store later, and cannot detect that a
+    /// chunk is missing.
+    pub(super) fn load(&mut self, chunk: StoreChunk) -> Result<(), &'static str> {
         match chunk {
-            StoreChunk::Head { time, earliest } => {
-                self.has_head = true;
-                self.store.time = time;
-                self.store.history.earliest = earliest;
-                Ok(())
-            }
-            StoreChunk::Items(items) => items.into_iter().try_for_each(|item| self.add_item(item)),
+            StoreChunk::Head(head) => self.head = head,
             StoreChunk::Leases(leases) => {
-                leases.into_iter().try_for_each(|lease| self.add_lease(lease))
+                if !leases.into_iter().all(|(id, ttl, end)| self.leases.insert(id, ttl, end)) {
+                    return Err("a lease is there twice");
+                }
             }
-            StoreChunk::Sessions(all) => all.into_iter().try_for_each(|it| self.add_session(it)),
-            StoreChunk::History(events) => events.into_iter().try_for_each(|it| self.add_event(it)),
-        }
-    }
-
-    /// Returns the assembled store.
-    ///
-    /// # Errors
-    ///
-    /// Describes what is missing.
-    pub fn finish(mut self) -> Result<Store, &'static str> {
-        if !self.has_head {
-            return Err("the head is missing");
-        }
-        for (lease, key) in &self.attached {
-            if !self.store.leases.attach(*lease, key) {
-                return Err("the lease of a key is missing");
+            StoreChunk::Items(items) => {
+                items.into_iter().for_each(|(key, item)| self.insert_item(key, item));
+            }
+            StoreChunk::Sessions(sessions) => {
+                for session in sessions {
+                    if self.sessions.by_id.last().is_some_and(|(last, _)| session.id <= *last) {
+                        return Err("the sessions are out of order");
+                    }
+                    self.sessions.insert(session);
+                }
+            }
+            StoreChunk::History(events) => {
+                events.into_iter().try_for_each(|it| self.load_event(it))?
             }
         }
-        Ok(self.store)
-    }
-
-    fn add_item(&mut self, (key, item): (Key, Item)) -> Result<(), &'static str> {
-        if self.store.items.last().is_some_and(|(last, _)| key <= *last) {
-            return Err("the keys are out of order");
-        }
-        if let Some(lease) = item.lease {
-            self.attached.push((lease, key.clone()));
-        }
-        self.store.bytes += (key.len() + item.value.len()) as u64;
-        self.store.items.insert(key, item);
         Ok(())
     }
 
-    fn add_lease(&mut self, lease: (LeaseId, Duration, Time)) -> Result<(), &'static str> {
-        let (id, ttl, deadline) = lease;
-        if self.store.leases.by_id.last().is_some_and(|(last, _)| id <= *last) {
-            return Err("the leases are out of order");
-        }
-        self.store.leases.insert(id, ttl, deadline);
-        Ok(())
-    }
-
-    fn add_session(&mut self, session: Session) -> Result<(), &'static str> {
-        if self.store.sessions.by_id.last().is_some_and(|(last, _)| session.id <= *last) {
-            return Err("the sessions are out of order");
-        }
-        self.store.sessions.insert(session);
-        Ok(())
-    }
-
-    fn add_event(&mut self, event: Arc<Event>) -> Result<(), &'static str> {
-        let history = &self.store.history;
-        if event.version < history.last() || event.version <= history.earliest {
+    fn load_event(&mut self, event: SavedEvent) -> Result<(), &'static str> {
+        let SavedEvent(revision, key, item, previous) = event;
+        if self.history.events.last().is_some_and(|((last, _), _)| revision < *last) {
             return Err("the events are out of order");
         }
-        self.store.history.push(event);
+        let find = |saved| {
+            let found = match saved {
+                SavedItem::Absent => return Ok(None),
+                SavedItem::Own(item) => Some(item),
+                SavedItem::Current => self.get(&key).cloned(),
+                SavedItem::Earlier(revision) => self.written_at(&key, revision).cloned(),
+            };
+            found.map(Some).ok_or("an event refers to a missing item")
+        };
+        let (item, previous) = (find(item)?, find(previous)?);
+        self.history.push(Arc::new(Event { revision, key, item, previous }));
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests;

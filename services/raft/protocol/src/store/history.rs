@@ -1,69 +1,67 @@
-//! The latest events, so that watches can start or resume at a recent version.
+//! The events since the last compaction, for watches and for reads of earlier revisions.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use super::pages::Pages;
-use super::{Compacted, Event, HISTORY_BYTES_LIMIT};
-use crate::Index;
+use super::{Event, Revision};
 
-/// A fixed overhead per event, because all members must drop the same events.
-const EVENT_BYTES: usize = 128;
+/// A fixed overhead per event, because all members must compact at the same revision.
+const EVENT_BYTES: usize = 160;
 
-/// The position of an event: its version, and its number within that version.
-pub(super) type EventKey = (Index, u32);
+/// The position of an event: its revision, and its number within that revision.
+pub(super) type EventKey = (Revision, u32);
 
-/// All events of one version are dropped together.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct History {
     pub(super) events: Pages<EventKey, Arc<Event>>,
-    bytes: usize,
-    /// The latest version whose events were dropped; 0 if none were. A watch can start here.
-    pub(super) earliest: Index,
+    bytes: u64,
 }
 
-pub(super) fn event_bytes(event: &Event) -> usize {
-    EVENT_BYTES + event.key.len() + event.item.as_ref().map_or(0, |item| item.value.len())
+/// The new value is not counted: it is in the store, or it is the previous value of a later event.
+fn event_bytes(event: &Event) -> u64 {
+    let previous = event.previous.as_ref().map_or(0, |item| item.value.len());
+    (EVENT_BYTES + event.key.len() + previous) as u64
 }
 
 impl History {
-    /// The version of the last event; `earliest` if there is none.
-    pub(super) fn last(&self) -> Index {
-        self.events.last().map_or(self.earliest, |((version, _), _)| *version)
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     pub(super) fn push(&mut self, event: Arc<Event>) {
         let number = match self.events.last() {
-            Some(((version, number), _)) if *version == event.version => number + 1,
+            Some(((revision, number), _)) if *revision == event.revision => number + 1,
             Some(_) | None => 0,
         };
         self.bytes += event_bytes(&event);
-        self.events.insert((event.version, number), event);
+        self.events.insert((event.revision, number), event);
     }
 
-    pub(super) fn trim(&mut self) {
-        while HISTORY_BYTES_LIMIT < self.bytes
-            && let Some((&(version, _), _)) = self.events.first()
-        {
-            self.earliest = version;
-            self.drop_earliest();
-        }
+    /// The events of this revision and all later ones.
+    pub(super) fn from(&self, revision: Revision) -> impl Iterator<Item = &Arc<Event>> {
+        self.events.range(Bound::Included(&(revision, 0))).map(|(_, event)| event)
     }
 
-    fn drop_earliest(&mut self) {
-        while let Some((&key, event)) = self.events.first()
-            && key.0 == self.earliest
-        {
-            self.bytes -= event_bytes(event);
-            self.events.remove(&key);
-        }
+    pub(super) fn count_after(&self, revision: Revision) -> usize {
+        self.events.count(Bound::Excluded(&(revision, u32::MAX)), Bound::Unbounded)
     }
 
-    pub(super) fn after(&self, version: Index) -> Result<Vec<Arc<Event>>, Compacted> {
-        if version < self.earliest {
-            return Err(Compacted { earliest: self.earliest });
+    pub(super) fn remove_before(&mut self, revision: Revision) {
+        let removed = self.from(0).take_while(|event| event.revision < revision);
+        self.bytes -= removed.map(|event| event_bytes(event)).sum::<u64>();
+        self.events.remove_before(&(revision, 0));
+    }
+
+    /// The first revision from which on the events have at most `limit` bytes, or else the last.
+    pub(super) fn start_within(&self, limit: u64) -> Revision {
+        let (mut remaining, mut revision) = (self.bytes, 0);
+        for event in self.from(0) {
+            if revision != event.revision && remaining <= limit {
+                return event.revision;
+            }
+            (remaining, revision) = (remaining - event_bytes(event), event.revision);
         }
-        let after = (version, u32::MAX);
-        Ok(self.events.range(Bound::Excluded(&after)).map(|(_, event)| event.clone()).collect())
+        revision
     }
 }

@@ -18,14 +18,17 @@ pub(super) struct Leases {
 pub(super) struct Lease {
     pub(super) ttl: Duration,
     pub(super) deadline: Time,
-    pub(super) keys: u64,
 }
 
 impl Leases {
-    pub(super) fn insert(&mut self, id: LeaseId, ttl: Duration, deadline: Time) {
-        let before = self.by_id.insert(id, Lease { ttl, deadline, keys: 0 });
-        assert!(before.is_none(), "an entry grants one lease, and no two have the same index");
-        self.deadlines.insert((deadline, id), ());
+    /// Returns false if the lease exists.
+    pub(super) fn insert(&mut self, id: LeaseId, ttl: Duration, deadline: Time) -> bool {
+        let is_new = self.by_id.get(&id).is_none();
+        if is_new {
+            self.by_id.insert(id, Lease { ttl, deadline });
+            self.deadlines.insert((deadline, id), ());
+        }
+        is_new
     }
 
     /// Renews a lease and returns its time to live, if it exists.
@@ -40,18 +43,17 @@ impl Leases {
         Some(lease.ttl)
     }
 
-    /// Removes a lease and returns its attached keys in order, if it exists.
-    pub(super) fn remove(&mut self, id: LeaseId) -> Option<Vec<Key>> {
-        let lease = self.by_id.remove(&id)?;
+    /// Returns false if the lease does not exist. The caller deletes its keys.
+    pub(super) fn remove(&mut self, id: LeaseId) -> bool {
+        let Some(lease) = self.by_id.remove(&id) else { return false };
         self.deadlines.remove(&(lease.deadline, id));
-        let first_key = (id, Key::default());
-        let range = self.keys.range(Bound::Included(&first_key)).map(|(entry, ())| entry);
-        let attached = range.take_while(|(lease_id, _)| *lease_id == id);
-        let keys: Vec<_> = attached.map(|(_, key)| key.clone()).collect();
-        for key in &keys {
-            self.keys.remove(&(id, key.clone()));
-        }
-        Some(keys)
+        true
+    }
+
+    /// The keys of a lease, in order.
+    pub(super) fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Key> {
+        let entries = self.keys.range(Bound::Included(&(id, Key::default())));
+        entries.map_while(move |((lease, key), ())| (*lease == id).then_some(key))
     }
 
     pub(super) fn expired(&self, time: Time) -> Option<LeaseId> {
@@ -63,19 +65,15 @@ impl Leases {
         self.deadlines.first().map(|((deadline, _), ())| *deadline)
     }
 
-    /// Attaches a key to a lease. Returns false if the lease does not exist.
-    pub(super) fn attach(&mut self, id: LeaseId, key: &Key) -> bool {
-        let Some(lease) = self.by_id.get_mut(&id) else { return false };
-        if self.keys.insert((id, key.clone()), ()).is_none() {
-            lease.keys += 1;
+    pub(super) fn attach(&mut self, lease: Option<LeaseId>, key: &Key) {
+        if let Some(id) = lease {
+            self.keys.insert((id, key.clone()), ());
         }
-        true
     }
 
-    pub(super) fn detach(&mut self, id: LeaseId, key: &Key) {
-        let lease = self.by_id.get_mut(&id).expect("the lease of an attached key exists");
-        if self.keys.remove(&(id, key.clone())).is_some() {
-            lease.keys -= 1;
+    pub(super) fn detach(&mut self, lease: Option<LeaseId>, key: &Key) {
+        if let Some(id) = lease {
+            self.keys.remove(&(id, key.clone()));
         }
     }
 }

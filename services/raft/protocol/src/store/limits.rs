@@ -1,82 +1,106 @@
-//! The limits of commands, queries and responses.
+//! The checks of an operation that need no store. Callers make them before they propose it.
 
-use super::{Action, Condition, KEY_LIMIT, Key, Query, RANGE_LIMIT, TTL_LIMITS, VALUE_LIMIT};
+use super::command::OPERATION_BYTES;
+use super::{DEPTH_LIMIT, Key, KeyRange, OPERATIONS_LIMIT, Operation, REQUEST_LIMIT, Transaction};
 
-/// An upper bound for log indexes, and for lease and session ids, which are indexes.
-const INDEX_LIMIT: u64 = 1 << 63;
+/// The maximum size of an operation with its overhead, in bytes, so that it fits into a message.
+const ENCODED_LIMIT: usize = 4 << 20;
 
-/// The name of an invalid field, and the reason.
-type FieldError = (&'static str, &'static str);
+/// Why an operation is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Invalid {
+    /// A key has no bytes.
+    EmptyKey,
+    /// A put has a value, and also keeps the old one.
+    ValueProvided,
+    /// A put has a lease, and also keeps the old one.
+    LeaseProvided,
+    /// A transaction exceeds [`OPERATIONS_LIMIT`] or [`DEPTH_LIMIT`].
+    TooManyOperations,
+    /// A transaction may put a key twice, or put and delete it.
+    DuplicateKey,
+    /// The keys and values exceed [`REQUEST_LIMIT`].
+    TooLarge,
+}
 
-const EMPTY_KEY: &str = "must have at least one byte";
-const LONG_KEY: &str = "must have at most 4,096 bytes";
-const LONG_VALUE: &str = "must have at most 1,048,576 bytes";
-
-/// Checks an action against the limits. Callers must do this before they propose it.
+/// Checks an operation.
 ///
 /// # Errors
 ///
-/// Returns the invalid field and the reason.
-pub fn check(action: &Action) -> Result<(), FieldError> {
-    match action {
-        Action::Put { key, value, condition, lease } => {
-            check_key(key)?;
-            reject_if(VALUE_LIMIT < value.len(), ("value", LONG_VALUE))?;
-            check_index("lease", lease.map_or(0, |lease| lease.0))?;
-            check_condition(condition)
-        }
-        Action::Delete { key, condition } => {
-            check_key(key)?;
-            check_condition(condition)
-        }
-        Action::Grant(ttl) => {
-            let (min, max) = TTL_LIMITS;
-            let outside = *ttl < min || max < *ttl;
-            reject_if(outside, ("ttl_ms", "must be between 100 and 86,400,000"))
-        }
-        Action::KeepAlive(lease) | Action::Revoke(lease) => check_index("lease", lease.0),
-        Action::CloseSession(session) => check_index("session", session.0),
-        Action::OpenSession => Ok(()),
+/// The first problem that it has.
+pub fn check(operation: &Operation) -> Result<(), Invalid> {
+    check_fields(operation, OPERATIONS_LIMIT, DEPTH_LIMIT)?;
+    let is_large =
+        REQUEST_LIMIT < operation.bytes(0) || ENCODED_LIMIT < operation.bytes(OPERATION_BYTES);
+    reject_if(is_large, Invalid::TooLarge)?;
+    match operation {
+        Operation::Transaction(transaction) => writes_of(transaction).map(drop),
+        Operation::Range(_) | Operation::Put(_) | Operation::Delete(_) => Ok(()),
     }
 }
 
-/// Checks a query against the limits.
-///
-/// # Errors
-///
-/// Returns the invalid field and the reason.
-pub fn check_query(query: &Query) -> Result<(), FieldError> {
-    match query {
-        Query::Get(key) => check_key(key),
-        Query::Range { prefix, after, limit } => {
-            let is_too_long = |key: &Key| KEY_LIMIT < key.len();
-            reject_if(is_too_long(prefix), ("prefix", LONG_KEY))?;
-            reject_if(after.as_ref().is_some_and(is_too_long), ("after", LONG_KEY))?;
-            let outside = !(1..=RANGE_LIMIT).contains(limit);
-            reject_if(outside, ("limit", "must be between 1 and 10,000"))
+fn check_fields(operation: &Operation, limit: usize, depth: usize) -> Result<(), Invalid> {
+    let check_key = |key: &Key| reject_if(key.is_empty(), Invalid::EmptyKey);
+    match operation {
+        Operation::Range(range) => check_key(&range.keys.start),
+        Operation::Delete(delete) => check_key(&delete.keys.start),
+        Operation::Put(put) => {
+            check_key(&put.key)?;
+            reject_if(put.keeps_value && !put.value.is_empty(), Invalid::ValueProvided)?;
+            reject_if(put.keeps_lease && put.lease.is_some(), Invalid::LeaseProvided)
         }
-        Query::Lease(_) => Ok(()),
+        Operation::Transaction(transaction) => {
+            let Transaction { comparisons, success, failure } = transaction;
+            let count = comparisons.len().max(success.len()).max(failure.len());
+            reject_if(limit < count || depth == 0, Invalid::TooManyOperations)?;
+            comparisons.iter().try_for_each(|comparison| check_key(&comparison.keys.start))?;
+            transaction.branches().try_for_each(|it| check_fields(it, limit - count, depth - 1))
+        }
     }
 }
 
-fn check_key(key: &Key) -> Result<(), FieldError> {
-    reject_if(key.is_empty(), ("key", EMPTY_KEY))?;
-    reject_if(KEY_LIMIT < key.len(), ("key", LONG_KEY))
+/// The keys that some operations may put and delete.
+#[derive(Default)]
+struct Writes<'a> {
+    puts: Vec<&'a Key>,
+    deletes: Vec<&'a KeyRange>,
 }
 
-fn check_condition(condition: &Condition) -> Result<(), FieldError> {
-    match condition {
-        Condition::Value(value) => reject_if(VALUE_LIMIT < value.len(), ("condition", LONG_VALUE)),
-        Condition::Version(version) => check_index("condition", version.0),
-        Condition::Always | Condition::Absent => Ok(()),
+impl<'a> Writes<'a> {
+    fn deletes_any(&self, puts: &[&Key]) -> bool {
+        self.deletes.iter().any(|range| puts.iter().any(|key| range.contains(key)))
+    }
+
+    fn append(&mut self, other: Self) {
+        self.puts.extend(other.puts);
+        self.deletes.extend(other.deletes);
     }
 }
 
-fn check_index(field: &'static str, index: u64) -> Result<(), FieldError> {
-    reject_if(INDEX_LIMIT <= index, (field, "is too large"))
+/// Returns the writes of both branches. Only one of them runs, so they may write the same key.
+fn writes_of(transaction: &Transaction) -> Result<Writes<'_>, Invalid> {
+    let mut both = Writes::default();
+    for branch in [&transaction.success, &transaction.failure] {
+        let mut earlier = Writes::default();
+        for operation in branch {
+            let next = match operation {
+                Operation::Range(_) => continue,
+                Operation::Put(put) => Writes { puts: vec![&put.key], deletes: Vec::new() },
+                Operation::Delete(it) => Writes { puts: Vec::new(), deletes: vec![&it.keys] },
+                Operation::Transaction(nested) => writes_of(nested)?,
+            };
+            let is_duplicate = next.puts.iter().any(|key| earlier.puts.contains(key))
+                || earlier.deletes_any(&next.puts)
+                || next.deletes_any(&earlier.puts);
+            reject_if(is_duplicate, Invalid::DuplicateKey)?;
+            earlier.append(next);
+        }
+        both.append(earlier);
+    }
+    Ok(both)
 }
 
-fn reject_if<E>(is_invalid: bool, error: E) -> Result<(), E> {
+fn reject_if(is_invalid: bool, error: Invalid) -> Result<(), Invalid> {
     if is_invalid { Err(error) } else { Ok(()) }
 }
 
@@ -99,62 +123,4 @@ pub(crate) fn take_within<T>(
         taken.push(entry);
     }
     (taken, false)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::super::Value;
-    use super::*;
-
-    fn bytes(len: usize) -> Value {
-        vec![b'x'; len].into()
-    }
-
-    #[test]
-    fn action_limits_are_inclusive() {
-        let put = |key, value, expected| {
-            let (key, value, condition) = (bytes(key), bytes(value), bytes(expected));
-            Action::Put { key, value, lease: None, condition: Condition::Value(condition) }
-        };
-        let delete = |key| Action::Delete { key: bytes(key), condition: Condition::Absent };
-        let grant = |ttl_ms| Action::Grant(Duration::from_millis(ttl_ms));
-        for (action, field) in [
-            (put(1, 0, 0), None),
-            (put(KEY_LIMIT, VALUE_LIMIT, VALUE_LIMIT), None),
-            (put(0, 1, 1), Some("key")),
-            (put(KEY_LIMIT + 1, 1, 1), Some("key")),
-            (put(1, VALUE_LIMIT + 1, 1), Some("value")),
-            (put(1, 1, VALUE_LIMIT + 1), Some("condition")),
-            (delete(KEY_LIMIT), None),
-            (delete(KEY_LIMIT + 1), Some("key")),
-            (grant(99), Some("ttl_ms")),
-            (grant(100), None),
-            (grant(86_400_000), None),
-            (grant(86_400_001), Some("ttl_ms")),
-        ] {
-            assert_eq!(check(&action).err().map(|(field, _)| field), field, "{action:?}");
-        }
-    }
-
-    #[test]
-    fn query_limits_are_inclusive() {
-        let range = |prefix, after, limit| Query::Range {
-            prefix: bytes(prefix),
-            after: Some(bytes(after)),
-            limit,
-        };
-        for (query, field) in [
-            (Query::Get(bytes(0)), Some("key")),
-            (range(0, 0, 1), None),
-            (range(KEY_LIMIT, KEY_LIMIT, RANGE_LIMIT), None),
-            (range(KEY_LIMIT + 1, 0, 1), Some("prefix")),
-            (range(0, KEY_LIMIT + 1, 1), Some("after")),
-            (range(0, 0, 0), Some("limit")),
-            (range(0, 0, RANGE_LIMIT + 1), Some("limit")),
-        ] {
-            assert_eq!(check_query(&query).err().map(|(field, _)| field), field, "{query:?}");
-        }
-    }
 }

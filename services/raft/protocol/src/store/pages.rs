@@ -105,16 +105,49 @@ impl<K: Ord + Clone, V: Clone> Pages<K, V> {
         &'a self,
         from: Bound<&K>,
     ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V> {
-        let (number, position) = match from {
-            Bound::Unbounded => (0, 0),
-            Bound::Included(key) => self.first_beyond(key, |candidate| key <= candidate),
-            Bound::Excluded(key) => self.first_beyond(key, |candidate| key < candidate),
-        };
+        let (number, position) = self.start(from);
         let mut pages = self.pages.get(number..).unwrap_or_default().iter();
         let first_page =
             pages.next().and_then(|page| page.entries.get(position..)).unwrap_or_default();
         let rest = pages.flat_map(|page| page.entries.iter());
         first_page.iter().chain(rest).map(|(key, value)| (key, value))
+    }
+
+    /// The number of entries between two bounds. It visits each page between them once.
+    pub(super) fn count(&self, from: Bound<&K>, to: Bound<&K>) -> usize {
+        let (first, skipped) = self.start(from);
+        let (last, included) = match to {
+            Bound::Unbounded => (self.pages.len(), 0),
+            Bound::Included(key) => self.start(Bound::Excluded(key)),
+            Bound::Excluded(key) => self.start(Bound::Included(key)),
+        };
+        let Some(pages) = self.pages.get(first..last) else { return 0 };
+        let before_last = pages.iter().map(|page| page.entries.len()).sum::<usize>();
+        (before_last + included).saturating_sub(skipped)
+    }
+
+    /// Removes the entries before a key.
+    pub(super) fn remove_before(&mut self, key: &K) {
+        let (number, position) = self.start(Bound::Included(key));
+        self.len -= self.count(Bound::Unbounded, Bound::Excluded(key));
+        let pages = Arc::make_mut(&mut self.pages);
+        pages.drain(..number);
+        match pages.first_mut() {
+            Some(page) if position < page.entries.len() => {
+                Arc::make_mut(&mut page.entries).drain(..position);
+            }
+            Some(_) => drop(pages.remove(0)),
+            None => (),
+        }
+    }
+
+    /// The page and the position of the first entry within a lower bound, or the end of a page.
+    fn start(&self, from: Bound<&K>) -> (usize, usize) {
+        match from {
+            Bound::Unbounded => (0, 0),
+            Bound::Included(key) => self.first_beyond(key, |candidate| key <= candidate),
+            Bound::Excluded(key) => self.first_beyond(key, |candidate| key < candidate),
+        }
     }
 
     fn find(&self, key: &K) -> Option<(usize, usize)> {
@@ -192,6 +225,7 @@ impl<K, V> Debug for Pages<K, V> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use std::ops::RangeBounds as _;
 
     use rand::rngs::StdRng;
     use rand::{Rng as _, SeedableRng as _};
@@ -234,7 +268,15 @@ mod tests {
                     check(&map);
                     for bound in [Bound::Included(&other), Bound::Excluded(&other)] {
                         assert!(map.range(bound).eq(model.range((bound, Bound::Unbounded))));
+                        for to in [Bound::Included(&key), Bound::Excluded(&key), Bound::Unbounded] {
+                            let within = model.keys().filter(|it| (bound, to).contains(*it));
+                            assert_eq!(map.count(bound, to), within.count());
+                        }
                     }
+                    let mut rest = map.clone();
+                    rest.remove_before(&other);
+                    check(&rest);
+                    assert!(rest.range(Bound::Unbounded).eq(model.range(other..)));
                     assert_eq!(map.first(), model.first_key_value());
                     assert_eq!(map.last(), model.last_key_value());
                     copies.push((map.clone(), model.clone()));

@@ -8,15 +8,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::pages::Pages;
 use super::{
     RESPONSE_BYTES_LIMIT, RESPONSES_LIMIT, SESSION_TIMEOUT, SESSIONS_BYTES_LIMIT, SESSIONS_LIMIT,
-    SessionId, SessionSequence, StoreResponse,
+    SessionId, SessionSequence, StoreError, StoreResponse,
 };
 use crate::Time;
 
 /// The state of one client's session.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Session {
     /// The id of the session.
     pub id: SessionId,
@@ -48,9 +50,7 @@ impl Session {
     fn record_response(&mut self, sequence: u64, response: StoreResponse) {
         self.responses.insert(sequence, response);
         let mut bytes = self.bytes();
-        while RESPONSES_LIMIT < self.responses.len()
-            || (1 < self.responses.len() && RESPONSE_BYTES_LIMIT < bytes)
-        {
+        while RESPONSES_LIMIT < self.responses.len() || RESPONSE_BYTES_LIMIT < bytes {
             let (sequence, response) = self.responses.pop_first().expect("it is not empty");
             bytes -= value_bytes(&response);
             self.discarded = self.discarded.max(sequence);
@@ -59,7 +59,7 @@ impl Session {
 }
 
 pub(super) fn value_bytes(response: &StoreResponse) -> usize {
-    if let StoreResponse::ConditionFailed(Some(item)) = response { item.value.len() } else { 0 }
+    response.outcome.as_ref().map_or(0, |output| output.bytes())
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -108,17 +108,14 @@ impl Sessions {
         self.idle.first().map(|((used, _), ())| used.after(SESSION_TIMEOUT))
     }
 
-    /// Returns a response if the command must not run, for example because it ran before.
-    pub(super) fn check_duplicate(
+    /// Returns the response if the command ran before, and an error if it must not run.
+    pub(super) fn earlier_response(
         &mut self,
         session_sequence: SessionSequence,
         time: Time,
-    ) -> Option<StoreResponse> {
+    ) -> Result<Option<StoreResponse>, StoreError> {
         let SessionSequence { session: id, sequence, acknowledged } = session_sequence;
-        let Some(session) = self.by_id.get_mut(&id) else {
-            return Some(StoreResponse::NoSession(id));
-        };
-        let session = Arc::make_mut(session);
+        let session = Arc::make_mut(self.by_id.get_mut(&id).ok_or(StoreError::NoSession(id))?);
         if session.used != time {
             self.idle.remove(&(session.used, id));
             self.idle.insert((time, id), ());
@@ -126,9 +123,9 @@ impl Sessions {
         }
         self.bytes -= session.discard_through(acknowledged);
         if sequence <= session.discarded {
-            return Some(StoreResponse::ResponseDiscarded);
+            return Err(StoreError::ResponseDiscarded);
         }
-        session.responses.get(&sequence).cloned()
+        Ok(session.responses.get(&sequence).cloned())
     }
 
     /// Stores a response. Closes the sessions idle for longest if all responses exceed their limit.
@@ -144,7 +141,12 @@ impl Sessions {
             return;
         }
         let before = session.bytes();
-        session.record_response(session_sequence.sequence, response.clone());
+        let is_too_large = RESPONSE_BYTES_LIMIT < value_bytes(response);
+        let kept = match is_too_large {
+            true => StoreResponse { outcome: Err(StoreError::ResponseDiscarded), ..*response },
+            false => response.clone(),
+        };
+        session.record_response(session_sequence.sequence, kept);
         self.bytes = self.bytes - before + session.bytes();
         while SESSIONS_BYTES_LIMIT < self.bytes
             && let Some(longest_idle) = self.longest_idle()

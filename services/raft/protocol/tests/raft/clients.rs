@@ -7,16 +7,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::{NodeId, RequestId, Trace};
+use linearizability::store::{self as model, Condition, Input};
+use protocol::{NodeId, RequestId};
 use raft_protocol::store::{
-    Action, Command, Condition, Item, Key, LeaseId, Query, SessionId, SessionSequence,
-    StoreResponse, Value,
+    Action, Command, Key, KeyRange, LeaseId, Operation, Output, Put, Query, Range, Revision,
+    SessionId, SessionSequence, StoreError, StoreResponse,
 };
 use raft_protocol::{Error, Request, Route};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use crate::history::{History, OperationId};
+use crate::history::{History, OperationId, model_item, operation, output};
 use crate::{EventCounts, ms};
 
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -54,7 +55,7 @@ struct Client {
     preferred_node: NodeId,
     session: Option<(SessionId, u64)>,
     retried: Option<RetriedCommand>,
-    seen: BTreeMap<Key, Item>,
+    seen: BTreeMap<Key, model::Item>,
     lease: Option<LeaseId>,
 }
 
@@ -81,6 +82,8 @@ pub(crate) struct Clients {
     pub(crate) leases: BTreeMap<LeaseId, Lease>,
     value_size: usize,
     serial: u64,
+    /// The highest revision in a response.
+    revision: Revision,
     pub(crate) counts: EventCounts,
 }
 
@@ -108,6 +111,7 @@ impl Clients {
             leases: BTreeMap::new(),
             value_size,
             serial: 0,
+            revision: 1,
             counts: EventCounts::default(),
         }
     }
@@ -155,16 +159,15 @@ impl Clients {
     ) -> [(RequestId, Request); 2] {
         let (key, name) = (key(0), 1_000 + node.0);
         let (put, read) = (self.request_id(), self.request_id());
-        let (value, condition) = (self.value(), Condition::Always);
-        let action = Action::Put { key: key.clone(), value, lease: None, condition };
-        let id = self.history.write(name, now, action.clone());
+        let input = Input::Put(self.value(), Condition::Always);
         let requests = [
-            (put, Request::Propose(put, action.into(), Route::Forward)),
-            (read, Request::Read(read, Query::Get(key.clone()), Route::Forward)),
+            (put, Request::Propose(put, operation(&key, &input).into(), Route::Forward)),
+            (read, Request::Read(read, Query::get(key.clone()), Route::Forward)),
         ];
+        let id = self.history.invoke(name, now, key.clone(), input);
         let kind = Kind::SingleKey(id, key.clone());
         self.pending.insert(put, PendingRequest { client: 0, node, since: now, kind });
-        let kind = Kind::Get(self.history.get(name, now, key.clone()), key);
+        let kind = Kind::Get(self.history.invoke(name, now, key.clone(), Input::Get), key);
         self.pending.insert(read, PendingRequest { client: 0, node, since: now, kind });
         requests
     }
@@ -182,29 +185,31 @@ impl Clients {
         match random.random_range(0..100_u32) {
             0..30 => {
                 let key = key(random.random_range(0..KEYS));
-                let id = self.history.get(name, now, key.clone());
-                (Kind::Get(id, key.clone()), Request::Read(request_id, Query::Get(key), route))
+                let id = self.history.invoke(name, now, key.clone(), Input::Get);
+                (Kind::Get(id, key.clone()), Request::Read(request_id, Query::get(key), route))
             }
             30..65 => {
-                let (key, action) = self.action(number, random);
-                let id = self.history.write(name, now, action.clone());
+                let (key, id, action) = self.random_write(number, now, random);
                 (Kind::SingleKey(id, key), propose(action))
             }
             65..70 => {
                 let gets = (0..KEYS).map(key).map(|key| {
-                    let id = self.history.get(name, now, key.clone());
+                    let id = self.history.invoke(name, now, key.clone(), Input::Get);
                     (key, id)
                 });
                 let kind = Kind::Range(gets.collect());
-                let query = Query::Range { prefix: b"k"[..].into(), after: None, limit: 100 };
+                let keys = KeyRange { start: "k".into(), end: "l".into() };
+                let query =
+                    Query::Operation(Operation::Range(Range { keys, ..<_>::default() }.into()));
                 (kind, Request::Read(request_id, query, route))
             }
             70..85 => self.random_session_command(number, now, request_id, route, random),
-            85..98 => {
+            85..97 => {
                 let (kind, action) = self.random_lease_request(number, random);
                 (kind, propose(action))
             }
-            98.. => (Kind::Unchecked, Request::StaleRead(request_id, Query::Get(key(0)))),
+            97 => (Kind::Unchecked, propose(Action::Compact(self.revision - 2))),
+            98.. => (Kind::Unchecked, Request::StaleRead(request_id, Query::get(key(0)))),
         }
     }
 
@@ -216,36 +221,38 @@ impl Clients {
         route: Route,
         random: &mut StdRng,
     ) -> (Kind, Request) {
-        let name = self.clients[number].name;
         let Some((session, sequence)) = self.clients[number].session else {
             let request = Request::Propose(request_id, Action::OpenSession.into(), route);
             return (Kind::OpenSession, request);
         };
-        let (key, action) = self.action(number, random);
+        let (key, id, action) = self.random_write(number, now, random);
         let sequence = sequence + 1;
         self.clients[number].session = Some((session, sequence));
         let session_sequence = SessionSequence { session, sequence, acknowledged: sequence - 1 };
-        let id = self.history.write(name, now, action.clone());
-        let command =
-            Command { session_sequence: Some(session_sequence), action, trace: Trace::default() };
+        let command = Command { session_sequence: Some(session_sequence), ..action.into() };
         let retried = RetriedCommand { command: command.clone(), id, key, attempts: 1 };
         self.clients[number].retried = Some(retried);
         (Kind::InSession, Request::Propose(request_id, command, route))
     }
 
     fn random_lease_request(&mut self, number: usize, random: &mut StdRng) -> (Kind, Action) {
-        let client = &mut self.clients[number];
+        // The serial number is that of the request, so it is unique.
+        let (client, new_lease) = (&mut self.clients[number], LeaseId(self.serial.cast_signed()));
         let Some(lease) = client.lease else {
             let ttl = ms(random.random_range(100..1_000));
-            return (Kind::Grant(ttl), Action::Grant(ttl));
+            return (Kind::Grant(ttl), Action::Grant(new_lease, ttl));
         };
         match random.random_range(0..10_u32) {
             0..5 => (Kind::KeepAlive(lease), Action::KeepAlive(lease)),
             5..8 => {
                 let key = format!("lease {}", client.name).into_bytes().into();
-                let value = self.value();
-                let condition = Condition::Always;
-                (Kind::Unchecked, Action::Put { key, value, lease: Some(lease), condition })
+                let put = Put {
+                    key,
+                    value: self.value()[..].into(),
+                    lease: Some(lease),
+                    ..<_>::default()
+                };
+                (Kind::Unchecked, Operation::Put(put).into())
             }
             8.. => {
                 client.lease = None;
@@ -254,20 +261,25 @@ impl Clients {
                     return (Kind::Unchecked, Action::Revoke(lease));
                 }
                 let ttl = ms(random.random_range(100..1_000));
-                (Kind::Grant(ttl), Action::Grant(ttl))
+                (Kind::Grant(ttl), Action::Grant(new_lease, ttl))
             }
         }
     }
 
-    fn value(&mut self) -> Value {
+    fn value(&mut self) -> model::Bytes {
         self.serial += 1;
         let mut value = format!("v{}", self.serial).into_bytes();
         value.resize(value.len().max(self.value_size), b'.');
         value.into()
     }
 
-    /// Draws a put or a deletion with a condition that may hold.
-    fn action(&mut self, number: usize, random: &mut StdRng) -> (Key, Action) {
+    /// Draws a put or a deletion with a condition that may hold, and records its invocation.
+    fn random_write(
+        &mut self,
+        number: usize,
+        now: Duration,
+        random: &mut StdRng,
+    ) -> (Key, OperationId, Action) {
         let key = key(random.random_range(0..KEYS));
         let seen = self.clients[number].seen.get(&key).cloned();
         let condition = match (random.random_range(0..6), seen) {
@@ -276,21 +288,23 @@ impl Clients {
             (2, _) => Condition::Absent,
             _ => Condition::Always,
         };
-        if random.random_bool(0.2) {
-            return (key.clone(), Action::Delete { key, condition });
-        }
-        let value = self.value();
-        (key.clone(), Action::Put { key, value, lease: None, condition })
+        let input = match random.random_bool(0.2) {
+            true => Input::Delete(condition),
+            false => Input::Put(self.value(), condition),
+        };
+        let (name, action) = (self.clients[number].name, operation(&key, &input).into());
+        (key.clone(), self.history.invoke(name, now, key, input), action)
     }
 
     pub(crate) fn on_response(
         &mut self,
         request_id: RequestId,
         now: Duration,
-        response: StoreResponse,
+        response: &StoreResponse,
     ) {
         let Some(pending) = self.pending.remove(&request_id) else { return };
         self.counts.add("responses", 1);
+        self.revision = self.revision.max(response.revision);
         let client = &mut self.clients[pending.client];
         (client.pending, client.due) = (None, now + ms(5));
         match pending.kind {
@@ -298,44 +312,41 @@ impl Clients {
                 self.record_response(pending.client, (id, key), response);
             }
             Kind::Range(gets) => {
-                let StoreResponse::Items(items, more) = response else {
+                let Ok(Output::Range(range)) = &response.outcome else {
                     panic!("{response:?} to a range")
                 };
-                assert!(items.is_sorted_by(|(one, _), (other, _)| one < other) && !more);
-                let items = items.into_iter().collect::<BTreeMap<_, _>>();
+                assert!(
+                    range.items.is_sorted_by(|(one, _), (other, _)| one < other) && !range.more
+                );
                 for (key, id) in gets {
-                    let item = items.get(&key).cloned();
-                    self.history.complete(id, StoreResponse::Item(item));
+                    let item = range.items.iter().find(|(it, _)| *it == key);
+                    let item = item.map(|(_, item)| model_item(item));
+                    self.history.complete(id, model::Output::Found(item));
                 }
             }
             Kind::InSession => {
                 let retried = client.retried.take().expect("it is kept until the response");
-                if let StoreResponse::NoSession(_) = response {
+                if let Err(StoreError::NoSession(_)) = response.outcome {
                     client.session = None;
                 } else {
-                    assert_ne!(
-                        response,
-                        StoreResponse::ResponseDiscarded,
-                        "the response of a pending command was discarded"
-                    );
                     self.record_response(pending.client, (retried.id, retried.key), response);
                 }
             }
             Kind::OpenSession => {
-                let StoreResponse::Opened(session) = response else {
+                let Ok(Output::Opened(session)) = response.outcome else {
                     panic!("{response:?} to an opening")
                 };
                 client.session = Some((session, 0));
             }
             Kind::Grant(requested) => {
-                let StoreResponse::Granted(id, ttl) = response else {
+                let Ok(Output::Granted(id, ttl)) = response.outcome else {
                     panic!("{response:?} to a grant")
                 };
                 assert_eq!(requested, ttl);
                 client.lease = Some(id);
                 self.leases.insert(id, Lease { ttl, since: pending.since });
             }
-            Kind::KeepAlive(lease) if matches!(response, StoreResponse::KeptAlive(..)) => {
+            Kind::KeepAlive(lease) if response.outcome.is_ok() => {
                 self.counts.add("renewed leases", 1);
                 if let Some(lease) = self.leases.get_mut(&lease) {
                     lease.since = pending.since;
@@ -350,20 +361,18 @@ impl Clients {
         &mut self,
         client: usize,
         (id, key): (OperationId, Key),
-        response: StoreResponse,
+        response: &StoreResponse,
     ) {
-        if let StoreResponse::Item(Some(item)) | StoreResponse::ConditionFailed(Some(item)) =
-            &response
+        let output = output(response);
+        if let model::Output::Found(Some(item)) | model::Output::ConditionFailed(Some(item)) =
+            &output
         {
             self.clients[client].seen.insert(key, item.clone());
         }
-        self.history.complete(id, response);
+        self.history.complete(id, output);
     }
 
     pub(crate) fn on_error(&mut self, request_id: RequestId, now: Duration, error: &Error) {
-        if let Error::Invalid(field, problem) = error {
-            panic!("{field}: {problem}");
-        }
         let had_no_effect = *error != Error::Unknown;
         if let Error::NotLeader(Some(leader)) = error
             && let Some(pending) = self.pending.get(&request_id)

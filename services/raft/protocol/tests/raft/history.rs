@@ -1,10 +1,11 @@
-//! Records the operations of clients on single keys, for the linearizability checker.
+//! Records the operations of clients on single keys, for the linearizability checker, and
+//! translates between its model and the store.
 
 use std::time::Duration;
 
-use linearizability::store::{self, Input, KeyedOperation, Output};
+use linearizability::store::{self, Condition, Input, KeyedOperation, Output};
 use linearizability::{Operation, Outcome};
-use raft_protocol::store::{Action, Condition, Item, Key, StoreResponse};
+use raft_protocol::store::{self as real, Item, Key, KeyRange, Operand, StoreResponse};
 
 /// Invocations and responses, in the order in which they happen.
 #[derive(Clone, Debug, Default)]
@@ -20,32 +21,23 @@ pub(crate) struct History {
 pub(crate) struct OperationId(pub(crate) usize);
 
 impl History {
-    /// Records the invocation of a deletion, or of a put without a lease.
-    pub(crate) fn write(&mut self, client: u64, at: Duration, action: Action) -> OperationId {
-        if let Action::Delete { key, condition } = action {
-            return self.invoke(client, at, key, Input::Delete(model_condition(condition)));
-        }
-        let Action::Put { key, value, lease: None, condition } = action else {
-            panic!("{action:?} is not about one key alone");
-        };
-        self.invoke(client, at, key, Input::Put(value, model_condition(condition)))
-    }
-
-    pub(crate) fn get(&mut self, client: u64, at: Duration, key: Key) -> OperationId {
-        self.invoke(client, at, key, Input::Get)
-    }
-
-    fn invoke(&mut self, client: u64, at: Duration, key: Key, input: Input) -> OperationId {
+    pub(crate) fn invoke(
+        &mut self,
+        client: u64,
+        at: Duration,
+        key: Key,
+        input: Input,
+    ) -> OperationId {
         self.clock += 1;
         let operation = Operation { input, invoked: self.clock, response: None };
-        self.operations.push(Some((client, at, (key, operation))));
+        self.operations.push(Some((client, at, (key.into(), operation))));
         OperationId(self.operations.len() - 1)
     }
 
-    pub(crate) fn complete(&mut self, id: OperationId, response: StoreResponse) {
+    pub(crate) fn complete(&mut self, id: OperationId, output: Output) {
         self.clock += 1;
         let (.., (_, operation)) = self.operations[id.0].as_mut().expect("it was not rejected");
-        operation.response = Some((self.clock, model_output(response)));
+        operation.response = Some((self.clock, output));
     }
 
     /// Records that an operation had no effect and never will.
@@ -71,29 +63,59 @@ impl History {
     }
 }
 
-fn model_condition(condition: Condition) -> store::Condition {
-    match condition {
-        Condition::Always => store::Condition::Always,
-        Condition::Absent => store::Condition::Absent,
-        Condition::Version(version) => store::Condition::Version(version.0),
-        Condition::Value(value) => store::Condition::Value(value),
-    }
+/// The request for an operation of the model. One with a condition is a transaction.
+pub(crate) fn operation(key: &Key, input: &Input) -> real::Operation {
+    let (keys, with_previous) = (KeyRange::single(key.clone()), true);
+    let (write, condition) = match input {
+        Input::Get => return real::Operation::get(key.clone()),
+        Input::Put(value, condition) => {
+            let (key, value) = (key.clone(), value[..].into());
+            (
+                real::Operation::Put(real::Put { key, value, with_previous, ..<_>::default() }),
+                condition,
+            )
+        }
+        Input::Delete(condition) => {
+            (real::Operation::Delete(real::Delete { keys: keys.clone(), with_previous }), condition)
+        }
+    };
+    let operand = match condition {
+        Condition::Always => return write,
+        Condition::Absent => Operand::CreateRevision(0),
+        Condition::Version(version) => Operand::ModRevision(version.cast_signed()),
+        Condition::Value(value) => Operand::Value(value[..].into()),
+    };
+    real::Operation::Transaction(real::Transaction {
+        comparisons: vec![real::Comparison { keys, relation: real::Relation::Equal, operand }],
+        success: vec![write],
+        failure: vec![real::Operation::get(key.clone())],
+    })
 }
 
-fn model_output(response: StoreResponse) -> Output {
-    let item = |Item { value, version, created, .. }| store::Item {
-        value,
-        version: version.0,
-        created: created.0,
+/// The response to an [`operation`], for the model.
+pub(crate) fn output(response: &StoreResponse) -> Output {
+    let (holds, result) = match &response.outcome {
+        Ok(real::Output::Transaction(holds, results)) => (*holds, &results[0]),
+        Ok(result) => (true, result),
+        Err(error) => panic!("{error:?} is no response to an operation on one key"),
     };
-    if let StoreResponse::Put { version, previous } | StoreResponse::Deleted { version, previous } =
-        response
-    {
-        return Output::Changed { version: version.0, previous: previous.map(|it| it.0) };
+    let changed = |previous: Option<&(Key, Item)>| Output::Changed {
+        version: response.revision.cast_unsigned(),
+        previous: previous.map(|(_, item)| item.mod_revision.cast_unsigned()),
+    };
+    if let real::Output::Put(previous) = result {
+        return changed(previous.as_ref());
     }
-    if let StoreResponse::ConditionFailed(current) = response {
-        return Output::ConditionFailed(current.map(item));
+    if let real::Output::Deleted(_, previous) = result {
+        return if previous.is_empty() { Output::Found(None) } else { changed(previous.first()) };
     }
-    let StoreResponse::Item(found) = response else { panic!("{response:?} is not about one key") };
-    Output::Found(found.map(item))
+    let real::Output::Range(range) = result else { panic!("{result:?} is not about one key") };
+    let found = range.items.first().map(|(_, item)| model_item(item));
+    if holds { Output::Found(found) } else { Output::ConditionFailed(found) }
+}
+
+pub(crate) fn model_item(item: &Item) -> store::Item {
+    let (version, created) =
+        (item.mod_revision.cast_unsigned(), item.create_revision.cast_unsigned());
+    store::Item { value: item.value.clone().into(), version, created }
 }

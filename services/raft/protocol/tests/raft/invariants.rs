@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use protocol::NodeId;
-use raft_protocol::store::{Event, Item, LeaseId, Query, Store, StoreResponse};
+use raft_protocol::store::{Changes, Event, Revision};
 use raft_protocol::{
     Config, Entry, EntryId, Index, Notification, Payload, Record, ServerEvent, Snapshot, Stats,
     Term,
@@ -28,7 +28,7 @@ pub(crate) struct InvariantChecker {
     entries: DurableEntries,
     /// All applied entries, without gaps.
     committed: BTreeMap<Index, Committed>,
-    events: BTreeMap<Index, Vec<Arc<Event>>>,
+    events: BTreeMap<Revision, Vec<Arc<Event>>>,
     /// Entries that a server has overwritten.
     dropped: BTreeSet<(Index, Term)>,
     /// Every value written so far; clients never write a value twice.
@@ -57,8 +57,8 @@ struct ServerState {
     /// Changes with each restart of the server.
     incarnation: u64,
     applied: Index,
-    /// The last version whose changes it has reported.
-    reported: Index,
+    /// The last revision whose changes it has reported.
+    reported: Revision,
 }
 
 impl ServerState {
@@ -141,7 +141,7 @@ impl InvariantChecker {
         }
         let stats = observer.raft.stats();
         (server.incarnation, server.applied, server.reported) =
-            (observer.incarnation, stats.applied, stats.applied);
+            (observer.incarnation, stats.applied, observer.raft.state().revision());
         if self.committed.len() as u64 <= stats.applied.0 {
             // It crashed after it wrote the snapshot and before it reported the applied entries.
             self.check_applied(simulator, node, stats.applied, stats.term);
@@ -248,17 +248,19 @@ impl InvariantChecker {
                 self.check_leader_completeness(simulator, node, *term);
             }
             Notification::Event(ServerEvent::SnapshotInstalled(index)) => {
-                let server = self.servers.entry(node).or_default();
-                (server.applied, server.reported) = (*index, *index);
+                self.servers.entry(node).or_default().applied = *index;
             }
-            Notification::KeysChanged(events) => self.check_events(node, events),
+            Notification::StateReplaced(store) => {
+                self.servers.entry(node).or_default().reported = store.revision();
+                self.check_events(node, &store.changes().events);
+            }
+            Notification::Changed(changes) => self.check_changes(node, changes),
             Notification::Event(_)
             | Notification::Response(..)
             | Notification::Failed(..)
             | Notification::Done(_)
             | Notification::CommandAppended(..)
             | Notification::CommandCommitted(_)
-            | Notification::History(..)
             | Notification::ConfigurationChanged(_)
             | Notification::ConfigurationCommitted(_) => (),
         }
@@ -288,30 +290,31 @@ impl InvariantChecker {
         }
     }
 
-    /// Checks that all servers report the same changes, in order and without gaps.
-    fn check_events(&mut self, node: NodeId, events: &[Arc<Event>]) {
-        let version = events.first().expect("a change has events").version;
-        assert!(events.iter().all(|event| event.version == version), "one entry's events");
+    /// Checks that a server reports each revision once, in order and together with its events.
+    fn check_changes(&mut self, node: NodeId, changes: &Changes) {
         let server = self.servers.entry(node).or_default();
-        assert!(server.reported < version, "{node} reports {version:?} twice");
-        let skipped = self.events.range(server.reported.next()..version).next();
-        assert!(skipped.is_none(), "{node} does not report {skipped:?}");
-        server.reported = version;
-        if let Some(known) = self.events.get(&version) {
-            assert_eq!(known, events, "{node} reports other changes for {version:?}");
-            return;
+        let mut revisions = changes.events.iter().map(|event| event.revision).collect::<Vec<_>>();
+        revisions.dedup();
+        let expected = (server.reported + 1..=changes.revision).collect::<Vec<_>>();
+        assert_eq!(revisions, expected, "{node} reports these after {}", server.reported);
+        server.reported = changes.revision;
+        self.check_events(node, &changes.events);
+    }
+
+    /// Checks that all servers have the same events for a revision.
+    fn check_events(&mut self, node: NodeId, events: &[Arc<Event>]) {
+        for events in events.chunk_by(|one, other| one.revision == other.revision) {
+            let revision = events[0].revision;
+            if let Some(known) = self.events.get(&revision) {
+                assert_eq!(known, events, "{node} reports other changes for revision {revision}");
+                continue;
+            }
+            for item in events.iter().filter_map(|event| event.item.as_ref()) {
+                let is_new = self.values.insert(item.value.clone().into());
+                assert!(is_new, "revision {revision} runs a command again");
+            }
+            self.events.insert(revision, events.to_vec());
         }
-        for (other, server) in &self.servers {
-            assert!(
-                server.applied < version || server.reported >= version || *other == node,
-                "{other} did not report {version:?}"
-            );
-        }
-        for item in events.iter().filter_map(|event| event.item.as_ref()) {
-            let is_new = self.values.insert(item.value.clone());
-            assert!(is_new, "{version:?} runs a command again");
-        }
-        self.events.insert(version, events.to_vec());
     }
 
     /// Checks state machine safety: all servers apply the same entries, with the same result.
@@ -362,28 +365,6 @@ impl InvariantChecker {
         }
     }
 
-    /// Returns the leases that expired with keys, and the versions at which they did.
-    pub(crate) fn expired_leases(&self) -> Vec<(LeaseId, Index)> {
-        let (mut store, mut expired) = (Store::default(), Vec::new());
-        for (&index, committed) in &self.committed {
-            let (entry, _) = &self.entries[&(index, committed.term)];
-            let before = store.clone();
-            let command = match &entry.payload {
-                Payload::Command(command) => Some(command),
-                Payload::Noop | Payload::Configuration(_) => None,
-            };
-            let (response, events) = store.apply(index, entry.time, command);
-            let is_revoked = matches!(response, Some(StoreResponse::Revoked(_)));
-            for event in events.iter().filter(|event| event.expired && !is_revoked) {
-                let item = before.query(&Query::Get(event.key.clone()));
-                if let StoreResponse::Item(Some(Item { lease: Some(lease), .. })) = item {
-                    expired.push((lease, index));
-                }
-            }
-        }
-        expired
-    }
-
     fn check_limits(&self, node: NodeId, stats: Stats) {
         let observed = self.observations.lock().expect("no step has panicked");
         let sent_term = observed.highest_term.get(&node).copied().unwrap_or_default();
@@ -393,8 +374,9 @@ impl InvariantChecker {
             stats.term
         );
         let Config { pending_limit, uncommitted_bytes, log_bytes, .. } = self.config;
+        // Forwarded commands, changes and reads each have the limit, and are counted together.
         let max_pending = stats.pending.into_iter().max();
-        assert!(max_pending <= Some(2 * pending_limit), "{node}: {stats:?}");
+        assert!(max_pending <= Some(3 * pending_limit), "{node}: {stats:?}");
         let max_uncommitted = uncommitted_bytes + (128 << 10);
         assert!(stats.uncommitted <= max_uncommitted, "{node}: {stats:?}");
         assert!(stats.log_bytes <= log_bytes + 3 * max_uncommitted, "{node}: {stats:?}");

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_protocol::store::{Action, Condition, Item, Query, Store, StoreResponse};
-use raft_protocol::{Index, Time};
+use linearizability::store::{Bytes, Condition, Input, Item, Output};
+use raft_protocol::store::{Head, Key, Store, StoreChunk};
+use raft_protocol::{Index, StateMachine as _, Time};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::history::{History, OperationId};
+use crate::history::{History, OperationId, operation, output};
 
 #[derive(Default)]
 struct Recorder {
@@ -23,24 +24,22 @@ impl Recorder {
         Duration::from_millis(self.now)
     }
 
-    fn write(&mut self, action: Action) -> OperationId {
+    fn write(&mut self, input: Input) -> OperationId {
         let at = self.tick();
-        self.history.write(1, at, action)
+        self.history.invoke(1, at, "k".into(), input)
     }
 
-    fn respond(&mut self, id: OperationId, response: StoreResponse) {
-        self.history.complete(id, response);
+    fn respond(&mut self, id: OperationId, output: Output) {
+        self.history.complete(id, output);
     }
 
-    fn complete(&mut self, action: Action, response: StoreResponse) {
-        let id = self.write(action);
-        self.respond(id, response);
+    fn complete(&mut self, input: Input, output: Output) {
+        let id = self.write(input);
+        self.respond(id, output);
     }
 
     fn read(&mut self, item: Option<Item>) {
-        let at = self.tick();
-        let id = self.history.get(2, at, b"k"[..].into());
-        self.respond(id, StoreResponse::Item(item));
+        self.complete(Input::Get, Output::Found(item));
     }
 
     fn expect_violation(&self) -> String {
@@ -48,18 +47,16 @@ impl Recorder {
     }
 }
 
-fn put(value: &str) -> Action {
-    let (key, value) = (b"k"[..].into(), value.as_bytes().into());
-    Action::Put { key, value, lease: None, condition: Condition::Always }
+fn put(value: &str) -> Input {
+    Input::Put(value.as_bytes().into(), Condition::Always)
 }
 
-fn set(version: u64, previous: impl Into<Option<u64>>) -> StoreResponse {
-    StoreResponse::Put { version: Index(version), previous: previous.into().map(Index) }
+fn set(version: u64, previous: impl Into<Option<u64>>) -> Output {
+    Output::Changed { version, previous: previous.into() }
 }
 
 fn item(value: &str, version: u64, created: u64) -> Option<Item> {
-    let (version, created) = (Index(version), Index(created));
-    Some(Item { value: value.as_bytes().into(), version, created, lease: None })
+    Some(Item { value: value.as_bytes().into(), version, created })
 }
 
 /// The times of the operations in a counterexample.
@@ -129,7 +126,21 @@ fn wrong_creation_version_is_detected() {
 #[test]
 fn response_of_another_type_is_detected() {
     let mut recorder = Recorder::default();
-    recorder.complete(put("a"), StoreResponse::Item(None));
+    recorder.complete(put("a"), Output::Found(None));
+    recorder.expect_violation();
+}
+
+#[test]
+fn deletion_of_nothing_needs_an_absent_key_and_a_true_condition() {
+    let mut recorder = Recorder::default();
+    recorder.complete(Input::Delete(Condition::Absent), Output::Found(None));
+    recorder.complete(put("a"), set(1, None));
+    recorder.history.check().expect("this can be explained");
+    recorder.complete(Input::Delete(Condition::Always), Output::Found(None));
+    recorder.expect_violation();
+
+    let mut recorder = Recorder::default();
+    recorder.complete(Input::Delete(Condition::Version(1)), Output::Found(None));
     recorder.expect_violation();
 }
 
@@ -149,42 +160,35 @@ struct SequentialStore {
     version: u64,
 }
 
-#[derive(Clone)]
-enum Request {
-    Write(Action),
-    Get(Vec<u8>),
-}
+type Request = (Key, Input);
 
 impl SequentialStore {
-    fn execute(&mut self, request: &Request) -> StoreResponse {
-        let action = match request {
-            Request::Get(key) => return self.store.query(&Query::Get(key[..].into())),
-            Request::Write(action) => action.clone().into(),
-        };
-        self.version += 1;
-        let (response, _) = self.store.apply(Index(self.version), Time(0), Some(&action));
-        response.expect("a command has a response")
+    /// Executes a request as if the last change had had `self.version`.
+    fn execute(&mut self, (key, input): &Request) -> Output {
+        let head =
+            Head { revision: self.version.cast_signed(), is_legacy: false, ..Head::default() };
+        self.store.add_chunk(StoreChunk::Head(head)).expect("any head is valid");
+        let applied = self.store.apply(Index(1), Time(0), Some(&operation(key, input).into()));
+        self.version = self.store.revision().cast_unsigned();
+        output(&applied.response.expect("a command has a response"))
     }
 }
 
 fn random_request(random: &mut StdRng, parameters: &Parameters, newest: u64) -> Request {
-    let key = random.random_range(0..parameters.keys).to_string().into_bytes();
-    let value = |random: &mut StdRng| -> raft_protocol::store::Value {
+    let key = random.random_range(0..parameters.keys).to_string().into_bytes().into();
+    let value = |random: &mut StdRng| -> Bytes {
         random.random_range(0..parameters.values).to_string().into_bytes().into()
     };
     let condition = match random.random_range(0..6) {
         0 => Condition::Absent,
-        1 => Condition::Version(Index(newest.saturating_sub(random.random_range(0..3)))),
+        1 => Condition::Version(newest.saturating_sub(random.random_range(0..3)).max(1)),
         2 => Condition::Value(value(random)),
         _ => Condition::Always,
     };
     match random.random_range(0..5) {
-        0 | 1 => Request::Get(key),
-        2 => Request::Write(Action::Delete { key: key.into(), condition }),
-        _ => {
-            let value = value(random);
-            Request::Write(Action::Put { key: key.into(), value, lease: None, condition })
-        }
+        0 | 1 => (key, Input::Get),
+        2 => (key, Input::Delete(condition)),
+        _ => (key, Input::Put(value(random), condition)),
     }
 }
 
@@ -192,7 +196,7 @@ fn random_request(random: &mut StdRng, parameters: &Parameters, newest: u64) -> 
 struct Operation {
     request: Request,
     invoked: usize,
-    completed: Option<(usize, StoreResponse)>,
+    completed: Option<(usize, Output)>,
 }
 
 /// Simulates concurrent clients of a correct store.
@@ -201,7 +205,7 @@ fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<Operation> {
     let mut operations: Vec<Operation> = Vec::new();
     let mut now = 0;
     // The pending operation of each client, and its response once executed.
-    let mut waiting: Vec<Option<(usize, Option<StoreResponse>)>> = vec![None; parameters.clients];
+    let mut waiting: Vec<Option<(usize, Option<Output>)>> = vec![None; parameters.clients];
     let mut given_up = Vec::new();
     while operations.len() < parameters.operations || waiting.iter().any(Option::is_some) {
         if !given_up.is_empty() && random.random_bool(0.2) {
@@ -249,13 +253,11 @@ fn history_of(operations: &[Operation]) -> History {
     for (at, (number, response)) in events {
         let at = Duration::from_millis(at as u64);
         if let Some(response) = response {
-            history.complete(OperationId(number), StoreResponse::clone(response));
+            history.complete(OperationId(number), response.clone());
             continue;
         }
-        let id = match operations[number].request.clone() {
-            Request::Write(action) => history.write(1, at, action),
-            Request::Get(key) => history.get(2, at, key.into()),
-        };
+        let (key, input) = operations[number].request.clone();
+        let id = history.invoke(1, at, key, input);
         assert_eq!(id, OperationId(number));
     }
     history
@@ -270,19 +272,16 @@ fn corrupt(random: &mut StdRng, operations: &mut [Operation]) -> bool {
     let mut responses = responses.collect::<Vec<_>>();
     responses.sort_by_key(|(at, ..)| *at);
     let Some((at, number, before)) = responses.choose(random).cloned() else { return false };
-    let nearby = |version: Index, random: &mut StdRng| {
-        Index(if random.random() { version.0 + 1 } else { version.0.saturating_sub(1) })
+    let nearby = |version: u64, random: &mut StdRng| {
+        if random.random() { version + 1 } else { version.saturating_sub(1) }
     };
-    let after = if let StoreResponse::Put { version, previous: Some(previous) } = before {
-        StoreResponse::Put { version, previous: Some(nearby(previous, random)) }
-    } else if let StoreResponse::Put { version, .. } = before {
-        StoreResponse::Put { version: nearby(version, random), previous: None }
-    } else if let StoreResponse::Deleted { version, .. } = before {
-        StoreResponse::Deleted { version, previous: Some(version) }
+    let after = if let Output::Changed { version, previous: Some(previous) } = before {
+        set(version, nearby(previous, random))
+    } else if let Output::Changed { version, .. } = before {
+        set(nearby(version, random), None)
     } else {
         let reads = responses.iter().map(|(.., response)| response);
-        let others =
-            reads.filter(|other| matches!(other, StoreResponse::Item(_)) && **other != before);
+        let others = reads.filter(|other| matches!(other, Output::Found(_)) && **other != before);
         others.collect::<Vec<_>>().choose(random).map_or(before.clone(), |other| (*other).clone())
     };
     let is_changed = before != after;
@@ -329,9 +328,8 @@ impl<'a> BruteForce<'a> {
         let highest = operations.iter().filter_map(|operation| match operation.completed {
             Some((
                 _,
-                StoreResponse::Put { version, .. } | StoreResponse::Deleted { version, .. },
-            )) => Some(version.0),
-            Some((_, StoreResponse::Item(Some(Item { version, .. })))) => Some(version.0),
+                Output::Changed { version, .. } | Output::Found(Some(Item { version, .. })),
+            )) => Some(version),
             _ => None,
         });
         let ceiling = highest.max().unwrap_or_default() + operations.len() as u64;
@@ -354,10 +352,7 @@ impl<'a> BruteForce<'a> {
             done[next] = true;
             // A mutation has the version in its response, and a read takes none.
             let versions = match completed {
-                Some((
-                    _,
-                    StoreResponse::Put { version, .. } | StoreResponse::Deleted { version, .. },
-                )) => version.0.max(1) - 1..version.0,
+                Some((_, Output::Changed { version, .. })) => version.saturating_sub(1)..*version,
                 Some(_) => store.version..store.version + 1,
                 None => store.version..self.ceiling,
             };
@@ -365,10 +360,7 @@ impl<'a> BruteForce<'a> {
                 versions.filter(|before| store.version <= *before).any(|before| {
                     let mut next_store = SequentialStore { version: before, ..store.clone() };
                     let response = next_store.execute(request);
-                    let changed = matches!(
-                        response,
-                        StoreResponse::Put { .. } | StoreResponse::Deleted { .. }
-                    );
+                    let changed = matches!(response, Output::Changed { .. });
                     if !changed {
                         next_store.version = store.version;
                     }

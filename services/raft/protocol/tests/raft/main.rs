@@ -5,8 +5,10 @@ mod history;
 mod invariants;
 mod linearizable_store;
 mod observer;
+mod scenarios;
 mod scripts;
 mod simulation;
+mod single_server;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -193,7 +195,7 @@ fn lease_reads_are_linearizable_if_clock_drift_is_bounded() {
 #[test]
 fn cluster_elects_a_leader_although_its_disks_are_slower_than_the_election_timeout() {
     for seed in 0..10 {
-        let make = |me, records, seed| {
+        let make = |me, records, seed| -> Raft {
             let random = StdRng::seed_from_u64(seed);
             Raft::new(Config::new(me), simulation::initial_members(5), records, random)
         };
@@ -212,7 +214,7 @@ fn restarted_server_respects_a_possible_lease() {
     for (lease_reads, now, votes) in [(false, 1, true), (true, 149, false), (true, 150, true)] {
         let config = Config { lease_reads, ..Config::new(NodeId(1)) };
         let random = StdRng::seed_from_u64(1);
-        let mut raft = Raft::new(config, simulation::initial_members(3), Vec::new(), random);
+        let mut raft: Raft = Raft::new(config, simulation::initial_members(3), Vec::new(), random);
         let mut out = Outbox::default();
         raft.step(Duration::ZERO, Input::Start, &mut out);
         let (term, last_log) = (Term(1), EntryId::default());

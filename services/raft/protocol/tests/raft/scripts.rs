@@ -24,7 +24,7 @@ use std::fmt::Write as _;
 
 use goldenscript::ArgumentConsumer;
 use protocol::{NodeId, Protocol as _, RequestId};
-use raft_protocol::store::{Action, Command, Condition, Query, SessionId, SessionSequence};
+use raft_protocol::store::{Action, Command, Operation, Query, SessionId, SessionSequence};
 use raft_protocol::{
     ConfChange, Config, Configuration, Index, MemberRole, Raft, Record, Request, Route,
 };
@@ -89,7 +89,7 @@ impl<const INITIAL_MEMBERS: u64> Scenario for Script<INITIAL_MEMBERS> {
                 let command = Command { session_sequence, ..action.into() };
                 Ok(Request::Propose(request_id, command, route))
             }
-            "get" => Ok(Request::Read(request_id, Query::Get(word()?.into_bytes().into()), route)),
+            "get" => Ok(Request::Read(request_id, Query::get(word()?.into_bytes()), route)),
             "open" => Ok(Request::Propose(request_id, Action::OpenSession.into(), route)),
             "add" | "learner" => {
                 let id = node(&word()?)?;
@@ -186,8 +186,12 @@ impl<const INITIAL_MEMBERS: u64> Script<INITIAL_MEMBERS> {
             "notify ConfigurationChanged",
         ];
         let hidden = hidden.into_iter().chain(["timeout Flush", "timeout Heart", "timeout Commit"]);
-        let hidden =
-            hidden.chain(["notify ConfigurationCommitted", "notify KeysChanged", "! link to"]);
+        let hidden = hidden.chain([
+            "notify ConfigurationCommitted",
+            "notify Changed",
+            "notify StateReplaced",
+            "! link to",
+        ]);
         let mut hidden = hidden.chain(["! dropped (partition) to", "! dropped (node down) to"]);
         !hidden.any(has)
     }
@@ -219,8 +223,7 @@ fn node(word: &str) -> Outcome<NodeId> {
 }
 
 fn put(key: &str, value: &[u8]) -> Action {
-    let (key, value) = (key.as_bytes().into(), value.into());
-    Action::Put { key, value, lease: None, condition: Condition::Always }
+    Operation::put(key, value).into()
 }
 
 fn session_sequence(word: &str) -> Outcome<SessionSequence> {

@@ -1,14 +1,15 @@
 //! A simulated cluster with random faults, clients and membership changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use protocol::{NodeId, Protocol as _, RequestId};
+use raft_protocol::store::LeaseId;
 use raft_protocol::{
-    ConfChange, Config, Configuration, Error, Index, Member, MemberRole, Notification, Raft,
-    Record, Request, Route, ServerEvent,
+    ConfChange, Config, Configuration, Error, Member, MemberRole, Notification, Raft, Record,
+    Request, Route, ServerEvent,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -112,8 +113,11 @@ pub(crate) struct Simulation {
     restarts: Vec<(Duration, NodeId)>,
     changes: BTreeMap<RequestId, NodeId>,
     deadlines: BTreeMap<RequestId, Duration>,
-    /// When the expiry of a key was first reported, by version.
-    expired: BTreeMap<Index, Duration>,
+    /// The servers of a healthy cluster that did not know an outcome, and have not installed a
+    /// snapshot since. A snapshot hides the entries of the commands that they have forwarded.
+    unexplained: BTreeSet<NodeId>,
+    /// When the deletion of a key of each lease was first reported.
+    expired: BTreeMap<LeaseId, Duration>,
     trace_to: Option<String>,
     pub(crate) counts: EventCounts,
 }
@@ -179,6 +183,7 @@ impl Simulation {
             restarts: Vec::new(),
             changes: BTreeMap::new(),
             deadlines: BTreeMap::new(),
+            unexplained: BTreeSet::new(),
             expired: BTreeMap::new(),
             trace_to: None,
             counts: EventCounts::default(),
@@ -318,13 +323,16 @@ impl Simulation {
             match notification {
                 Notification::Response(request_id, response, _) => {
                     self.deadlines.remove(&request_id);
-                    self.clients.on_response(request_id, now, response);
+                    self.clients.on_response(request_id, now, &response);
                 }
                 Notification::Failed(request_id, error) => {
                     let deadline = self.deadlines.remove(&request_id);
                     let may_be_busy = self.scenario.pending_limit < 16 && error == Error::Busy;
+                    let is_unknown = error == Error::Unknown;
+                    self.unexplained
+                        .extend((deadline.is_some() && is_unknown).then_some(step.node));
                     assert!(
-                        deadline.is_none() || may_be_busy,
+                        deadline.is_none() || may_be_busy || is_unknown,
                         "a healthy cluster rejected a request: {error:?}"
                     );
                     if self.changes.remove(&request_id).is_some() {
@@ -336,9 +344,10 @@ impl Simulation {
                     let is_change = self.changes.remove(&request_id).is_some();
                     self.counts.add("completed changes", u64::from(is_change));
                 }
-                Notification::KeysChanged(events) => {
-                    for event in events.iter().filter(|event| event.expired) {
-                        self.expired.entry(event.version).or_insert(now);
+                Notification::Changed(changes) => {
+                    let deletions = changes.events.iter().filter(|event| event.item.is_none());
+                    for lease in deletions.filter_map(|event| event.previous.as_ref()?.lease) {
+                        self.expired.entry(lease).or_insert(now);
                     }
                 }
                 Notification::Event(ServerEvent::BecameLeader(_)) if self.scenario.adversarial => {
@@ -350,8 +359,8 @@ impl Simulation {
                 {
                     self.crash_random_server(step.node, now);
                 }
-                Notification::History(..)
-                | Notification::CommandAppended(..)
+                Notification::StateReplaced(_) => _ = self.unexplained.remove(&step.node),
+                Notification::CommandAppended(..)
                 | Notification::CommandCommitted(_)
                 | Notification::ConfigurationChanged(_)
                 | Notification::ConfigurationCommitted(_)
@@ -436,6 +445,7 @@ impl Simulation {
         assert!(self.deadlines.is_empty(), "{:?} got no response in time", self.deadlines);
         // One more heartbeat distributes the final commit index.
         self.run_until(now + MAX_LATENCY + ms(300));
+        assert!(self.unexplained.is_empty(), "{:?} did not know an outcome", self.unexplained);
     }
 
     fn check_convergence(&mut self) {
@@ -455,19 +465,16 @@ impl Simulation {
                 "{node}"
             );
             assert_eq!(stats.pending, [0, 0, 0], "{node} has no pending requests");
-            assert!(raft.store() == leader_raft.store(), "{node} has another store than {leader}");
+            assert!(raft.state() == leader_raft.state(), "{node} has another store than {leader}");
         }
     }
 
     fn check_history(&mut self) {
         let took_effect = self.clients.history.check().unwrap_or_else(|reason| panic!("{reason}"));
         self.counts.add("unknown operations that took effect", took_effect as u64);
-        for (lease, version) in self.invariants.expired_leases() {
-            let (Some(known), Some(expired_at)) =
-                (self.clients.leases.get(&lease), self.expired.get(&version))
-            else {
-                continue;
-            };
+        for (lease, expired_at) in &self.expired {
+            // The clients forget a lease when they revoke it.
+            let Some(known) = self.clients.leases.get(lease) else { continue };
             self.counts.add("expired leases", 1);
             let drift = self.scenario.faults.drift_ppm;
             let min_duration = known.ttl * (1_000_000 - drift) / 1_000_000;

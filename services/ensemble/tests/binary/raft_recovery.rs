@@ -1,0 +1,122 @@
+//! `ensemble raft backup`, `restore` and `recover` with real nodes.
+
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::Value;
+
+use crate::raft_cluster::{Cluster, Process};
+use crate::sandbox::eventually;
+
+fn revision(response: &Value) -> i64 {
+    response["revision"].as_i64().expect("a revision")
+}
+
+#[test]
+fn backup_during_writes_is_restored_into_a_new_cluster_and_watchers_notice() {
+    let mut cluster = Cluster::start(3);
+    let lease = cluster.json(&["lease", "grant", "3600"])[0]["id"].to_string();
+    cluster.succeed(&["put", "leased", "x", "--lease", &lease]);
+    // Several steps of a restore, between two keys that are always written together.
+    for number in 0..25 {
+        cluster.succeed(&["put", &format!("large/{number}"), &"x".repeat(100_000)]);
+    }
+    let write = || cluster.succeed(&["txn", "--then", "put a x", "--then", "put z x"]);
+    write();
+    let is_done = AtomicBool::new(false);
+    let backup = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                write();
+            }
+        });
+        let backup = cluster.command(&["backup", "file", "--json"]).output();
+        is_done.store(true, Ordering::Relaxed);
+        serde_json::from_slice::<Value>(&backup.unwrap().stdout).unwrap()
+    });
+    let file = fs::metadata(cluster.sandbox.path().join("file")).unwrap();
+    assert_eq!(file.permissions().mode() & 0o777, 0o600);
+    let expected = cluster.json(&["range", "--revision", &revision(&backup).to_string()]);
+    assert_eq!((expected.len(), &backup["keys"]), (28, &28.into()));
+
+    let last = revision(&cluster.json(&["put", "later", "x"])[0]);
+    let output = |name| File::create(cluster.sandbox.path().join(name)).unwrap();
+    let mut watch = cluster.command(&["watch", "--after", &(last - 1).to_string()]);
+    let mut watch = Process::start(watch.stdout(output("events")).stderr(output("errors")));
+    cluster.wait_for_file("events");
+    (1..=3).for_each(|id| cluster.wipe(id));
+    cluster.start_all();
+    let restored = revision(&cluster.json(&["restore", "file"])[0]);
+    assert!(restored > last, "{restored}");
+    assert_eq!(cluster.json(&["range"]), expected);
+    assert_eq!(cluster.json(&["lease", "show", &lease])[0]["keys"], 1);
+    assert_eq!(watch.exit_code(), Some(1));
+    assert!(cluster.wait_for_file("errors").contains("was compacted"));
+
+    cluster.succeed(&["put", "new", "x"]);
+    assert!(cluster.fail(&["restore", "file"], 1).contains("--replace"));
+    assert!(revision(&cluster.json(&["restore", "file", "--replace"])[0]) > restored + 1);
+    assert_eq!(cluster.json(&["range"]), expected);
+}
+
+#[test]
+fn damaged_backup_changes_nothing_and_failed_backup_keeps_the_file() {
+    let mut cluster = Cluster::start(1);
+    cluster.succeed(&["put", "k", &"old".repeat(100)]);
+    cluster.succeed(&["backup", "file"]);
+    cluster.succeed(&["put", "k", "new"]);
+    let directory = cluster.sandbox.path().to_owned();
+    let good = fs::read(directory.join("file")).unwrap();
+    let mut flipped = good.clone();
+    flipped[good.len() / 2] ^= 1;
+    let etcd = [&[0; 16][..], &[0xED, 0xDA, 0x0C, 0xED], &[0; 100]].concat();
+    for (bytes, expected) in [
+        (&good[..good.len() - 1], "truncated"),
+        (&flipped, "damaged"),
+        (b"", "empty"),
+        (b"k=v\n", "not a backup"),
+        (&etcd, "snapshot of etcd"),
+    ] {
+        fs::write(directory.join("bad"), bytes).unwrap();
+        let error = cluster.fail(&["restore", "bad", "--replace"], 1);
+        assert!(error.starts_with("ensemble: bad: ") && error.contains(expected), "{error}");
+    }
+    assert!(Command::new("mkfifo").arg(directory.join("pipe")).status().unwrap().success());
+    for command in ["backup", "restore"] {
+        assert!(cluster.fail(&[command, "pipe"], 1).contains("not a regular file"), "{command}");
+    }
+    assert_eq!(cluster.succeed(&["get", "k"]), "new");
+
+    cluster.kill(1);
+    assert!(cluster.fail(&["--timeout", "0.2", "backup", "file"], 1).contains("--stale"));
+    assert_eq!(fs::read(directory.join("file")).unwrap(), good);
+}
+
+#[test]
+fn survivor_becomes_a_cluster_that_a_wiped_node_joins() {
+    let mut cluster = Cluster::start(3);
+    let last = revision(&cluster.json(&["put", "k", "v"])[0]);
+    let addresses = cluster.addresses.clone();
+    let wait_for_copy = |cluster: &Cluster, id: usize| {
+        let get = ["raft", "--endpoints", &addresses[id - 1], "get", "k", "--stale"];
+        eventually("its copy", || (cluster.sandbox.run(&get).stdout == b"v").then_some(()));
+    };
+    wait_for_copy(&cluster, 2);
+    cluster.wipe(1);
+    cluster.wipe(3);
+    assert_eq!(cluster.json(&["backup", "file", "--stale"])[0]["keys"], 1);
+    let recover = ["raft", "recover", "node-2", "--json"];
+    // The node still runs.
+    cluster.sandbox.fail(&recover, 1);
+    cluster.kill(2);
+    let recovered: Value = serde_json::from_str(&cluster.sandbox.succeed(&recover)).unwrap();
+    assert_eq!([&recovered["node"], &recovered["keys"]], [2, 1]);
+    assert!(revision(&recovered) > last, "{recovered}");
+
+    cluster.start_node(2);
+    assert_eq!(revision(&cluster.json(&["put", "new", "v"])[0]), revision(&recovered) + 1);
+    cluster.start_node(1);
+    wait_for_copy(&cluster, 1);
+}

@@ -1,0 +1,111 @@
+//! A large store: its memory, the restart of a follower, and a new member that catches up.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use proto::etcdserverpb::RangeRequest;
+use testing::bench::figures::{Figure, Goal, Section, number};
+use testing::bench::process::Process;
+use testing::bench::usage::{largest_memory, peak_memory};
+
+use super::Schedule;
+use super::clients::{key, value};
+use super::cluster::{ALL_NODES, Cluster, Kind, NODES, Setup};
+use super::connection::Connection;
+
+const VALUE_BYTES: usize = 1000;
+const CATCH_UP_DEADLINE: Duration = Duration::from_secs(300);
+const READ_DEADLINE: Duration = Duration::from_secs(1);
+const READ_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The figures of one cluster. Memory is that of the node that uses most.
+struct Results {
+    fill_seconds: f64,
+    fill_elections: f64,
+    resident_mib: f64,
+    peak_mib: f64,
+    restart_seconds: f64,
+}
+
+/// Measures one cluster after the other. Only ours gets a new member, because etcd's call for that
+/// is not part of the API that both serve.
+pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
+    let keys = schedule.large_keys;
+    let (mut cluster, _) = Cluster::start(setup, Kind::Ours).await?;
+    let ours = fill_and_restart(&mut cluster, schedule).await?;
+    eprintln!("  ours: a new member …");
+    let term = cluster.term().await?;
+    cluster.put_acknowledged(&ALL_NODES, key(keys + 1)).await?;
+    let started = Instant::now();
+    let (mut process, address) = cluster.start_new_member()?;
+    wait_for_key(&mut process, address, keys + 1).await?;
+    let join_seconds = started.elapsed().as_secs_f64();
+    let join_elections = (cluster.term().await? - term) as f64;
+    drop((process, cluster));
+    let peer = fill_and_restart(&mut Cluster::start(setup, Kind::Etcd).await?.0, schedule).await?;
+
+    let data_mib = (keys * (key(0).len() + VALUE_BYTES) as u64) as f64 / f64::from(1 << 20);
+    let title = format!("{} keys of 1 kB, {} MiB", number(keys as f64), number(data_mib));
+    let mut section = Section::new(title, "etcd");
+    let figure = |what: &str, unit, read: &dyn Fn(&Results) -> f64| {
+        Figure::new(what, unit, read(&ours)).against(read(&peer))
+    };
+    section.add(figure("writing them", "s", &|it| it.fill_seconds));
+    section.add(figure("elections meanwhile", "", &|it| it.fill_elections));
+    let resident = figure("resident memory", "× the data", &|it| it.resident_mib / data_mib);
+    section.add(resident.goal(Goal::AtMost(2.0)).stretch_goal(Goal::AtMost(1.3)));
+    section.add(figure("peak memory", "× the data", &|it| it.peak_mib / data_mib));
+    let restart = figure("a killed follower is up to date", "s", &|it| it.restart_seconds);
+    section.add(restart.goal(Goal::AtMost(10.0)));
+    section.add(Figure::new("a new member is up to date", "s", join_seconds));
+    section.add(Figure::new("elections meanwhile", "", join_elections).goal(Goal::AtMost(0.0)));
+    Ok(vec![section])
+}
+
+async fn fill_and_restart(
+    cluster: &mut Cluster<'_>,
+    schedule: Schedule,
+) -> anyhow::Result<Results> {
+    eprintln!("  {}: writing the keys …", cluster.kind.name());
+    let (keys, term, started) = (schedule.large_keys, cluster.term().await?, Instant::now());
+    cluster.clients(&ALL_NODES).fill(keys, value(VALUE_BYTES)).await?;
+    let fill_seconds = started.elapsed().as_secs_f64();
+    tokio::time::sleep(schedule.idle).await;
+    let fill_elections = (cluster.term().await? - term) as f64;
+    let resident_mib = largest_memory(&cluster.processes)?.resident;
+    let mut peak_mib = resident_mib;
+    for process in &cluster.processes {
+        peak_mib = peak_mib.max(peak_memory(process.pid())?);
+    }
+
+    let leader = cluster.agreed_leader().await?;
+    let follower = (leader + 1) % NODES;
+    cluster.processes[follower].kill_and_wait();
+    cluster.put_acknowledged(&[leader], key(keys)).await?;
+    let started = Instant::now();
+    cluster.restart(follower)?;
+    wait_for_key(&mut cluster.processes[follower], cluster.addresses[follower], keys).await?;
+    let restart_seconds = started.elapsed().as_secs_f64();
+    Ok(Results { fill_seconds, fill_elections, resident_mib, peak_mib, restart_seconds })
+}
+
+/// Waits until a node finds the key of this number in its own copy of the store.
+async fn wait_for_key(
+    process: &mut Process,
+    address: SocketAddr,
+    number: u64,
+) -> anyhow::Result<()> {
+    let (mut connection, started) = (Connection::lazy(address), Instant::now());
+    loop {
+        let request = RangeRequest { key: key(number), serializable: true, ..Default::default() };
+        let outcome = tokio::time::timeout(READ_DEADLINE, connection.get(request)).await;
+        if matches!(outcome, Ok(Ok(()))) {
+            return Ok(());
+        }
+        process.ensure_running()?;
+        let name = process.name();
+        ensure!(started.elapsed() < CATCH_UP_DEADLINE, "{name} does not catch up: {outcome:?}");
+        tokio::time::sleep(READ_INTERVAL).await;
+    }
+}

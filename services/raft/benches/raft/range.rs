@@ -1,0 +1,120 @@
+//! One client reads all keys from the leader again and again, beside a steady writer.
+//!
+//! The writer sends its puts on schedule, without waiting for responses, so that a pause of the
+//! leader counts for every put that falls into it.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use proto::etcdserverpb::RangeRequest;
+use testing::bench::figures::{Figure, Goal, Section, number};
+use testing::bench::load::Tally;
+use tokio::task::JoinSet;
+
+use super::Schedule;
+use super::clients::{key, value};
+use super::cluster::{ALL_NODES, Cluster, Kind, Setup};
+use super::connection::Connection;
+
+const VALUE_BYTES: [usize; 2] = [64, 1000];
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
+const RANGE_DEADLINE: Duration = Duration::from_secs(60);
+
+/// The figures of one cluster.
+struct Results {
+    ranges: Tally,
+    puts: Tally,
+    elections: f64,
+}
+
+/// Measures one cluster after the other.
+pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
+    let mut sections = Vec::new();
+    for bytes in VALUE_BYTES {
+        let ours = read_beside_writer(setup, Kind::Ours, bytes, schedule).await?;
+        let peer = read_beside_writer(setup, Kind::Etcd, bytes, schedule).await?;
+        let keys = number(schedule.keys as f64);
+        let title =
+            format!("ranges over {keys} keys of {bytes} bytes, and a put every {WRITE_INTERVAL:?}");
+        let mut section = Section::new(title, "etcd");
+        let figure = |what: &str, unit, read: fn(&Results) -> f64| {
+            Figure::new(what, unit, read(&ours)).against(read(&peer))
+        };
+        section.add(figure("elections", "", |it| it.elections).goal(Goal::AtMost(0.0)));
+        section.add(figure("put: p50", "ms", |it| it.puts.latency_ms([0.5])[0]));
+        let p99 = figure("put: p99", "ms", |it| it.puts.latency_ms([0.99])[0]);
+        section.add(p99.stretch_goal(Goal::AtMost(20.0)));
+        section.add(figure("put: slowest", "ms", |it| it.puts.latency_ms([1.0])[0]));
+        section.add(figure("range: p50", "ms", |it| it.ranges.latency_ms([0.5])[0]));
+        for (kind, Results { ranges, puts, .. }) in [(Kind::Ours, ours), (Kind::Etcd, peer)] {
+            for problems in [ranges.problems(), puts.problems()].into_iter().flatten() {
+                section.note(format!("{}: {problems}", kind.name()));
+            }
+        }
+        sections.push(section);
+    }
+    Ok(sections)
+}
+
+async fn read_beside_writer(
+    setup: &Setup,
+    kind: Kind,
+    value_bytes: usize,
+    schedule: Schedule,
+) -> anyhow::Result<Results> {
+    let (mut cluster, _) = Cluster::start(setup, kind).await?;
+    cluster.clients(&ALL_NODES).fill(schedule.keys, value(value_bytes)).await?;
+    tokio::time::sleep(schedule.warm_up).await;
+    let leader = cluster.agreed_leader().await?;
+    let (address, term) = (cluster.addresses[leader], cluster.term().await?);
+    let duration = schedule.round * schedule.rounds as u32;
+    // The reader has its own thread, because decoding a response would delay the writer.
+    let reader = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(read(address, schedule.keys, duration))
+    });
+    let puts = write(address, duration).await?;
+    let ranges = reader.await??;
+    Ok(Results { ranges, puts, elections: (cluster.term().await? - term) as f64 })
+}
+
+async fn read(address: SocketAddr, keys: u64, duration: Duration) -> anyhow::Result<Tally> {
+    let (mut connection, started) = (Connection::lazy(address), Instant::now());
+    let mut tally = Tally::default();
+    while started.elapsed() < duration {
+        let request = RangeRequest { key: key(0), range_end: key(keys), ..Default::default() };
+        let sent = Instant::now();
+        let outcome = tokio::time::timeout(RANGE_DEADLINE, connection.kv.range(request)).await;
+        match outcome.context("reading a range")? {
+            Ok(response) => {
+                let count = response.get_ref().kvs.len() as u64;
+                ensure!(count == keys, "a range has {count} of {keys} keys");
+                tally.record(sent.elapsed());
+            }
+            Err(status) => tally.fail(status).await,
+        }
+    }
+    ensure!(tally.completed > 0, "no range was read: {}", tally.failure.unwrap_or_default());
+    Ok(tally)
+}
+
+async fn write(address: SocketAddr, duration: Duration) -> anyhow::Result<Tally> {
+    let (connection, started) = (Connection::lazy(address), Instant::now());
+    let mut ticks = tokio::time::interval(WRITE_INTERVAL);
+    let mut puts = JoinSet::new();
+    while started.elapsed() < duration {
+        let due = ticks.tick().await;
+        let mut connection = connection.clone();
+        puts.spawn(async move {
+            let mut tally = Tally::default();
+            match connection.put(Bytes::from_static(b"writer")).await {
+                Ok(()) => tally.record(due.elapsed()),
+                Err(status) => tally.fail(status).await,
+            }
+            tally
+        });
+    }
+    Tally::collect(puts, duration).await
+}

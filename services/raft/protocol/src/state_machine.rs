@@ -1,0 +1,82 @@
+//! The state machine that Raft replicates (2.1). `examples/counter.rs` is a small one.
+
+use std::fmt::Debug;
+
+use protocol::Trace;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::{Index, Time};
+
+/// A deterministic state machine: the same entries lead to the same state on every server.
+///
+/// `Default` is the state before the first entry. Raft clones the state for each snapshot, so a
+/// large state should share its memory with its clones.
+pub trait StateMachine: Clone + Debug + Default + PartialEq + Send + Sync + 'static {
+    /// A request that changes the state. It is stored in the log.
+    type Command: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync;
+    /// A request that only reads the state.
+    type Query: Clone + Debug + Send;
+    /// The result of a command or a query.
+    type Response: Clone + Debug + Send;
+    /// What an entry has changed, for the host of every server.
+    type Change: Clone + Debug + Send;
+    /// A part of a snapshot, small enough for one message.
+    type Chunk: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send;
+    /// What observers see of the state.
+    type Summary: Clone + Debug + PartialEq + Serialize + Send;
+
+    /// Applies a committed entry, which may have no command. `time` never decreases.
+    fn apply(&mut self, index: Index, time: Time, command: Option<&Self::Command>)
+    -> Applied<Self>;
+
+    /// Executes a query. `time` is the latest time that this server knows.
+    fn query(&self, query: &Self::Query, time: Time) -> Self::Response;
+
+    /// Splits the state into chunks, which may be created on demand.
+    fn chunks(&self) -> Box<dyn Iterator<Item = Self::Chunk> + Send>;
+
+    /// Adds the next of the [`chunks`](Self::chunks) to a state that began as the default.
+    ///
+    /// # Errors
+    ///
+    /// Describes why the chunk is invalid. The state is then discarded.
+    fn add_chunk(&mut self, chunk: Self::Chunk) -> Result<(), &'static str>;
+
+    /// Returns what observers see. Must take little time.
+    fn summary(&self) -> Self::Summary;
+
+    /// The size of a snapshot, in bytes. A larger state gets a longer log between its snapshots.
+    fn bytes(&self) -> u64 {
+        0
+    }
+
+    /// When the state needs an entry even if no command arrives, for example to expire a lease.
+    fn next_deadline(&self) -> Option<Time> {
+        None
+    }
+
+    /// The memory that a command refers to, in bytes.
+    fn command_bytes(_command: &Self::Command) -> usize {
+        0
+    }
+
+    /// A command in a few characters, for drawings of the log.
+    fn describe(command: &Self::Command) -> String {
+        format!("{command:?}")
+    }
+
+    /// The trace to which a command belongs.
+    fn trace(_command: &Self::Command) -> Trace {
+        Trace::default()
+    }
+}
+
+/// The result of [`StateMachine::apply`].
+#[derive(Debug)]
+pub struct Applied<S: StateMachine> {
+    /// The response to the command, if the entry has one.
+    pub response: Option<S::Response>,
+    /// What the entry has changed, if the host should know.
+    pub change: Option<S::Change>,
+}

@@ -1,0 +1,108 @@
+//! One of three servers, with inputs that the simulator does not produce, or too rarely.
+
+use std::sync::Arc;
+
+use protocol::{Effect, Input, NodeId, Outbox, Protocol as _};
+use raft_protocol::{
+    AppendEntries, Config, Entry, EntryId, Index, Message, Payload, Raft, RequestVoteResponse,
+    Term, Time, Timer,
+};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+
+use crate::ms;
+use crate::simulation::initial_members;
+
+fn start() -> Raft {
+    let (config, random) = (Config::new(NodeId(1)), StdRng::seed_from_u64(1));
+    let mut raft = Raft::new(config, initial_members(3), Vec::new(), random);
+    step(&mut raft, 0, Input::Start);
+    raft
+}
+
+fn step(raft: &mut Raft, now_ms: u64, input: Input<Raft>) -> Vec<Effect<Raft>> {
+    let mut out = Outbox::default();
+    raft.step(ms(now_ms), input, &mut out);
+    out.drain().collect()
+}
+
+fn win_election(raft: &mut Raft, now_ms: u64) {
+    let term = Term(raft.stats().term.0 + 1);
+    step(raft, now_ms, Input::Timeout(Timer::Election));
+    for pre_vote in [true, false] {
+        let vote = RequestVoteResponse { term, vote_granted: true, pre_vote };
+        step(raft, now_ms, Input::Message(NodeId(2), Message::RequestVoteResponse(vote)));
+    }
+    step(raft, now_ms, Input::Timeout(Timer::Flush));
+    assert!(raft.stats().is_leader);
+}
+
+/// A heartbeat of a leader whose clock shows `time`, or the first entry of the log.
+fn append(from: u64, term: u64, time: u64, has_entry: bool) -> Input<Raft> {
+    let (index, term, time) = (Index(1), Term(term), Time(time));
+    let entry = Entry { index, term, time, forwarded_by: None, payload: Payload::Noop };
+    let entries = has_entry.then(|| Arc::new(entry)).into_iter().collect();
+    let (prev_log, leader_commit) = (EntryId::default(), Index(0));
+    let request = AppendEntries { term, prev_log, entries, leader_commit, round: 1, time };
+    Input::Message(NodeId(from), Message::AppendEntries(request))
+}
+
+fn syncing(from: u64, term: u64) -> Input<Raft> {
+    Input::Message(NodeId(from), Message::Syncing { term: Term(term) })
+}
+
+#[test]
+fn leader_stays_in_office_while_a_majority_waits_for_its_disks() {
+    for (term, stays) in [(1, true), (0, false)] {
+        let mut raft = start();
+        win_election(&mut raft, 0);
+        for now_ms in (50..2_000).step_by(50) {
+            step(&mut raft, now_ms, syncing(2, term));
+            step(&mut raft, now_ms, Input::Timeout(Timer::Heartbeat));
+        }
+        let stats = raft.stats();
+        // It is no acknowledgement.
+        assert_eq!((stats.is_leader, stats.applied), (stays, Index(0)));
+    }
+}
+
+#[test]
+fn leader_that_was_stalled_waits_one_more_heartbeat_for_responses() {
+    let mut raft = start();
+    win_election(&mut raft, 0);
+    for (now_ms, is_leader) in [(2_000, true), (2_050, false)] {
+        step(&mut raft, now_ms, Input::Timeout(Timer::Heartbeat));
+        assert_eq!(raft.stats().is_leader, is_leader);
+    }
+}
+
+#[test]
+fn follower_postpones_its_election_only_for_the_disk_of_its_leader() {
+    for (from, term, postpones) in [(2, 2, true), (2, 1, false), (3, 2, false)] {
+        let mut raft = start();
+        step(&mut raft, 0, append(2, 2, 0, true));
+        let effects = step(&mut raft, 100, syncing(from, term));
+        let is_armed = effects.iter().any(|it| matches!(it, Effect::Arm(Timer::Election, _)));
+        assert_eq!(is_armed, postpones, "from n{from} in term {term}");
+    }
+}
+
+/// The clock of another leader may be ahead of the one that has granted the leases in the log. They
+/// would end early by the difference.
+#[test]
+fn new_leader_continues_only_the_clock_of_the_leader_of_its_last_entry() {
+    for (heartbeats, expected) in [
+        (vec![append(2, 2, 700, false)], 700),
+        (vec![append(3, 3, 5_000, false)], 500),
+        (vec![append(2, 2, 700, false), append(3, 3, 5_000, false)], 700),
+    ] {
+        let mut raft = start();
+        step(&mut raft, 0, append(3, 1, 4_000, true));
+        step(&mut raft, 100, append(2, 2, 500, true));
+        for heartbeat in heartbeats {
+            step(&mut raft, 300, heartbeat);
+        }
+        win_election(&mut raft, 600);
+        assert_eq!(raft.entry(Index(2)).map(|entry| entry.time), Some(Time(expected)));
+    }
+}

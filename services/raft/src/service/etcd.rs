@@ -1,0 +1,120 @@
+//! etcd's v3 API (`proto/compat/etcd.proto`), so that its clients work unchanged.
+
+pub(super) mod convert;
+mod gateway;
+mod lease;
+mod maintenance;
+pub(super) mod watch;
+
+use chassis::{LargeResponse, Services};
+use pb::request_op::Request as WireRequest;
+use pb::response_op::Response as WireResponse;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::cluster_server::ClusterServer;
+use proto::etcdserverpb::kv_server::{Kv, KvServer};
+use proto::etcdserverpb::lease_server::LeaseServer;
+use proto::etcdserverpb::maintenance_server::MaintenanceServer;
+use proto::etcdserverpb::watch_server::WatchServer;
+use protocol::NodeId;
+use raft_protocol::store::{Action, Revision};
+use tonic::{Request, Response, Status};
+
+use super::store::{CallOptions, unpack};
+use super::{MESSAGE_LIMIT, Service, unexpected_response};
+
+/// The version of etcd with which the store was compared. Clients choose features by it.
+const VERSION: &str = "3.5.30";
+
+pub(super) fn add_services(service: &Service, services: Services) -> Services {
+    let keys = KvServer::new(service.clone()).max_decoding_message_size(MESSAGE_LIMIT);
+    services
+        .with_ready(keys, service.0.is_ready.subscribe())
+        .with(WatchServer::new(service.clone()))
+        .with(LeaseServer::new(service.clone()))
+        .with(ClusterServer::new(service.clone()))
+        .with(MaintenanceServer::new(service.clone()))
+        .with_http(gateway::routes(service.clone()))
+        .with_json_health()
+}
+
+/// The id of a member in etcd's API, where 0 means none. Our ids are below 2^63.
+fn member_id(node: NodeId) -> u64 {
+    if node.0 == 0 { 1 << 63 } else { node.0 }
+}
+
+impl Service {
+    fn header(&self, revision: Revision) -> pb::ResponseHeader {
+        pb::ResponseHeader {
+            cluster_id: 1 << 32 | u64::from(crc32c::crc32c(self.0.node.owner.cluster.as_bytes())),
+            member_id: member_id(self.0.node.id),
+            revision,
+            raft_term: self.0.leadership.borrow().term.0,
+        }
+    }
+
+    /// Executes a request about keys. `expected` selects the kind of response that belongs to it.
+    async fn operate<T>(
+        &self,
+        request: Request<WireRequest>,
+        expected: fn(WireResponse) -> Option<T>,
+    ) -> Result<Response<T>, Status> {
+        let options = CallOptions::of(request.metadata())?;
+        let is_stale = convert::is_serializable(request.get_ref());
+        let operation = convert::decode(request.into_inner())?;
+        let service = self.clone();
+        let encode = move |revision, output| convert::encode(output, &service.header(revision));
+        let (response, is_large) = self.execute(operation, is_stale, options, encode).await?;
+        let response = response.and_then(expected).ok_or_else(unexpected_response)?;
+        let mut response = Response::new(response);
+        if is_large {
+            response.extensions_mut().insert(LargeResponse);
+        }
+        Ok(response)
+    }
+}
+
+#[tonic::async_trait]
+impl Kv for Service {
+    async fn range(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<pb::RangeResponse>, Status> {
+        let expected = |it| if let WireResponse::ResponseRange(it) = it { Some(it) } else { None };
+        self.operate(request.map(WireRequest::RequestRange), expected).await
+    }
+
+    async fn put(
+        &self,
+        request: Request<pb::PutRequest>,
+    ) -> Result<Response<pb::PutResponse>, Status> {
+        let expected = |it| if let WireResponse::ResponsePut(it) = it { Some(it) } else { None };
+        self.operate(request.map(WireRequest::RequestPut), expected).await
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+        let expected =
+            |it| if let WireResponse::ResponseDeleteRange(it) = it { Some(it) } else { None };
+        self.operate(request.map(WireRequest::RequestDeleteRange), expected).await
+    }
+
+    async fn txn(
+        &self,
+        request: Request<pb::TxnRequest>,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
+        let expected = |it| if let WireResponse::ResponseTxn(it) = it { Some(it) } else { None };
+        self.operate(request.map(WireRequest::RequestTxn), expected).await
+    }
+
+    async fn compact(
+        &self,
+        request: Request<pb::CompactionRequest>,
+    ) -> Result<Response<pb::CompactionResponse>, Status> {
+        let action = Action::Compact(request.get_ref().revision);
+        let (revision, _) =
+            unpack(self.propose(action, CallOptions::of(request.metadata())?).await?)?;
+        Ok(Response::new(pb::CompactionResponse { header: Some(self.header(revision)) }))
+    }
+}

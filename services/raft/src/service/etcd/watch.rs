@@ -1,0 +1,427 @@
+//! etcd's service `Watch`.
+//!
+//! The node keeps the store's events in an [`EventLog`]. A watch is a position in that log, and the
+//! task of its stream reads on from there whenever the client has room. So a new watch, one that
+//! starts in the past and one with a slow client are the same thing. Each gets every change once
+//! and in order, in responses of whole revisions, until its position is compacted.
+//!
+//! A node without a leader applies no changes, and its clients could not tell that from a store
+//! without writes. So it ends their streams, and they continue on another node. Knowing a leader is
+//! not enough, because a node whose responses are lost receives heartbeats but no entries. So the
+//! node also confirms by a linearizable read every second that it is up to date.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use pb::watch_create_request::FilterType;
+use pb::watch_request::RequestUnion;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::watch_server::Watch;
+use raft_protocol::store::{Changes, Event, KeyRange, Query, Revision, Store};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use super::convert;
+use crate::service::error::{no_leader, status_with_reason};
+use crate::service::store::{ELECTION_WAIT, Routing, requires_leader};
+use crate::service::{POLL_INTERVAL, ResponseStream, Service, shutting_down};
+
+/// A response ends with the revision that reaches this size, in bytes. Clients accept 4 MiB.
+const RESPONSE_BYTES: usize = 512 << 10;
+/// The size of an event in a response besides its keys and values, in bytes.
+const EVENT_BYTES: usize = 96;
+/// A watch reads about this many events of the log before other tasks run.
+const SCAN_LIMIT: usize = 10_000;
+const WATCHES_LIMIT: usize = 65_536;
+/// The number of responses that wait for a client.
+const QUEUE_LIMIT: usize = 8;
+/// How often an idle watch with `progress_notify` gets the revision.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a stream lasts without a leader, unless it requires one.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the read may take that confirms that the node is up to date. Slow disks delay it.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Compacted events stay at least this long, for watches that are about to read them.
+const TRIM_INTERVAL: Duration = Duration::from_secs(1);
+/// The id in a response that belongs to no single watch.
+const NO_WATCH: i64 = -1;
+
+/// The events of the store, for the watches of this node.
+pub(in crate::service) struct EventLog(watch::Sender<Events>);
+
+struct Events {
+    events: VecDeque<Arc<Event>>,
+    /// `events` is complete from this revision on.
+    first: Revision,
+    /// A new watch may start at this revision or later.
+    compacted: Revision,
+    revision: Revision,
+}
+
+impl Events {
+    fn of(store: &Store) -> Self {
+        let Changes { events, revision, compacted } = store.changes();
+        Self { events: events.into(), first: compacted, compacted, revision }
+    }
+}
+
+impl EventLog {
+    pub(in crate::service) fn new(store: &Store) -> Self {
+        Self(watch::Sender::new(Events::of(store)))
+    }
+
+    pub(in crate::service) fn replace(&self, store: &Store) {
+        self.0.send_replace(Events::of(store));
+    }
+
+    pub(in crate::service) fn append(&self, Changes { events, revision, compacted }: Changes) {
+        self.0.send_modify(|log| {
+            if events.last().map_or(log.revision, |event| event.revision) < revision {
+                // A restore has changed the store without events.
+                log.first = compacted;
+            }
+            log.events.extend(events);
+            (log.revision, log.compacted) = (revision, compacted);
+        });
+    }
+}
+
+/// One watch of a stream.
+struct Watcher {
+    keys: KeyRange,
+    /// The first revision that it has not received.
+    next: Revision,
+    with_puts: bool,
+    with_deletes: bool,
+    with_previous: bool,
+    wants_progress: bool,
+    /// Whether it has had no events since the last periodic progress.
+    is_idle: bool,
+}
+
+impl Watcher {
+    /// Advances by whole revisions, and returns its events among them. Fails with the revision of
+    /// the compaction if the log no longer has them.
+    fn read(&mut self, log: &Events) -> Result<Vec<Arc<Event>>, Revision> {
+        if self.next < log.first {
+            return Err(log.compacted);
+        }
+        let start = log.events.partition_point(|event| event.revision < self.next);
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (scanned, event) in log.events.range(start..).enumerate() {
+            if self.next <= event.revision {
+                if RESPONSE_BYTES <= bytes || SCAN_LIMIT <= scanned {
+                    return Ok(found);
+                }
+                self.next = event.revision + 1;
+            }
+            let is_wanted = if event.item.is_some() { self.with_puts } else { self.with_deletes };
+            if is_wanted && self.keys.contains(&event.key) {
+                let previous = event.previous.iter().filter(|_| self.with_previous);
+                let items =
+                    event.item.iter().chain(previous).map(|it| event.key.len() + it.value.len());
+                bytes += EVENT_BYTES + event.key.len() + items.sum::<usize>();
+                found.push(event.clone());
+            }
+        }
+        self.next = self.next.max(log.revision + 1);
+        Ok(found)
+    }
+}
+
+/// The task of one stream.
+struct WatchStream {
+    service: Service,
+    routing: Routing,
+    log: watch::Receiver<Events>,
+    responses: mpsc::Sender<Result<pb::WatchResponse, Status>>,
+    watchers: BTreeMap<i64, Watcher>,
+    next_id: i64,
+    is_progress_requested: bool,
+}
+
+impl WatchStream {
+    async fn run(
+        &mut self,
+        requests: impl Stream<Item = Result<pb::WatchRequest, Status>> + Unpin,
+    ) -> Result<(), Status> {
+        // A client that has closed its side still receives events.
+        let mut requests = requests.chain(tokio_stream::pending());
+        let mut progress = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+        progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let is_behind = self.send_events().await?;
+            tokio::select! {
+                Some(request) = requests.next() => self.on_request(request?).await?,
+                _ = progress.tick() => self.send_periodic_progress().await?,
+                _ = self.log.changed() => (),
+                () = tokio::task::yield_now(), if is_behind => (),
+            }
+        }
+    }
+
+    async fn on_request(&mut self, request: pb::WatchRequest) -> Result<(), Status> {
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => self.create(create).await?,
+            Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id).await?,
+            Some(RequestUnion::ProgressRequest(_)) => self.is_progress_requested = true,
+            None => (),
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, request: pb::WatchCreateRequest) -> Result<(), Status> {
+        let start = if request.key.is_empty() { &[0][..] } else { &request.key };
+        let keys = KeyRange { start: start.into(), end: request.range_end[..].into() };
+        let problem = match request.watch_id {
+            _ if !keys.contains(start) => "mvcc: watcher range is empty",
+            _ if WATCHES_LIMIT <= self.watchers.len() => "this stream has too many watches",
+            id if id != 0 && self.watchers.contains_key(&id) => {
+                "mvcc: duplicate watch ID provided on the WatchStream"
+            }
+            _ => "",
+        };
+        if !problem.is_empty() {
+            let (cancel_reason, response) =
+                (problem.to_owned(), self.response(NO_WATCH, self.revision()));
+            let rejection =
+                pb::WatchResponse { created: true, canceled: true, cancel_reason, ..response };
+            return self.send(rejection).await;
+        }
+        if request.start_revision == 0 {
+            // "Now" is after every acknowledged write, even if this node is behind.
+            self.service.query(Query::Revision, Some(self.routing)).await?;
+        }
+        let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        let (revision, compacted) = (self.revision(), self.log.borrow().compacted);
+        let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
+        self.send(pb::WatchResponse { created: true, ..self.response(id, revision) }).await?;
+        if next < compacted {
+            return self.send_compacted(id, compacted).await;
+        }
+        let is_filtered = |filter| request.filters().any(|it| it == filter);
+        let watcher = Watcher {
+            keys,
+            next: next.max(1),
+            with_puts: !is_filtered(FilterType::Noput),
+            with_deletes: !is_filtered(FilterType::Nodelete),
+            with_previous: request.prev_kv,
+            wants_progress: request.progress_notify,
+            is_idle: true,
+        };
+        self.watchers.insert(id, watcher);
+        Ok(())
+    }
+
+    async fn cancel(&mut self, id: i64) -> Result<(), Status> {
+        if self.watchers.remove(&id).is_none() {
+            return Ok(());
+        }
+        self.send(pb::WatchResponse { canceled: true, ..self.response(id, self.revision()) }).await
+    }
+
+    fn free_id(&mut self) -> i64 {
+        let id = (self.next_id..).find(|id| !self.watchers.contains_key(id));
+        self.next_id = id.expect("a stream has few watches") + 1;
+        self.next_id - 1
+    }
+
+    /// Sends each watch at most one response, and then a requested progress if all have caught up.
+    /// Returns whether there are more events.
+    async fn send_events(&mut self) -> Result<bool, Status> {
+        let revision = self.log.borrow_and_update().revision;
+        let (mut from, mut is_behind) = (i64::MIN, false);
+        while let Some((&id, watcher)) =
+            self.watchers.range_mut(from..).find(|(_, it)| it.next <= revision)
+        {
+            let outcome = watcher.read(&self.log.borrow());
+            let (read_until, with_previous) = (watcher.next - 1, watcher.with_previous);
+            match outcome {
+                Ok(events) if events.is_empty() => (),
+                Ok(events) => {
+                    watcher.is_idle = false;
+                    let events =
+                        events.iter().map(|it| convert::event(it, with_previous)).collect();
+                    self.send(pb::WatchResponse { events, ..self.response(id, read_until) })
+                        .await?;
+                }
+                Err(compacted) => {
+                    self.watchers.remove(&id);
+                    self.send_compacted(id, compacted).await?;
+                }
+            }
+            if read_until < revision {
+                is_behind = true;
+                tokio::task::yield_now().await;
+            }
+            let Some(next) = id.checked_add(1) else { break };
+            from = next;
+        }
+        // A client resumes after the announced revision. If a watch were beyond it, the client
+        // would get some events twice.
+        let is_level = || self.watchers.values().all(|watcher| watcher.next == revision + 1);
+        if self.is_progress_requested && is_level() {
+            self.is_progress_requested = false;
+            self.send(self.response(NO_WATCH, revision)).await?;
+        }
+        Ok(is_behind)
+    }
+
+    async fn send_periodic_progress(&mut self) -> Result<(), Status> {
+        let revision = self.revision();
+        let idle = self.watchers.iter_mut().filter_map(|(id, watcher)| {
+            let is_due = std::mem::replace(&mut watcher.is_idle, true) && watcher.wants_progress;
+            (is_due && watcher.next - 1 <= revision).then_some((*id, watcher.next - 1))
+        });
+        for (id, revision) in idle.collect::<Vec<_>>() {
+            self.send(self.response(id, revision)).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_compacted(&self, id: i64, compact_revision: Revision) -> Result<(), Status> {
+        let response = self.response(id, self.revision());
+        self.send(pb::WatchResponse { canceled: true, compact_revision, ..response }).await
+    }
+
+    fn revision(&self) -> Revision {
+        self.log.borrow().revision
+    }
+
+    fn response(&self, watch_id: i64, revision: Revision) -> pb::WatchResponse {
+        pb::WatchResponse {
+            header: Some(self.service.header(revision)),
+            watch_id,
+            ..<_>::default()
+        }
+    }
+
+    async fn send(&self, response: pb::WatchResponse) -> Result<(), Status> {
+        self.responses
+            .send(Ok(response))
+            .await
+            .map_err(|_| Status::cancelled("the client has left"))
+    }
+}
+
+impl Service {
+    /// Serves the watches of one stream.
+    pub(super) fn watch_stream(
+        &self,
+        metadata: &MetadataMap,
+        requests: impl Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static,
+    ) -> ResponseStream<pb::WatchResponse> {
+        let routing = match Routing::of(metadata) {
+            // The end of the stream is decided below, with the error that its client needs.
+            Ok(Routing::Redirect) => Routing::WITHOUT_WAIT,
+            Ok(routing) => routing,
+            Err(status) => return Box::pin(tokio_stream::once(Err(status))),
+        };
+        let (service, is_leader_required) = (self.clone(), requires_leader(metadata));
+        let (responses, receiver) = mpsc::channel(QUEUE_LIMIT);
+        let mut stream = WatchStream {
+            service: self.clone(),
+            routing,
+            log: self.0.event_log.0.subscribe(),
+            responses: responses.clone(),
+            watchers: BTreeMap::new(),
+            next_id: 0,
+            is_progress_requested: false,
+        };
+        tokio::spawn(async move {
+            let mut shutdown = service.0.shutdown.clone();
+            let mut is_cut_off = service.0.is_cut_off.subscribe();
+            let reason = tokio::select! {
+                // A node that is cut off creates no watch.
+                biased;
+                () = shutdown.requested() => shutting_down(),
+                () = responses.closed() => return,
+                _ = is_cut_off.wait_for(|it| *it) => service.cut_off_status(is_leader_required),
+                () = service.leader_lost(is_leader_required) => {
+                    service.cut_off_status(is_leader_required)
+                }
+                Err(status) = stream.run(requests) => status,
+            };
+            let _ = responses.send(Err(reason)).await;
+        });
+        Box::pin(ReceiverStream::new(receiver))
+    }
+
+    /// Waits until this node has had no leader for too long.
+    async fn leader_lost(&self, is_leader_required: bool) {
+        let limit = if is_leader_required { ELECTION_WAIT } else { LEADER_TIMEOUT };
+        let mut leadership = self.0.leadership.subscribe();
+        loop {
+            let _ = leadership.wait_for(|it| it.leader.is_none()).await.map(drop);
+            let elected = async { leadership.wait_for(|it| it.leader.is_some()).await.map(drop) };
+            if timeout(limit, elected).await.is_err() {
+                break;
+            }
+        }
+    }
+
+    fn cut_off_status(&self, is_leader_required: bool) -> Status {
+        if let Some(status) = self.removal_status() {
+            return status;
+        }
+        // etcd's Go client gives up a watch after "etcdserver: no leader", and moves it to another
+        // node after any other text.
+        if is_leader_required && !self.has_leader() {
+            return no_leader([]);
+        }
+        let message = "this node reaches no leader, so it cannot know of changes; try another";
+        status_with_reason(Code::Unavailable, "NOT_LEADER", message.into(), [])
+    }
+
+    /// While there are streams, checks that this node has what the leader has committed.
+    pub(in crate::service) async fn confirm_up_to_date(self) {
+        loop {
+            let was_cut_off = *self.0.is_cut_off.borrow();
+            sleep(if was_cut_off { POLL_INTERVAL } else { CONFIRM_INTERVAL }).await;
+            let mut is_cut_off = false;
+            if was_cut_off || 0 < self.0.is_cut_off.receiver_count() {
+                let read = self.query(Query::Revision, Some(Routing::Forward(LEADER_TIMEOUT)));
+                is_cut_off = match timeout(CONFIRM_TIMEOUT, read).await {
+                    Ok(outcome) => outcome.is_err_and(|status| status.code() == Code::Unavailable),
+                    Err(_) => true,
+                };
+            }
+            if is_cut_off != was_cut_off {
+                self.0.is_cut_off.send_replace(is_cut_off);
+            }
+        }
+    }
+
+    /// Removes the events that were compacted a while ago.
+    pub(in crate::service) async fn trim_event_log(self) {
+        loop {
+            let compacted = self.0.event_log.0.borrow().compacted;
+            sleep(TRIM_INTERVAL).await;
+            self.0.event_log.0.send_if_modified(|log| {
+                log.events.drain(..log.events.partition_point(|it| it.revision < compacted));
+                log.first = log.first.max(compacted);
+                false
+            });
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Watch for Service {
+    type WatchStream = ResponseStream<pb::WatchResponse>;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<pb::WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        self.check_membership()?;
+        let (metadata, _, requests) = request.into_parts();
+        Ok(Response::new(self.watch_stream(&metadata, requests)))
+    }
+}

@@ -1,0 +1,405 @@
+//! The links to the other members, and what the nodes check about each other.
+//!
+//! **Identities.** Every data directory has a random identity. A node records the identity of each
+//! member, and rejects another one under the same id, because that node has lost the votes and
+//! entries that this one counted on. Removed members are forgotten, so they may rejoin with new
+//! data. A node that most voters reject exits only if it has just started: the peers of a running
+//! member may have been replaced by another cluster.
+//!
+//! **Blank nodes.** A node with an empty log cannot tell a new cluster from the loss of its disk.
+//! So it does not vote until it has met all initial members, each with an empty log, and no node
+//! with a log has called it.
+//!
+//! **Addresses.** The log has the addresses from before a move. So a node starts with those in its
+//! settings, and then takes the latest one from a handshake or from a change of the members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use chassis::peers::{Hooks, Identity, Peer, Peers, rejection};
+use chassis::{Chassis, Events, Inbox};
+use protocol::{Input, NodeId};
+use raft_protocol::{ConfChange, Configuration, Index, MemberRole, Raft, Request};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::store::Routing;
+use super::{Node, Service, lock};
+
+/// The version of the messages between the nodes.
+const VERSION: u32 = 2;
+/// How long after its start a rejected node may exit.
+const START_PERIOD: Duration = Duration::from_secs(10);
+/// How long blank nodes that have met wait for a call of a member that was added later, and that
+/// they therefore do not know. It redials at least once a second.
+const BOOTSTRAP_DELAY: Duration = Duration::from_millis(1_500);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(250);
+/// The caller has another data directory than the one that is known under its id.
+const OTHER_DIRECTORY: &str = "OTHER_DIRECTORY";
+/// The same holds for the called node.
+const CALLED_NODE_IS_NEW: &str = "CALLED_NODE_IS_NEW";
+
+/// Which initial members a new cluster needs for its first election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Bootstrap {
+    All,
+    Majority,
+}
+
+/// What a node adds to its handshake.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Details {
+    /// Empty for a node that has joined later.
+    initial_members: BTreeSet<NodeId>,
+    identity: u64,
+    /// The identity that the sender has recorded for the receiver.
+    your_identity: Option<u64>,
+    has_log: bool,
+}
+
+/// What this node knows of the other nodes.
+pub(super) struct Membership {
+    node: Arc<Node>,
+    events: Events,
+    started: Instant,
+    state: Mutex<State>,
+    /// Why this node must exit.
+    rejection: watch::Sender<Option<String>>,
+    /// Whether a stopping node no longer needs its links.
+    pub(super) has_handed_over: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The latest configuration that the protocol has reported.
+    configuration: Arc<Configuration>,
+    /// Committed configurations whose removed members are not forgotten yet.
+    committed: Vec<Arc<Configuration>>,
+    has_log: bool,
+    /// Whether this node may vote with an empty log; `None` while that is open.
+    bootstraps: Option<bool>,
+    /// A copy of the identities on disk.
+    recorded: BTreeMap<NodeId, u64>,
+    /// The identity of each node that this process has accepted.
+    met: BTreeMap<NodeId, u64>,
+    /// The nodes that reject this one, and why.
+    rejected_by: BTreeMap<NodeId, String>,
+    is_rejected: bool,
+}
+
+impl Membership {
+    pub(super) async fn new(node: Arc<Node>, events: Events, last: Index) -> Arc<Self> {
+        let state = State {
+            has_log: Index(0) < last,
+            bootstraps: node.storage.bootstrap().await,
+            recorded: node.storage.peer_identities().await,
+            ..State::default()
+        };
+        Arc::new(Self {
+            node,
+            events,
+            started: Instant::now(),
+            state: Mutex::new(state),
+            rejection: watch::Sender::new(None),
+            has_handed_over: watch::Sender::new(false),
+        })
+    }
+
+    pub(super) fn open_links(
+        self: &Arc<Self>,
+        chassis: &Chassis,
+        inbox: Inbox<Raft>,
+    ) -> Peers<Raft> {
+        let (cluster, me) =
+            (self.node.owner.cluster.clone(), peer(self.node.id, &self.node.address));
+        let identity = Identity { system: "raft", version: VERSION, cluster, me, seeds: None };
+        Peers::with_hooks(chassis, identity, inbox, LinkChecks(self.clone()))
+    }
+
+    pub(super) fn on_entries(&self) {
+        lock(&self.state).has_log = true;
+    }
+
+    pub(super) fn on_committed(&self, configuration: Arc<Configuration>) {
+        lock(&self.state).committed.push(configuration);
+    }
+
+    pub(super) fn other_members(&self) -> Vec<NodeId> {
+        let state = lock(&self.state);
+        state.configuration.members.keys().copied().filter(|id| *id != self.node.id).collect()
+    }
+
+    /// The addresses of the members if this node was removed. `None` if it is a member, or has not
+    /// received a configuration yet.
+    pub(super) fn members_without_me(&self) -> Option<Vec<String>> {
+        let members = &lock(&self.state).configuration.members;
+        let is_removed = !members.is_empty() && !members.contains_key(&self.node.id);
+        is_removed.then(|| members.values().map(|member| member.address.to_string()).collect())
+    }
+
+    /// Whether this node is blank in a cluster that is not new, and no member rejects it.
+    pub(super) fn is_accepted_latecomer(&self) -> bool {
+        let state = lock(&self.state);
+        !state.has_log && state.bootstraps == Some(false) && state.rejected_by.is_empty()
+    }
+
+    /// Why this node finds no leader, if it knows.
+    pub(super) fn problem(&self) -> Option<String> {
+        let state = lock(&self.state);
+        if let Some((by, reason)) = state.rejected_by.first_key_value() {
+            return Some(format!("node {} rejects it: {reason}", by.0));
+        }
+        match state.bootstraps {
+            _ if state.has_log => None,
+            Some(true) => None,
+            Some(false) => Some(
+                "its data directory is empty, but its cluster is not new; it waits for a leader. \
+                 Or stop all nodes and empty all directories for a new cluster"
+                    .to_owned(),
+            ),
+            None => {
+                let missing = self.unmet(&state).map(|id| id.0.to_string()).collect::<Vec<_>>();
+                let remedy = "start them, or set RAFT_BOOTSTRAP=majority";
+                (!missing.is_empty()).then(|| {
+                    format!("a new cluster waits for the nodes {}; {remedy}", missing.join(", "))
+                })
+            }
+        }
+    }
+
+    fn unmet<'a>(&'a self, state: &'a State) -> impl Iterator<Item = NodeId> + 'a {
+        let initial = self.node.owner.initial_members.iter().copied();
+        initial.filter(|id| *id != self.node.id && !state.met.contains_key(id))
+    }
+
+    pub(super) async fn rejected(&self) -> anyhow::Error {
+        let mut rejection = self.rejection.subscribe();
+        let reason = rejection.wait_for(Option::is_some).await.expect("the sender is alive");
+        let (me, reason) = (self.node.id.0, reason.clone().unwrap_or_default());
+        anyhow::anyhow!("the other nodes reject node {me}: {reason}")
+    }
+
+    /// Records why a peer rejects this node, or that it does not. If most of the other voters do,
+    /// this node exits if it has just started, and otherwise publishes an event.
+    fn record_rejection(&self, peer: NodeId, reason: Option<&str>) {
+        let mut state = lock(&self.state);
+        match reason {
+            Some(reason) => state.rejected_by.insert(peer, reason.to_owned()),
+            None => state.rejected_by.remove(&peer),
+        };
+        let members = state.configuration.members.iter();
+        let voters =
+            members.filter(|(id, it)| **id != self.node.id && it.role == MemberRole::Voter);
+        let rejecting = voters.clone().filter(|(id, _)| state.rejected_by.contains_key(id)).count();
+        let is_rejected = voters.count() < 2 * rejecting;
+        if std::mem::replace(&mut state.is_rejected, is_rejected) == is_rejected {
+            return;
+        }
+        let Some(reason) = reason.filter(|_| is_rejected) else {
+            return self.events.publish("is no longer rejected by most voters");
+        };
+        let was_accepted = state.met.keys().any(|id| state.rejected_by.contains_key(id));
+        if self.started.elapsed() < START_PERIOD && !was_accepted {
+            self.rejection.send_replace(Some(reason.to_owned()));
+        } else {
+            self.events.publish(&format!("is not ready, because most voters reject it: {reason}"));
+        }
+    }
+
+    /// Durably decides whether this node may vote with an empty log, unless that is decided.
+    async fn decide_bootstrap(&self, bootstraps: bool) -> anyhow::Result<()> {
+        {
+            let mut state = lock(&self.state);
+            if state.has_log || state.bootstraps.is_some() {
+                return Ok(());
+            }
+            state.bootstraps = Some(bootstraps);
+        }
+        self.node.storage.set_bootstrap(bootstraps).await
+    }
+
+    /// Records the identities of the linked members, and forgets those of removed ones. A node that
+    /// has no part in a cluster yet records none, because nothing depends on them.
+    async fn record_identities(&self, linked: &[NodeId]) -> anyhow::Result<()> {
+        let (committed, new) = {
+            let mut state = lock(&self.state);
+            let is_new = |id: &NodeId| {
+                let takes_part = state.has_log || state.bootstraps == Some(true);
+                takes_part
+                    && state.configuration.members.contains_key(id)
+                    && !state.recorded.contains_key(id)
+            };
+            let new = linked
+                .iter()
+                .filter(|id| is_new(id))
+                .filter_map(|id| Some((*id, *state.met.get(id)?)));
+            let new = new.collect::<Vec<_>>();
+            (std::mem::take(&mut state.committed), new)
+        };
+        if committed.is_empty() && new.is_empty() {
+            return Ok(());
+        }
+        for configuration in committed {
+            self.node
+                .storage
+                .retain_peers(&configuration.members.keys().copied().collect())
+                .await?;
+        }
+        for (id, identity) in new {
+            self.node.storage.record_peer(id, identity).await?;
+        }
+        let recorded = self.node.storage.peer_identities().await;
+        lock(&self.state).recorded = recorded;
+        Ok(())
+    }
+}
+
+fn peer(id: NodeId, address: &str) -> Peer {
+    Peer { id, name: id.0.to_string(), address: address.to_owned() }
+}
+
+fn other_directory(node: NodeId) -> String {
+    format!(
+        "node {} had another data directory before; if its data is lost, remove the member and \
+         add it again",
+        node.0
+    )
+}
+
+struct LinkChecks(Arc<Membership>);
+
+#[tonic::async_trait]
+impl Hooks<Raft> for LinkChecks {
+    fn details(&self, to: NodeId) -> Bytes {
+        let (node, state) = (&self.0.node, lock(&self.0.state));
+        let details = Details {
+            initial_members: node.owner.initial_members.clone(),
+            identity: node.storage.identity(),
+            your_identity: state.recorded.get(&to).copied(),
+            has_log: state.has_log,
+        };
+        serde_json::to_vec(&details).expect("numbers can be written").into()
+    }
+
+    async fn check_details(&self, peer: &Peer, details: &[u8]) -> Result<(), Status> {
+        let (membership, node) = (&self.0, &self.0.node);
+        let failed = |error: anyhow::Error| Status::internal(format!("{error:#}"));
+        let malformed = |_| rejection("MALFORMED", "the handshake lacks Raft's details".to_owned());
+        let theirs: Details = serde_json::from_slice(details).map_err(malformed)?;
+        let ours = &node.owner.initial_members;
+        if !ours.is_empty() && !theirs.initial_members.is_empty() && *ours != theirs.initial_members
+        {
+            let message = format!(
+                "the initial members are {ours:?} on node {}, but {:?} on node {}; all nodes need \
+                 the same",
+                node.id.0, theirs.initial_members, peer.id.0
+            );
+            return Err(rejection("OTHER_INITIAL_MEMBERS", message));
+        }
+        if theirs.has_log {
+            membership.decide_bootstrap(false).await.map_err(failed)?;
+        }
+        if lock(&membership.state).recorded.get(&peer.id).is_some_and(|it| *it != theirs.identity) {
+            return Err(rejection(OTHER_DIRECTORY, other_directory(peer.id)));
+        }
+        if theirs.your_identity.is_some_and(|it| it != node.storage.identity()) {
+            membership.record_rejection(peer.id, Some(&other_directory(node.id)));
+            return Err(rejection(CALLED_NODE_IS_NEW, other_directory(node.id)));
+        }
+        membership.record_rejection(peer.id, None);
+        lock(&membership.state).met.insert(peer.id, theirs.identity);
+        membership.record_identities(&[peer.id]).await.map_err(failed)
+    }
+
+    fn on_rejected(&self, peer: &Peer, code: &str, reason: &str) {
+        // In that case this node is the one that rejects the other.
+        if code != CALLED_NODE_IS_NEW {
+            self.0.record_rejection(peer.id, Some(reason));
+        }
+    }
+
+    async fn before_close(&self) {
+        let _ = self.0.has_handed_over.subscribe().wait_for(|done| *done).await;
+    }
+}
+
+impl Service {
+    /// Sets the addresses of the members. The link to a removed member closes when it is idle.
+    pub(super) fn update_members(&self, configuration: Arc<Configuration>) {
+        let mut state = lock(&self.0.membership.state);
+        let (mut peers, is_first) = (Vec::new(), state.configuration.members.is_empty());
+        for (id, member) in &configuration.members {
+            let before = state.configuration.members.get(id).map(|it| &it.address);
+            if before == Some(&member.address) {
+                continue;
+            }
+            let setting = self.0.node.initial_members.0.get(id).filter(|_| is_first);
+            peers.push(peer(*id, setting.map_or(&member.address, String::as_str)));
+        }
+        state.configuration = configuration;
+        drop(state);
+        peers.into_iter().for_each(|peer| self.0.peers.add(peer));
+    }
+
+    /// Keeps a link to every member, so that each knows the identity and the address of each.
+    /// Lets a blank node vote once its cluster is known to be new.
+    pub(super) async fn maintain_links(self, bootstrap: Bootstrap) {
+        let (membership, mut has_told_protocol) = (&self.0.membership, false);
+        let is_initial = !self.0.node.owner.initial_members.is_empty();
+        // Counts rounds, because a process that is still starting or is stalled accepts no call.
+        let mut waited = Duration::ZERO;
+        loop {
+            let mut linked = membership.other_members();
+            linked.iter().for_each(|id| self.0.peers.connect(*id));
+            linked.retain(|id| self.0.peers.is_linked(*id));
+            let is_new = BOOTSTRAP_DELAY <= waited;
+            if membership.unmet(&lock(&membership.state)).next().is_none() {
+                waited += MAINTENANCE_INTERVAL;
+            }
+            let mut outcome = Ok(());
+            if is_initial && (is_new || bootstrap == Bootstrap::Majority) {
+                outcome = membership.decide_bootstrap(true).await;
+            }
+            if let Err(error) = outcome.and(membership.record_identities(&linked).await) {
+                return tracing::error!(
+                    reason = format!("{error:#}"),
+                    "storing what peers are known"
+                );
+            }
+            if !has_told_protocol && lock(&membership.state).bootstraps == Some(true) {
+                has_told_protocol = self.0.inbox.put(Input::Request(Request::Bootstrap)).await;
+            }
+            sleep(MAINTENANCE_INTERVAL).await;
+        }
+    }
+
+    /// Writes this node's address to the log if it has changed, because clients read it there.
+    pub(super) async fn announce_address(self) {
+        let Node { id, address, .. } = &*self.0.node;
+        loop {
+            sleep(ANNOUNCE_INTERVAL).await;
+            let read =
+                self.query(raft_protocol::store::Query::Revision, Some(Routing::WITHOUT_WAIT));
+            if !self.has_leader() || read.await.is_err() {
+                continue;
+            }
+            let listed = lock(&self.0.membership.state).configuration.members.get(id).cloned();
+            if listed.is_none_or(|member| *member.address == **address) {
+                return;
+            }
+            let change = ConfChange::SetAddress(*id, address.as_str().into());
+            match self.change_cluster(change, Routing::WITHOUT_WAIT).await {
+                Ok(()) => return self.0.events.publish(&format!("has moved to {address}")),
+                Err(status) if status.code() == Code::NotFound => return,
+                Err(_) => (),
+            }
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Makes a cluster of one from the directory of a node whose cluster has lost its majority.
+//!
+//! The node keeps every entry of its log, also those that were not committed. Writes that only the
+//! lost nodes had are gone. The directory first gets a new identity, so that the old members reject
+//! it, and then a snapshot that replaces its log. After a crash in between, a second run finishes.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use protocol::NodeId;
+use raft_protocol::{
+    Config, Configuration, EntryId, Member, MemberRole, Raft, Record, Snapshot, StateMachine as _,
+    Term,
+};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+
+use super::Storage;
+use super::directory::Directory;
+use super::meta::{self, Meta};
+
+/// The address of a node whose log does not name it. The node replaces it with the address in its
+/// settings.
+const UNKNOWN_ADDRESS: &str = "unknown.invalid:1";
+
+/// The result of [`recover`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Recovered {
+    /// The only member of the new cluster.
+    pub node: NodeId,
+    /// The revision at which the store continues, above all that clients may have seen.
+    pub revision: i64,
+    /// The number of keys.
+    pub keys: u64,
+    /// The size of an incomplete or damaged write at the end of the log, which was dropped.
+    pub dropped_bytes: u64,
+}
+
+/// Makes the stopped node of this directory the only member of its cluster.
+///
+/// # Errors
+///
+/// The directory is missing, in use or damaged, it has no data, or the disk fails.
+pub async fn recover(directory: &Path) -> anyhow::Result<Recovered> {
+    let path = directory.to_owned();
+    let read = tokio::task::spawn_blocking(move || read_whole_log(&path));
+    let (storage, node, term, snapshot) = read.await.context("read the data directory")??;
+    let outcome = match snapshot.last.index.0 {
+        0 => Err(no_data(directory)),
+        _ => replace_log(&storage, node, term, snapshot).await,
+    };
+    let closed = storage.close().await;
+    outcome.and_then(|recovered| closed.map(|()| recovered))
+}
+
+/// Returns the storage, its node, its term, and the state after the last entry.
+fn read_whole_log(path: &Path) -> anyhow::Result<(Storage, NodeId, Term, Snapshot)> {
+    ensure!(path.is_dir(), "data directory {}: it does not exist", path.display());
+    // Opening the directory would create a file in it.
+    ensure!(path.join(meta::NAME).exists(), no_data(path));
+    let directory = Directory::open(path)?;
+    let meta = Meta::read(&directory)?.ok_or_else(|| no_data(path))?;
+    let node = meta.node;
+    let (storage, records) = Storage::load(directory, meta)
+        .context("this directory cannot be recovered; use another survivor, or restore a backup")?;
+    let random = StdRng::seed_from_u64(0);
+    let raft: Raft = Raft::new(Config::new(node), Configuration::default(), records, random);
+    Ok((storage, node, raft.stats().term, raft.into_snapshot_of_log()))
+}
+
+async fn replace_log(
+    storage: &Storage,
+    node: NodeId,
+    term: Term,
+    Snapshot { last, time, configuration, mut state }: Snapshot,
+) -> anyhow::Result<Recovered> {
+    let mut meta = storage.meta.lock().await;
+    let mut updated = meta.clone();
+    updated.recovered_identity = Some(chassis::seed());
+    updated.peers.clear();
+    storage.write_meta(&mut meta, updated).await?;
+
+    state.skip_to(crate::revision_after_disaster(state.revision()));
+    let recovered = Recovered {
+        node,
+        revision: state.revision(),
+        keys: state.summary().keys,
+        dropped_bytes: storage.torn_bytes,
+    };
+    let known = configuration.members.get(&node).map(|member| member.address.clone());
+    let address = known.unwrap_or_else(|| UNKNOWN_ADDRESS.into());
+    let members = [(node, Member { address, role: MemberRole::Voter })].into();
+    let term = Term(term.max(last.term).0 + 1);
+    let last = EntryId { index: last.index.next(), term };
+    let snapshot =
+        Snapshot { last, time, configuration: Arc::new(Configuration { members }), state };
+    let records = vec![Record::HardState(term, None), Record::Install(Arc::new(snapshot))];
+    storage.persist(records).await?;
+    Ok(recovered)
+}
+
+fn no_data(path: &Path) -> anyhow::Error {
+    anyhow::anyhow!(
+        "data directory {}: it has no data; name the RAFT_DIRECTORY of the node that has \
+         survived, or restore a backup into a new cluster",
+        path.display()
+    )
+}

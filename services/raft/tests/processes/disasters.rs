@@ -1,0 +1,157 @@
+//! Lost disks, old copies of a disk and new addresses never produce a second history.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb::MemberListRequest;
+use testing::wait::until;
+
+use crate::cluster::{Cluster, get, get_stale, put};
+
+/// Longer than blank nodes need to form a cluster and to elect a leader.
+const OBSERVATION: Duration = Duration::from_secs(3);
+
+/// Five voters with one key. All but the initial members were added later.
+async fn five_voters(initial_size: u64) -> Cluster {
+    let mut cluster = Cluster::start(initial_size, &[]).await;
+    for id in initial_size + 1..=5 {
+        cluster.grow(id).await;
+    }
+    cluster.client().session().send(put("precious", "1")).await.unwrap();
+    cluster.wait_for_replication().await;
+    cluster
+}
+
+/// Checks for a while that no node leads or is ready, because nothing signals that none ever will.
+/// A wiped node may also exit.
+async fn assert_no_cluster_forms(cluster: &mut Cluster) {
+    for id in cluster.ids() {
+        while cluster.node(id).child.try_wait().unwrap().is_none()
+            && cluster.try_status(id).await.is_none()
+        {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+    let started = Instant::now();
+    while started.elapsed() < OBSERVATION {
+        for (id, node) in &cluster.nodes {
+            let leads = cluster.try_status(*id).await.is_some_and(|it| it.role == "leader");
+            assert!(!leads && !cluster.is_ready(*id).await, "node {id}:\n{}", node.log());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn assert_has_the_key(cluster: &Cluster, id: u64) {
+    let found = cluster.client().send_to(cluster.address(id), get_stale("precious")).await;
+    assert_eq!(found.unwrap().count, 1);
+}
+
+/// Wipes these nodes, and starts them again when the others have lost their leader.
+async fn wipe_and_restart(cluster: &mut Cluster, ids: [u64; 3]) {
+    ids.into_iter().for_each(|id| cluster.wipe(id));
+    for (id, node) in &cluster.nodes {
+        let has_noticed =
+            async || cluster.status(*id).await.role != "leader" && !cluster.is_ready(*id).await;
+        until(node, async || has_noticed().await.then_some(())).await;
+    }
+    ids.into_iter().for_each(|id| cluster.run(id));
+}
+
+#[tokio::test]
+async fn wiped_majority_forms_no_new_cluster() {
+    let mut cluster = five_voters(5).await;
+    (4..=5).for_each(|id| cluster.kill(id));
+    wipe_and_restart(&mut cluster, [1, 2, 3]).await;
+    assert_no_cluster_forms(&mut cluster).await;
+    // A blank node must not claim that the key does not exist.
+    let client = cluster.client();
+    client.send_to(cluster.address(1), get_stale("precious")).await.unwrap_err();
+    assert_ne!(cluster.status(1).await.problem, "");
+    // Nor does it vote for a node with data, which may lack a committed entry.
+    (4..=5).for_each(|id| cluster.run(id));
+    assert_no_cluster_forms(&mut cluster).await;
+    assert_eq!(cluster.status(4).await.last_index, cluster.status(5).await.last_index);
+}
+
+#[tokio::test]
+async fn wiped_initial_members_form_no_new_cluster_beside_later_members() {
+    let mut cluster = five_voters(3).await;
+    wipe_and_restart(&mut cluster, [1, 2, 3]).await;
+    assert_no_cluster_forms(&mut cluster).await;
+    assert_has_the_key(&cluster, 4).await;
+}
+
+#[tokio::test]
+async fn wiped_later_members_complete_no_majority() {
+    let mut cluster = five_voters(3).await;
+    wipe_and_restart(&mut cluster, [3, 4, 5]).await;
+    assert_no_cluster_forms(&mut cluster).await;
+    assert_has_the_key(&cluster, 1).await;
+}
+
+fn copy_files(from: &Path, to: &Path) {
+    std::fs::create_dir(to).unwrap();
+    for file in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn follower_with_an_older_copy_of_its_directory_catches_up() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let mut session = cluster.client().session();
+    session.send(put("k", "old")).await.unwrap();
+    cluster.wait_for_replication().await;
+    let (_, follower) = cluster.leader_and_follower().await;
+    let copy = cluster.root.path().join("copy");
+    cluster.kill(follower);
+    copy_files(&cluster.directory(follower), &copy);
+    cluster.run(follower);
+    for _ in 0..20 {
+        session.send(put("k", "new")).await.unwrap();
+    }
+    // The leader now believes that the follower has all entries.
+    cluster.wait_for_replication().await;
+    cluster.wipe(follower);
+    std::fs::rename(copy, cluster.directory(follower)).unwrap();
+    cluster.run(follower);
+    cluster.wait_for_replication().await;
+    let found = cluster.client().send_to(cluster.address(follower), get_stale("k")).await;
+    assert_eq!(found.unwrap().kvs[0].version, 21);
+}
+
+#[tokio::test]
+async fn cluster_continues_after_all_addresses_have_changed() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    // The second round has a member whose address is in the settings of no other node.
+    for size in [3, 4] {
+        if size == 4 {
+            cluster.grow(4).await;
+        }
+        cluster.client().session().send(put("k", "1")).await.unwrap();
+        cluster.wait_for_replication().await;
+        for id in 1..=size {
+            let snapshot = pb::TakeSnapshotRequest {};
+            cluster.client().send_to(cluster.address(id), snapshot).await.unwrap();
+        }
+        (1..=size).for_each(|id| cluster.kill(id));
+        cluster.change_addresses();
+        (1..=size).for_each(|id| cluster.run(id));
+        cluster.client().session().send(put("k", "2")).await.unwrap();
+        cluster.wait_for_replication().await;
+        let client = cluster.client();
+        let expected = cluster.addresses().into_iter().map(|it| vec![format!("http://{it}")]);
+        let expected = expected.collect::<Vec<_>>();
+        for (id, node) in &cluster.nodes {
+            until(node, async || {
+                let list = client.send_to(cluster.address(*id), MemberListRequest::default()).await;
+                let urls = list.ok()?.members.into_iter().map(|member| member.client_ur_ls);
+                urls.eq(expected.clone()).then_some(())
+            })
+            .await;
+        }
+    }
+    assert_eq!(cluster.client().send(get("k")).await.unwrap().kvs[0].version, 4);
+}

@@ -1,0 +1,62 @@
+//! A directory of the format before revisions.
+//!
+//! A node of that format wrote `format-1/`; only the zeros at the end of its log are removed. It
+//! has a snapshot with the keys `a`, `gone` and `leased`. The log then has a put with each result
+//! of a condition, and deletes `gone` in entry 30.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use protocol::NodeId;
+use raft::storage::{Owner, Storage};
+use raft_protocol::store::{Item, LeaseId, Store};
+use raft_protocol::{Config, Configuration, Entry, Raft, Record, Snapshot, StateMachine as _};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+
+use super::model::{copy, owner, put};
+
+fn open(directory: &Path) -> (Storage, Snapshot) {
+    let owner = Owner { initial_members: [NodeId(2)].into(), ..owner() };
+    let (storage, records) = Storage::open(directory, &owner).unwrap();
+    let (config, random) = (Config::new(owner.node), StdRng::seed_from_u64(0));
+    let raft = Raft::new(config, Configuration::default(), records, random);
+    (storage, raft.into_snapshot_of_log())
+}
+
+fn assert_has_old_keys(store: &Store) {
+    for (key, value, create_revision, mod_revision, lease) in
+        [("a", "2", 3, 6, None), ("c", "6", 27, 27, None), ("leased", "5", 15, 18, Some(12))]
+    {
+        let (value, lease) = (value.into(), lease.map(LeaseId));
+        let item = Item { value, create_revision, mod_revision, version: 1, lease };
+        assert_eq!(store.get(&key.into()), Some(&item), "{key}");
+    }
+    assert_eq!(store.summary().leases, 1);
+}
+
+#[tokio::test]
+async fn old_directory_keeps_its_keys_and_locks_out_old_programs() {
+    let directory = copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/storage/format-1"));
+    let (storage, old) = open(directory.path());
+    assert_has_old_keys(&old.state);
+    assert_eq!((old.state.summary().keys, old.state.revision()), (3, 30));
+    assert_eq!(storage.identity(), 6_382_339_654_245_058_239);
+    let meta = fs::read_to_string(directory.path().join("meta")).unwrap();
+    assert!(meta.starts_with("ensemble-raft 2\n"), "{meta}");
+
+    let entry = put(old.last.index.0 + 1, old.last.term.0, b"new");
+    let entry = Arc::new(Entry { time: old.time, ..(*entry).clone() });
+    storage.persist(vec![Record::Append(vec![entry])]).await.unwrap();
+    storage.close().await.unwrap();
+    let (storage, mixed) = open(directory.path());
+    assert_has_old_keys(&mixed.state);
+    assert_eq!((mixed.state.summary().keys, mixed.state.revision()), (4, 31));
+
+    storage.persist(vec![Record::Compact(Arc::new(mixed.clone()))]).await.unwrap();
+    storage.close().await.unwrap();
+    let (storage, new) = open(directory.path());
+    assert_eq!(new.state, mixed.state);
+    storage.close().await.unwrap();
+}
