@@ -99,7 +99,8 @@ class Terminal:
         # A short fault test is enough, because `cargo test` runs one for every system.
         commands = re.sub(r"(?m)^(ensemble test \w+)$", r"\1 --quick", commands)
         # After a crash, a busy machine needs more than the default timeout of five seconds.
-        commands = re.sub(r"\b(ensemble (multicast|raft)) ", rf"\1 --timeout {TIMEOUT} ", commands)
+        request = r"\b(ensemble (multicast|raft)) (?!recover )"
+        commands = re.sub(request, rf"\1 --timeout {TIMEOUT} ", commands)
         # The new leader has 300 ms to take over, which a busy machine may miss.
         commands = re.sub(r"(?m)^(ensemble raft .*transfer)$", r"\1 || \1 || \1", commands)
         if re.search(r"\betcdctl ", commands):
