@@ -18,8 +18,22 @@ const FAILED_TERMS: u64 = 2;
 
 impl<S: StateMachine> Raft<S> {
     pub(crate) fn reset_election_timeout(&mut self, out: &mut Outbox<Self>) {
-        self.election_timeout = self.random.random_range(self.config.election_timeout.clone());
+        let (min, max) = self.config.election_timeout.clone().into_inner();
+        let tenth = (max - min) / 10;
+        let range = match self.successor().filter(|_| self.config.prefers_successor) {
+            // Not the very beginning, when the others may still count the leader as live.
+            Some(successor) if successor == self.config.me => min + tenth / 2..=min + tenth,
+            Some(_) => min + 2 * tenth..=max,
+            None => min..=max,
+        };
+        self.election_timeout = self.random.random_range(range);
         self.restart_election_timer(out);
+    }
+
+    /// The voter after the leader, by id.
+    fn successor(&self) -> Option<NodeId> {
+        let leader = self.leader?;
+        self.voters().find(|voter| leader < *voter).or_else(|| self.voters().next())
     }
 
     pub(crate) fn restart_election_timer(&mut self, out: &mut Outbox<Self>) {

@@ -85,7 +85,7 @@ pub use self::configuration::{ConfChange, Configuration, Member, MemberRole};
 pub use self::entry::{Entry, Payload};
 pub use self::error::Error;
 pub use self::interface::{Notification, Record, Request, Route, ServerEvent, Snapshot, Timer};
-use self::leader::{Leader, ReadOrigin};
+use self::leader::Leader;
 use self::log::Log;
 use self::membership::Transfer;
 pub use self::message::{
@@ -115,6 +115,10 @@ pub struct Config {
     pub election_timeout: RangeInclusive<Duration>,
     /// The maximum number of times that the election timeout doubles while elections fail.
     pub election_doublings: u32,
+    /// Whether the voter after the leader, by id, takes its election timeout from the first tenth
+    /// of the range, and the others from the rest. It then replaces a silent leader early, and
+    /// without a split vote.
+    pub prefers_successor: bool,
     /// The interval between heartbeats (50 ms in the dissertation).
     pub heartbeat_interval: Duration,
     /// Whether a leader serves reads locally while its lease lasts, without a round of heartbeats.
@@ -144,6 +148,7 @@ impl Config {
             me,
             election_timeout: Duration::from_millis(150)..=Duration::from_millis(300),
             election_doublings: 4,
+            prefers_successor: false,
             heartbeat_interval: Duration::from_millis(50),
             lease_reads: false,
             bootstraps: true,
@@ -345,9 +350,7 @@ impl<S: StateMachine> Raft<S> {
             Message::ProposeRejected(request_id, error) => {
                 self.on_proposal_rejected(request_id, error, out)
             }
-            Message::ReadIndex(request_id) => {
-                self.wait_for_round(ReadOrigin::Remote(from, request_id), out)
-            }
+            Message::ReadIndex(request_id) => self.on_read_index(from, request_id, out),
             Message::ReadIndexResponse(request_id, outcome) => {
                 self.on_read_index_response(from, request_id, outcome, out)
             }

@@ -166,8 +166,19 @@ impl<S: StateMachine> Raft<S> {
                 .is_some_and(|started_at| self.now.saturating_sub(started_at) < lease_duration)
     }
 
+    /// A follower asks only the leader of its current term. So its request shows, like its response
+    /// to a heartbeat would, that it had entered no later term when the read began. If the two are
+    /// a majority, no later leader existed then, and the read needs no round.
+    pub(crate) fn on_read_index(&mut self, from: NodeId, id: RequestId, out: &mut Outbox<Self>) {
+        if self.knows_commit_index() && self.is_quorum(&[self.config.me, from].into()) {
+            self.send_commit_index(from, out);
+            return out.send(from, Message::ReadIndexResponse(id, Ok(self.commit_index)));
+        }
+        self.wait_for_round(ReadOrigin::Remote(from, id), out);
+    }
+
     /// Lets a read wait until a round of heartbeats confirms that this server leads.
-    pub(crate) fn wait_for_round(&mut self, origin: ReadOrigin<S>, out: &mut Outbox<Self>) {
+    fn wait_for_round(&mut self, origin: ReadOrigin<S>, out: &mut Outbox<Self>) {
         let (hint, limit) = (self.leader, self.config.pending_limit);
         let error = match self.as_leader() {
             Some(leader) if leader.pending_reads.len() < limit => {

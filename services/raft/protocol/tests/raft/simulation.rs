@@ -33,6 +33,7 @@ pub(crate) struct Scenario {
     pub(crate) faults: FaultProfile,
     pub(crate) voters: u64,
     pub(crate) lease_reads: bool,
+    pub(crate) prefers_successor: bool,
     pub(crate) changes_members: bool,
     pub(crate) value_size: usize,
     pub(crate) log_bytes: usize,
@@ -75,6 +76,7 @@ impl Scenario {
             adversarial: false,
             pending_limit: if random.random_bool(0.2) { 2 } else { 100 },
             clients: random.random_range(2..=6),
+            prefers_successor: random.random_bool(0.5),
         }
     }
 
@@ -87,6 +89,7 @@ impl Scenario {
             // elections.
             election_doublings: if self.adversarial { 0 } else { 2 },
             heartbeat_interval: self.election / 3,
+            prefers_successor: self.prefers_successor && !self.adversarial,
             lease_reads: self.lease_reads,
             log_bytes: self.log_bytes,
             uncommitted_bytes: if large { 400_000 } else { 4_000 },
