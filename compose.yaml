@@ -210,6 +210,20 @@ x-tasks-environment: &tasks-environment
   # one in this file. `ensemble up` generates none, because it listens on loopback only.
   TASKS_TOKEN: ${TASKS_TOKEN:-}
   TASKS_TOKEN_FILE: ${TASKS_TOKEN_FILE:-/secrets/token}
+  # Empty: workers use TASKS_TOKEN.
+  TASKS_WORKER_TOKEN: ${TASKS_WORKER_TOKEN:-}
+  TASKS_WORKER_TOKEN_FILE: ${TASKS_WORKER_TOKEN_FILE:-}
+
+x-tasks-master-environment: &tasks-master-environment
+  <<: *tasks-environment
+  TASKS_DATABASE: ${TASKS_DATABASE:-/data/tasks.db}
+  TASKS_LEASE_MS: ${TASKS_LEASE_MS:-}
+  TASKS_READ_TOKEN: ${TASKS_READ_TOKEN:-}
+  TASKS_READ_TOKEN_FILE: ${TASKS_READ_TOKEN_FILE:-}
+  TASKS_WEBHOOK: ${TASKS_WEBHOOK:-}
+  TASKS_WEBHOOK_KEY: ${TASKS_WEBHOOK_KEY:-}
+  # In a container it needs an image with a shell: build the master with RUN_BASE=tools.
+  TASKS_NOTIFY_COMMAND: ${TASKS_NOTIFY_COMMAND:-}
 
 # A worker has half of its grace to finish its tasks, and then returns them to the queue.
 x-tasks-worker: &tasks-worker
@@ -220,7 +234,6 @@ x-tasks-worker: &tasks-worker
   # The root is read-only: commands can write here.
   working_dir: /tmp
   tmpfs: ["/tmp:uid=65532"]
-  volumes: ["secrets:/secrets:ro"]
   pids_limit: 1000
   # Orphans of commands need a parent that reaps them.
   init: true
@@ -230,6 +243,13 @@ x-tasks-worker-environment: &tasks-worker-environment
   TASKS_MASTERS: ${TASKS_MASTERS:-tasks-master:${TASKS_MASTER_PORT:-50061}}
   # Empty: every program and the shell.
   TASKS_PROGRAMS: ${TASKS_PROGRAMS:-}
+  # A worker that has its own token does not get that of clients.
+  TASKS_TOKEN: ${TASKS_WORKER_TOKEN:-${TASKS_TOKEN:-}}
+  # For containers, add the directory and the listed variables in compose.override.yaml.
+  TASKS_SECRETS_DIRECTORY: ${TASKS_SECRETS_DIRECTORY:-}
+  TASKS_VARIABLES: ${TASKS_VARIABLES:-}
+  # On a volume of this worker, so that it releases its old lease at once after a crash.
+  TASKS_SESSION_FILE: /data/session
   ENSEMBLE_GRACE_MS: "30000"
 
 # ── tokenring: five nodes that share one lock ───────────────────────────────────────────────────
@@ -594,12 +614,10 @@ services:
       - "127.0.0.1:${TASKS_REST_PORT:-9092}:${TASKS_REST_PORT:-9092}"
     volumes: ["tasks:/data", "secrets:/secrets"]
     environment:
-      <<: *tasks-environment
+      <<: *tasks-master-environment
       TASKS_ID: master
       TASKS_ADDRESS: tasks-master:${TASKS_MASTER_PORT:-50061}
       TASKS_REST_ADDRESS: tasks-master:${TASKS_REST_PORT:-9092}
-      TASKS_DATABASE: ${TASKS_DATABASE:-/data/tasks.db}
-      TASKS_LEASE_MS: ${TASKS_LEASE_MS:-10000}
 
   # `docker compose --env-file docker/postgres.env up --build` runs two masters over PostgreSQL.
   tasks-master-2:
@@ -609,11 +627,10 @@ services:
     ports: ["127.0.0.1:${TASKS_MASTER_2_PORT:-50065}:${TASKS_MASTER_2_PORT:-50065}"]
     volumes: ["secrets:/secrets"]
     environment:
-      <<: *tasks-environment
+      <<: *tasks-master-environment
       TASKS_ID: master-2
       TASKS_ADDRESS: tasks-master-2:${TASKS_MASTER_2_PORT:-50065}
       TASKS_REST_ADDRESS: tasks-master-2:${TASKS_REST_2_PORT:-9093}
-      TASKS_DATABASE: ${TASKS_DATABASE:-/data/tasks.db}
 
   postgres:
     restart: always
@@ -626,6 +643,7 @@ services:
     <<: *tasks-worker
     build: { <<: *build, args: { <<: *build-args, ROLE: task-worker, RUN_BASE: tools } }
     ports: ["127.0.0.1:${TASKS_WORKER_1_PORT:-50062}:${TASKS_WORKER_1_PORT:-50062}"]
+    volumes: ["tasks-worker-1:/data", "secrets:/secrets:ro"]
     environment:
       <<: *tasks-worker-environment
       TASKS_ID: worker-1
@@ -634,6 +652,7 @@ services:
   tasks-worker-2:
     <<: *tasks-worker
     ports: ["127.0.0.1:${TASKS_WORKER_2_PORT:-50063}:${TASKS_WORKER_2_PORT:-50063}"]
+    volumes: ["tasks-worker-2:/data", "secrets:/secrets:ro"]
     environment:
       <<: *tasks-worker-environment
       TASKS_ID: worker-2
@@ -642,6 +661,7 @@ services:
   tasks-worker-3:
     <<: *tasks-worker
     ports: ["127.0.0.1:${TASKS_WORKER_3_PORT:-50064}:${TASKS_WORKER_3_PORT:-50064}"]
+    volumes: ["tasks-worker-3:/data", "secrets:/secrets:ro"]
     environment:
       <<: *tasks-worker-environment
       TASKS_ID: worker-3
@@ -922,6 +942,9 @@ volumes:
   chord-registry:
   pipeline-registry:
   tasks:
+  tasks-worker-1:
+  tasks-worker-2:
+  tasks-worker-3:
   secrets:
   tokenring-1:
   tokenring-2:

@@ -211,6 +211,8 @@ def test_task_ends_with_all_its_child_processes_on_windows(windows):
     # The count identifies the program, which is a child of the shell.
     count = str(10_000_000 + os.getpid())
     endless = f"ping -n {count} 127.0.0.1"
+    # The task of the killed worker may have to wait for the lease to expire.
+    windows.environment["TASKS_LEASE_MS"] = "10000"
     with windows.running("tasks"):
         windows.run("tasks", "submit", "--on", "worker=worker-1", "--", endless)
         first = wait_until("the task runs", lambda: processes_with(count))

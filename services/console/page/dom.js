@@ -106,6 +106,43 @@ export class Keyed {
   }
 }
 
+/**
+ * Makes the children of `target` equal to `children` with few changes, so that the focus, a
+ * selection and a click that has begun survive. Children match by `data-key`, else by position.
+ * A reused element keeps its old listeners, so listen on `target`. `style` is not supported.
+ */
+export function patch(target, ...children) {
+  const keyOf = (node, index) => `${node.nodeName} ${node.dataset?.key ?? `#${index}`}`;
+  const nodes = children
+    .flat(Infinity)
+    .filter(Boolean)
+    .map((child) => (child instanceof Node ? child : new Text(child)));
+  const wanted = new Map(nodes.map((node, index) => [keyOf(node, index), node]));
+  const existing = new Map();
+  Array.from(target.childNodes).forEach((node, index) => {
+    const key = keyOf(node, index);
+    if (wanted.has(key)) existing.set(key, node);
+    else node.remove();
+  });
+  let next = target.firstChild;
+  for (const [key, fresh] of wanted) {
+    const node = existing.get(key) ?? fresh;
+    if (node === next) next = node.nextSibling;
+    else target.insertBefore(node, next);
+    if (!node.isEqualNode(fresh)) patchNode(node, fresh);
+  }
+}
+
+function patchNode(node, fresh) {
+  if (node instanceof Text) {
+    node.data = fresh.data;
+    return;
+  }
+  for (const name of new Set([...node.getAttributeNames(), ...fresh.getAttributeNames()]))
+    set(node, { [name]: fresh.getAttribute(name) });
+  patch(node, [...fresh.childNodes]);
+}
+
 /** A view of the page: its heading and its content. */
 export const page = (heading, ...below) =>
   element(

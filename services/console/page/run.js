@@ -24,11 +24,13 @@ export function systems() {
 
 /**
  * Runs `words` of a system and calls `onOutput` for each line of output: {response, text},
- * {progress}, {failure} and finally {done}. Aborting `signal` cancels the command.
+ * {progress}, {failure} and finally {done}. Aborting `signal` cancels the command. With `isQuiet`
+ * it leaves no trace and no entry in the list of actions.
  */
-export async function run(system, words, { files = {}, onOutput = () => {}, signal } = {}) {
+export async function run(system, words, options = {}) {
+  const { files = {}, onOutput = () => {}, signal, isQuiet = false } = options;
   let failure = null;
-  await stream("/run", { system, words, files }, signal, (line) => {
+  await stream("/run", { system, words, files, is_quiet: isQuiet }, signal, (line) => {
     const output = record(line);
     if (typeof output.failure === "string") failure = output.failure;
     onOutput(output);

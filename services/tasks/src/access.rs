@@ -1,6 +1,8 @@
 //! Access control. A master runs commands for every client, so it needs a bearer token unless it
-//! listens on loopback only. A token that is set is always required.
+//! listens on loopback only. A token that is set is always required. Workers and readers may have
+//! tokens of their own, which allow nothing else.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::net::SocketAddr;
@@ -23,7 +25,7 @@ pub(crate) enum TokenSource {
 }
 
 impl TokenSource {
-    /// From the values of `TASKS_TOKEN` and `TASKS_TOKEN_FILE`.
+    /// From the values of a setting such as `TASKS_TOKEN`, and of `TASKS_TOKEN_FILE`.
     pub(crate) fn new(token: Option<String>, file: Option<String>) -> Self {
         match (token, file) {
             (Some(token), _) => Self::Text(token),
@@ -44,7 +46,7 @@ impl TokenSource {
             Self::Text(token) => return Ok(Some(token.clone())),
             Self::File(file) => file,
         };
-        let setting = format!("TASKS_TOKEN_FILE={}", file.display());
+        let setting = format!("the token file {}", file.display());
         let text = fs::read_to_string(file)
             .with_context(|| format!("{setting}, which a master creates when it starts"))?;
         ensure!(!text.trim().is_empty(), "{setting} is empty; write a token into it, or delete it");
@@ -56,7 +58,7 @@ impl TokenSource {
         if let Self::File(file) = self
             && !file.exists()
         {
-            let creating = || format!("cannot create TASKS_TOKEN_FILE={}", file.display());
+            let creating = || format!("cannot create the token file {}", file.display());
             generate(file).with_context(creating)?;
         }
         self.read()
@@ -74,40 +76,86 @@ fn generate(file: &Path) -> std::io::Result<()> {
     }
 }
 
-/// The token that clients and workers must send.
-#[derive(Debug)]
-pub(crate) struct Access(Option<String>);
+/// What a request needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Right {
+    /// Reading tasks, their output, workers and schedules.
+    Read,
+    /// Changing them, and so running commands.
+    Submit,
+    /// Taking tasks, and reporting their results.
+    Work,
+}
+
+/// Why a request is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Denial {
+    Unauthenticated(&'static str),
+    /// The token is valid, but lacks the right.
+    Forbidden(&'static str),
+}
+
+/// The tokens of a master.
+#[derive(Debug, Default)]
+pub(crate) struct Access {
+    /// For everything, except what `worker` is for.
+    pub(crate) submit: Option<String>,
+    pub(crate) worker: Option<String>,
+    pub(crate) read: Option<String>,
+}
 
 impl Access {
-    /// Fails if other machines reach one of the addresses, and the token is missing or short.
-    pub(crate) fn new(token: Option<String>, addresses: &[SocketAddr]) -> anyhow::Result<Self> {
-        if let Some(address) = addresses.iter().find(|address| !address.ip().is_loopback()) {
-            let Some(token) = &token else {
-                bail!("{address} is reachable by others, who could run commands: set TASKS_TOKEN");
-            };
-            ensure!(token.len() >= 8, "TASKS_TOKEN has {} characters: at least 8", token.len());
+    /// Fails if other machines reach one of the addresses, and a token is missing or short.
+    pub(crate) fn validate(&self, addresses: &[SocketAddr]) -> anyhow::Result<()> {
+        let public = addresses.iter().find(|address| !address.ip().is_loopback());
+        if let (Some(address), None) = (public, &self.submit) {
+            bail!("{address} is reachable by others, who could run commands: set TASKS_TOKEN");
         }
-        Ok(Self(token))
+        let names = ["TASKS_TOKEN", "TASKS_WORKER_TOKEN", "TASKS_READ_TOKEN"];
+        let mut seen = BTreeSet::new();
+        for (name, token) in names.into_iter().zip([&self.submit, &self.worker, &self.read]) {
+            let Some(token) = token else { continue };
+            let length = token.len();
+            ensure!(self.has_token(), "{name} protects nothing without TASKS_TOKEN; set that too");
+            ensure!(public.is_none() || length >= 8, "{name} has {length} characters: at least 8");
+            ensure!(seen.insert(token), "{name} equals another token; give each its own value");
+        }
+        Ok(())
     }
 
     /// Checks a header `Authorization: Bearer TOKEN`.
-    pub(crate) fn check(&self, header: Option<&str>) -> Result<(), &'static str> {
-        let Some(token) = &self.0 else { return Ok(()) };
+    pub(crate) fn check(&self, header: Option<&str>, right: Right) -> Result<(), Denial> {
+        if !self.has_token() {
+            return Ok(());
+        }
         let given = header.and_then(|header| header.strip_prefix("Bearer "));
-        let given = given.ok_or(
+        let given = given.ok_or(Denial::Unauthenticated(
             "this master requires the header `Authorization: Bearer TOKEN`; `ensemble` takes the \
              token from TASKS_TOKEN, and containers keep it in /secrets/token",
-        )?;
+        ))?;
         // Compares in constant time, so that timing does not reveal how much of a guess is correct.
-        match given.as_bytes().ct_eq(token.as_bytes()).into() {
-            true => Ok(()),
-            false => Err("this is not the token of this master: see TASKS_TOKEN"),
+        let [submits, works, reads] = [&self.submit, &self.worker, &self.read]
+            .map(|it| it.as_ref().is_some_and(|it| given.as_bytes().ct_eq(it.as_bytes()).into()));
+        let (is_allowed, reason) = match right {
+            Right::Read => (submits || reads, "the token of workers allows no other request"),
+            Right::Submit => (submits, "this token allows no changes; use TASKS_TOKEN"),
+            Right::Work => (
+                works || (submits && self.worker.is_none()),
+                "this is not the token for workers: see TASKS_WORKER_TOKEN",
+            ),
+        };
+        match (is_allowed, submits || works || reads) {
+            (true, _) => Ok(()),
+            (false, true) => Err(Denial::Forbidden(reason)),
+            (false, false) => Err(Denial::Unauthenticated(
+                "this is not the token of this master: see TASKS_TOKEN",
+            )),
         }
     }
 
     /// Whether there is a token.
     pub(crate) fn has_token(&self) -> bool {
-        self.0.is_some()
+        self.submit.is_some()
     }
 }
 
@@ -142,17 +190,31 @@ mod tests {
     #[test]
     fn token_is_always_checked_and_is_required_beyond_loopback() {
         let access = |token: Option<&str>, address: &str| {
-            Access::new(token.map(str::to_owned), &[address.parse().unwrap()])
+            let access = Access { submit: token.map(str::to_owned), ..Access::default() };
+            access.validate(&[address.parse().unwrap()]).map(|()| access)
         };
         assert!(access(None, "10.0.0.1:1").is_err());
         assert!(access(Some("short"), "10.0.0.1:1").is_err());
-        assert!(access(None, "127.0.0.1:1").unwrap().check(None).is_ok());
+        assert!(access(None, "127.0.0.1:1").unwrap().check(None, Right::Submit).is_ok());
         for address in ["10.0.0.1:1", "[::1]:1"] {
             let access = access(Some("12345678"), address).unwrap();
-            assert!(access.check(Some("Bearer 12345678")).is_ok());
+            assert!(access.check(Some("Bearer 12345678"), Right::Work).is_ok());
             for wrong in [None, Some("12345678"), Some("Bearer 12345679"), Some("Bearer 1")] {
-                assert!(access.check(wrong).is_err(), "{wrong:?}");
+                assert!(access.check(wrong, Right::Read).is_err(), "{wrong:?}");
             }
+        }
+    }
+
+    #[test]
+    fn each_token_has_only_its_own_rights() {
+        let [submit, worker, read] = ["s", "w", "r"].map(|it| Some(it.to_owned()));
+        assert!(Access { read: read.clone(), ..Access::default() }.validate(&[]).is_err());
+        let access = Access { submit, worker, read };
+        for (token, expected) in
+            [("s", [true, true, false]), ("w", [false, false, true]), ("r", [true, false, false])]
+        {
+            let allows = |right| access.check(Some(&format!("Bearer {token}")), right).is_ok();
+            assert_eq!([Right::Read, Right::Submit, Right::Work].map(allows), expected, "{token}");
         }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::client::channel::{Channel, Connector};
-use chassis::client::{AnyNode, CallError, request};
+use chassis::client::{AnyNode, CallError, request, within};
 use chassis::server::status::Parsed;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
@@ -18,11 +18,13 @@ use tokio_stream::StreamExt as _;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::schedule::Schedule;
+use crate::schedule::{Run, Schedule};
 use crate::task::{Chunk, Details, Event, Filter, SPEC_LIMIT, Spec, Task, Worker};
 
 /// The maximum size of a message: a page of large tasks.
 const MESSAGE_LIMIT: usize = 64 * SPEC_LIMIT;
+/// How long one of several masters may take, so that a frozen one leaves time for the others.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A client of the masters. Clones share the connection.
 ///
@@ -31,6 +33,8 @@ const MESSAGE_LIMIT: usize = 64 * SPEC_LIMIT;
 pub struct Client {
     masters: AnyNode,
     token: Option<Arc<str>>,
+    /// The time limit for a request to one master.
+    attempt_timeout: Duration,
 }
 
 /// Adds the token to a request.
@@ -70,12 +74,19 @@ impl Client {
     ) -> anyhow::Result<Self> {
         authorized(Request::new(()), token)?;
         let masters = AnyNode::new(connector, addresses, deadline)?;
-        Ok(Self { masters, token: token.map(Into::into) })
+        let attempt_timeout =
+            if addresses.len() > 1 { ATTEMPT_TIMEOUT.min(deadline / 2) } else { Duration::MAX };
+        Ok(Self { masters, token: token.map(Into::into), attempt_timeout })
     }
 
     /// The same client with another deadline.
     pub(crate) fn with_deadline(&self, deadline: Duration) -> Self {
-        Self { masters: self.masters.with_deadline(deadline), token: self.token.clone() }
+        Self { masters: self.masters.with_deadline(deadline), ..self.clone() }
+    }
+
+    /// The same client for a call that takes as long as there are tasks to change.
+    fn for_long_call(&self) -> Self {
+        Self { attempt_timeout: Duration::MAX, ..self.clone() }
     }
 
     async fn call<M: Clone + Sync, A, F>(
@@ -90,7 +101,7 @@ impl Client {
         let call = self.masters.call(|channel, timeout| {
             let request = authorized(request(message.clone(), timeout), self.token.as_deref());
             let client = TaskServiceClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
-            send(client, request.expect("the token was checked"))
+            within(self.attempt_timeout, send(client, request.expect("the token was checked")))
         });
         call.await.map_err(compat::explain)
     }
@@ -138,14 +149,14 @@ impl Client {
 
     /// Cancels tasks. Returns their number.
     pub async fn cancel(&self, filter: Filter) -> Result<u64, CallError> {
-        let filter = Some(wire::write_filter(filter));
-        Ok(call!(self.cancel(pb::CancelRequest { filter }))?.count)
+        let (client, filter) = (self.for_long_call(), Some(wire::write_filter(filter)));
+        Ok(call!(client.cancel(pb::CancelRequest { filter }))?.count)
     }
 
     /// Requeues finished tasks. Returns their number.
     pub async fn retry(&self, filter: Filter) -> Result<u64, CallError> {
-        let filter = Some(wire::write_filter(filter));
-        Ok(call!(self.retry(pb::RetryRequest { filter }))?.count)
+        let (client, filter) = (self.for_long_call(), Some(wire::write_filter(filter)));
+        Ok(call!(client.retry(pb::RetryRequest { filter }))?.count)
     }
 
     /// Returns the workers, sorted by name.
@@ -166,11 +177,33 @@ impl Client {
         read(schedules.into_iter().map(wire::read_schedule).collect())
     }
 
-    /// Adds a schedule, or replaces the one of the same name. Returns it with `next_at`.
+    /// Adds a schedule, or replaces the one of the same name. Returns it with `next_at`. One that
+    /// is paused stays so.
     pub async fn put_schedule(&self, schedule: Schedule) -> Result<Schedule, CallError> {
         let schedule = Some(wire::write_schedule(schedule));
-        let put = call!(self.put_schedule(pb::PutScheduleRequest { schedule }))?.schedule;
+        let put = call!(self.put_schedule(pb::PutScheduleRequest { schedule, keep_paused: true }))?
+            .schedule;
         read(wire::required("schedule", put).and_then(wire::read_schedule))
+    }
+
+    /// Pauses or resumes a schedule.
+    pub async fn pause_schedule(&self, name: &str, resume: bool) -> Result<Schedule, CallError> {
+        let message = pb::PauseScheduleRequest { name: name.to_owned(), resume };
+        let schedule = call!(self.pause_schedule(message))?.schedule;
+        read(wire::required("schedule", schedule).and_then(wire::read_schedule))
+    }
+
+    /// Starts a run of a schedule now. Returns the id of its first task.
+    pub async fn run_schedule(&self, name: &str) -> Result<i64, CallError> {
+        let message = pb::RunScheduleRequest { name: name.to_owned(), key: chassis::secret() };
+        Ok(call!(self.run_schedule(message))?.task)
+    }
+
+    /// Returns up to `limit` runs of a schedule, the newest first.
+    pub async fn runs(&self, name: &str, limit: u32) -> Result<Vec<Run>, CallError> {
+        let runs =
+            call!(self.list_runs(pb::ListRunsRequest { name: name.to_owned(), limit }))?.runs;
+        read(runs.into_iter().map(wire::read_run).collect())
     }
 
     /// Removes a schedule. Its tasks stay.
@@ -202,12 +235,13 @@ impl OutputStream {
             let events = match &mut self.events {
                 Some(events) => events,
                 None => {
-                    let Client { masters, token } = &self.client;
+                    let Client { masters, token, attempt_timeout } = &self.client;
                     let call = masters.call(|channel, _| {
                         let request = authorized(Request::new(self.request), token.as_deref());
                         let mut client = TaskServiceClient::new(channel);
                         client = client.max_decoding_message_size(MESSAGE_LIMIT);
-                        async move { client.follow(request.expect("the token was checked")).await }
+                        let request = request.expect("the token was checked");
+                        within(*attempt_timeout, async move { client.follow(request).await })
                     });
                     self.received_chunks = 0;
                     self.events.insert(call.await?)

@@ -1,11 +1,13 @@
 //! The commands `ensemble tasks …`. The terminal, the shell and the console share them.
 
+mod crontab;
 mod options;
 mod run;
+mod schedule_file;
 mod schedules;
 mod tables;
 
-use clap::{Parser, Subcommand};
+use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;
 
@@ -13,7 +15,6 @@ use self::options::{FilterOptions, SpecOptions};
 use crate::PANEL;
 use crate::access::TokenSource;
 use crate::client::Client;
-use crate::schedule::Overlap;
 use crate::task::State;
 
 /// The commands of the job runner.
@@ -62,13 +63,13 @@ enum Tasks {
         #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
         attempt: u32,
     },
-    /// Cancel queued and running tasks
+    /// Cancel queued and running tasks, and lost ones whose worker may return
     Cancel(FilterOptions),
-    /// Run failed and cancelled tasks again
+    /// Run failed, cancelled and lost tasks again
     Retry(FilterOptions),
     /// Create tasks at the times of a cron expression
     #[command(subcommand)]
-    Schedule(Schedule),
+    Schedule(schedules::Command),
     /// List the workers
     Workers,
     /// Stop assigning tasks to a worker
@@ -82,47 +83,12 @@ enum Tasks {
     Check(Check),
 }
 
-#[derive(Debug, Subcommand)]
-enum Schedule {
-    /// Add a schedule, or replace the one of the same name
-    Add {
-        /// The name of the schedule
-        name: String,
-        /// When: minute, hour, day, month and weekday, such as `0 3 * * MON-FRI`
-        cron: String,
-        /// The time zone, such as Europe/Berlin [default: UTC]
-        #[arg(long, value_name = "ZONE", default_value = "", hide_default_value = true)]
-        time_zone: String,
-        /// The policy if the previous task has not finished
-        #[arg(long, value_enum, default_value_t = Overlap::Skip)]
-        overlap: Overlap,
-        #[command(flatten)]
-        spec: Box<SpecOptions>,
-    },
-    /// List the schedules with their next times
-    List,
-    /// Remove a schedule; its tasks stay
-    Remove {
-        /// The name of the schedule
-        name: String,
-    },
-    /// Stop creating tasks
-    Pause {
-        /// The name of the schedule
-        name: String,
-    },
-    /// Resume creating tasks
-    Resume {
-        /// The name of the schedule
-        name: String,
-    },
-}
-
 impl Run for Tasks {
     const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
 
     fn usage(&self) -> Usage {
-        let value = matches!(self, Self::Run(_) | Self::Submit(_) | Self::Output { .. });
+        let value = matches!(self, Self::Run(_) | Self::Submit(_) | Self::Output { .. })
+            || matches!(self, Self::Schedule(command) if command.has_value());
         Usage { value, ..Usage::REQUEST }
     }
 
@@ -156,7 +122,7 @@ impl Run for Tasks {
                     // Fails quickly if no master is reachable.
                     client.show(id).await?;
                 }
-                run::print(&client, id, attempt, follow, session).await?;
+                run::print(&client, id, attempt, follow, session, &mut false).await?;
             }
             Self::Cancel(filter) => {
                 let count = client.cancel(filter.read()?).await?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::platform::OpenOptionsExt as _;
+use chassis::platform::{OpenOptionsExt as _, set_file_mode};
 use sqlx::any::{AnyConnectOptions, AnyPoolOptions, install_default_drivers};
 use sqlx::{AnyConnection, AnyPool, AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
 
@@ -13,8 +13,9 @@ use sqlx::{AnyConnection, AnyPool, AssertSqlSafe, ConnectOptions as _, Connectio
 /// the databases. `{json_each}` defines in PostgreSQL a function that SQLite has built in: a
 /// statement for many rows gets them as JSON.
 ///
-/// `state` is 0 (queued, but not yet due or waiting for other tasks), 1 (queued and ready),
-/// 2 (running), 3 (succeeded), 4 (failed) or 5 (cancelled). A statement must contain the state as a
+/// A queued task has the `state` 0 while it waits for its time or for other tasks, -2 for its turn
+/// in its schedule, -1 for its concurrency limit, and 1 for a worker. Then it is 2 (running),
+/// 3 (succeeded), 4 (failed), 5 (cancelled) or 6 (lost). A statement must contain the state as a
 /// literal, or it cannot use the partial indexes. Times are milliseconds since 1970, and 0 or an
 /// empty text means that there is none.
 const MIGRATIONS: &[&str] = &[
@@ -107,6 +108,65 @@ ALTER TABLE tasks ADD COLUMN attempts_before_retry BIGINT NOT NULL DEFAULT 0;
 CREATE TABLE drains (worker TEXT PRIMARY KEY);
 INSERT INTO drains SELECT DISTINCT name FROM workers WHERE is_draining = 1;
 ",
+    // A master of the last version would end leases too early. It fails without `heartbeats`.
+    "
+ALTER TABLE workers RENAME COLUMN heartbeats TO renewals;
+ALTER TABLE workers ADD COLUMN lease_ms BIGINT NOT NULL DEFAULT 0;
+UPDATE tasks SET pending = pending - 1
+    WHERE state = 0 AND id IN (SELECT task FROM awaits WHERE any_end = 1);
+DELETE FROM awaits WHERE any_end = 1;
+ALTER TABLE awaits DROP COLUMN any_end;
+ALTER TABLE tasks ADD COLUMN at_most_once BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE tasks ADD COLUMN concurrency_key TEXT NOT NULL DEFAULT '';
+ALTER TABLE tasks ADD COLUMN concurrency BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE tasks ADD COLUMN run BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE tasks ADD COLUMN planned_at BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE tasks ADD COLUMN step TEXT NOT NULL DEFAULT '';
+ALTER TABLE tasks ADD COLUMN steps_left BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE tasks ADD COLUMN is_kept BIGINT NOT NULL DEFAULT 0;
+DROP INDEX waiting_tasks;
+DROP INDEX finished_tasks;
+CREATE INDEX waiting_tasks ON tasks (state) WHERE state < 1;
+CREATE INDEX due_tasks ON tasks (run_at) WHERE state = 0 AND pending = 0;
+CREATE INDEX limited_tasks ON tasks (concurrency_key, priority DESC, id) WHERE state = -1;
+CREATE INDEX admitted_tasks ON tasks (concurrency_key)
+    WHERE concurrency_key <> '' AND state > 0 AND state < 3;
+CREATE INDEX unfinished_runs ON tasks (schedule, id, state) WHERE schedule <> '' AND state < 3;
+CREATE INDEX lost_tasks ON tasks (id) WHERE state = 6;
+CREATE INDEX finished_tasks ON tasks (finished_at) WHERE state > 2 AND is_kept = 0;
+CREATE INDEX kept_tasks ON tasks (schedule) WHERE is_kept = 1;
+ALTER TABLE schedules ADD COLUMN runs BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN checked_at BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN rewound_from BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN late_at BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN is_late BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN is_failing BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN succeeded_at BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN duration_ms BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN failures BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE schedules ADD COLUMN skips BIGINT NOT NULL DEFAULT 0;
+CREATE INDEX due_schedules ON schedules (next_at);
+CREATE INDEX checked_schedules ON schedules (checked_at);
+CREATE INDEX late_schedules ON schedules (late_at) WHERE late_at > 0;
+CREATE TABLE runs (
+    schedule TEXT NOT NULL,
+    number BIGINT NOT NULL,
+    planned_at BIGINT NOT NULL,
+    state BIGINT NOT NULL,
+    task BIGINT NOT NULL,
+    reason TEXT NOT NULL,
+    duration_ms BIGINT NOT NULL,
+    PRIMARY KEY (schedule, number)
+);
+CREATE TABLE notifications (
+    id {id},
+    schedule TEXT NOT NULL,
+    body TEXT NOT NULL,
+    attempts BIGINT NOT NULL,
+    next_at BIGINT NOT NULL
+);
+CREATE INDEX notifications_of_schedules ON notifications (schedule, id);
+",
 ];
 
 const JSON_EACH: &str = "
@@ -129,6 +189,9 @@ pub(crate) struct Database {
     pub(crate) reader: AnyPool,
     /// Whether other masters may use it too.
     pub(crate) is_shared: bool,
+    /// How long a transaction on a shared database may wait for its master. One that is frozen
+    /// would otherwise keep its locks, and so the other masters from renewing leases.
+    pub(crate) idle_timeout: Duration,
     /// Locks other masters out of an SQLite database.
     _lock: Option<File>,
 }
@@ -156,7 +219,8 @@ impl Database {
         let options = options.disable_statement_logging();
         let reader = AnyPoolOptions::new().max_connections(READERS).test_before_acquire(false);
         let reader = reader.acquire_timeout(CONNECT_TIMEOUT).connect_lazy_with(options.clone());
-        let database = Self { options, reader, is_shared, _lock: lock };
+        let database =
+            Self { options, reader, is_shared, idle_timeout: Duration::ZERO, _lock: lock };
         let started = Instant::now();
         let mut connection = loop {
             match database.connect().await {
@@ -175,7 +239,15 @@ impl Database {
     pub(crate) async fn connect(&self) -> sqlx::Result<AnyConnection> {
         let connecting = async {
             let mut connection = AnyConnection::connect_with(&self.options).await?;
-            if !self.is_shared {
+            if self.is_shared {
+                let ms = self.idle_timeout.as_millis();
+                // A plan that was made for small tables would be kept while they grow.
+                let settings = format!(
+                    "SET idle_in_transaction_session_timeout = {ms}; SET enable_seqscan = off;
+                     SET jit = off;"
+                );
+                sqlx::raw_sql(AssertSqlSafe(settings)).execute(&mut connection).await?;
+            } else {
                 // Without fullfsync, macOS leaves a transaction in the cache of the disk.
                 let durable =
                     "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON;";
@@ -201,6 +273,12 @@ async fn lock_file(path: &Path) -> anyhow::Result<File> {
     };
     if !path.exists() {
         open(path)?;
+    }
+    for suffix in ["", "-wal", "-shm"] {
+        let mut name = path.as_os_str().to_owned();
+        name.push(suffix);
+        // An older version has let everybody read them. The file may be missing or not our own.
+        let _ = File::open(name).and_then(|file| set_file_mode(&file, 0o600));
     }
     let path = path.with_added_extension("lock");
     let lock = open(&path)?;

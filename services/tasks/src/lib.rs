@@ -7,15 +7,16 @@
 //! | `queue.rs` | every change of the database, as functions of a transaction |
 //! | `master.rs` | commits many requests in one transaction (group commit), and assigns tasks |
 //! | `worker.rs` | runs commands, and resends its reports until a master acknowledges them |
+//! | `shims.rs`, `notifier.rs` | runs a command under a shim; delivers notifications |
 //! | `service.rs`, `rest.rs`, `access.rs` | the interfaces of a master, and access control |
 //! | `client.rs` | the typed client, and a worker's connection |
 //! | `network.rs` | applies injected network faults to calls and streams |
 //! | `role.rs` | the processes `task-master` and `task-worker`, and their settings |
 //! | `commands.rs`, `checks.rs` | `ensemble tasks …`, and the guarantees |
-//! | `workload.rs` | the fault test `ensemble test tasks` |
+//! | `workload.rs`, `simulation.rs` | `ensemble test tasks`, and `ensemble simulate tasks` |
 //!
-//! A worker holds its tasks under a lease (Gray and Cheriton, *Leases*, 1989). A command runs under
-//! a shim, which kills it and all of its descendants when the worker dies, freezes or loses its
+//! A worker holds its tasks under a lease: see the crate `tasks-protocol`. A command runs under a
+//! shim, which kills it and all of its descendants when the worker dies, freezes or loses its
 //! lease: see [`chassis::platform::shim`]. So a task may run again without running twice at the
 //! same time.
 
@@ -26,11 +27,14 @@ mod commands;
 mod database;
 mod master;
 mod network;
+mod notifier;
 mod queue;
 mod rest;
 mod role;
 pub mod schedule;
 mod service;
+mod shims;
+mod simulation;
 pub mod task;
 mod worker;
 mod workload;
@@ -40,13 +44,22 @@ use command::Panel;
 pub use self::access::warnings;
 pub use self::commands::COMMANDS;
 pub use self::role::{MASTER, ROLES, WORKER};
+pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
 
 /// The page in the console.
 pub static PANEL: Panel = Panel {
     system: "tasks",
     title: "Tasks",
-    about: "Runs commands on workers, and loses none. Click a task for its output.",
-    scripts: &[("tasks.js", include_str!("../panel/tasks.js"))],
+    about: "Runs commands on workers, and loses none. Click a task for its attempts and output.",
+    scripts: &[
+        ("tasks.js", include_str!("../panel/tasks.js")),
+        ("requests.js", include_str!("../panel/requests.js")),
+        ("timeline.js", include_str!("../panel/timeline.js")),
+        ("table.js", include_str!("../panel/table.js")),
+        ("details.js", include_str!("../panel/details.js")),
+        ("schedules.js", include_str!("../panel/schedules.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+    ],
     checks: checks::all,
 };

@@ -5,10 +5,12 @@
 //! reconnect. Requests that arrive while a transaction is being written share the next one (group
 //! commit), so that a busy master writes large transactions and an idle one responds at once.
 
+mod clock;
 mod dispatch;
-mod leases;
+mod metrics;
 mod output;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -16,18 +18,21 @@ use std::time::Duration;
 
 use serde::Serialize;
 use sqlx::{AnyConnection, Connection as _};
+use tasks_protocol::FailureDetector;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tracing::{info, warn};
 
+use self::clock::Clock;
 use self::dispatch::{Assignments, Session, Sessions, WorkerView};
-use self::leases::Leases;
+pub(crate) use self::metrics::Metrics;
 use self::output::Subscribers;
 use crate::database::Database;
 use crate::queue::{
-    Counts, Effect, Error, Heartbeat, NewTask, Reader, Reconciliation, Result, Transaction,
+    Counts, Effect, Error, FinishedTask, Heartbeat, NewTask, Reader, Reconciliation, Result,
+    Transaction,
 };
-use crate::task::{AttemptId, Spec, now_ms};
+use crate::task::{AttemptId, Spec, State, now_ms};
 
 /// The capacity of the queue of requests. Senders wait when it is full.
 const QUEUE_LIMIT: usize = 4_096;
@@ -38,8 +43,13 @@ const BATCH_LIMIT: usize = 512;
 const SPLIT_LIMIT: usize = 16;
 /// The interval for polling due tasks, and the changes of other masters.
 const TICK: Duration = Duration::from_millis(200);
-/// The interval for checking leases and counting tasks, in ticks.
-const SLOW_TICK: u64 = 5;
+/// The interval for checking leases, deadlines and the clock.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A transaction that has taken this long leaves its other requests to the next one.
+const BUDGET: Duration = Duration::from_millis(500);
+/// After an outage, workers have this long to report before schedules run. A task that has ended
+/// meanwhile would otherwise cause a skip.
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
 /// A request fails if the database has not responded after this time.
 const DEADLINE: Duration = Duration::from_secs(10);
 
@@ -60,7 +70,7 @@ pub(crate) enum WorkerMessage {
 pub(crate) type Outbox = mpsc::Sender<WorkerMessage>;
 
 type BoxFuture<'t, T> = Pin<Box<dyn Future<Output = T> + Send + 't>>;
-/// A change of the database. It is applied again if its transaction fails.
+/// A change of the database. It is applied again if its transaction has certainly failed.
 pub(crate) type Change<I, T> =
     for<'t, 'c> fn(&'t mut Transaction<'c>, &'t I) -> BoxFuture<'t, Result<T>>;
 
@@ -138,6 +148,17 @@ struct Shared {
     lease: Duration,
 }
 
+/// The settings of a master.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Config {
+    /// How long workers keep running tasks without a master.
+    pub(crate) lease: Duration,
+    /// How long finished tasks are kept.
+    pub(crate) retention: Duration,
+    /// Whether notifications are stored.
+    pub(crate) notifies: bool,
+}
+
 /// The results of a committed transaction.
 struct Committed {
     sessions: Sessions,
@@ -145,6 +166,8 @@ struct Committed {
     effects: Vec<Effect>,
     /// The id of each [`Job::Submit`], in order.
     ids: Vec<i64>,
+    /// The changes from this position of the batch on are left to the next transaction.
+    postponed: usize,
 }
 
 /// The async task that writes for a [`Master`].
@@ -154,35 +177,48 @@ pub(crate) struct Writer {
     shared: Arc<Shared>,
     jobs: mpsc::Receiver<Job>,
     sessions: Sessions,
-    leases: Leases,
-    /// How long finished tasks are kept.
-    retention: Duration,
+    detector: FailureDetector<String>,
+    /// The start of the detector's clock.
+    started: Instant,
+    clock: Clock,
+    config: Config,
+    next_check: Instant,
+    has_workers: bool,
+    /// Whether periodic work is left.
+    has_backlog: bool,
+    /// Whether the last transaction has reached its commit.
+    is_committing: bool,
 }
 
 impl Master {
-    /// Creates a master and its writer. `lease` is how long workers keep running tasks without a
-    /// master.
-    pub(crate) fn new(database: Database, lease: Duration, retention: Duration) -> (Self, Writer) {
+    /// Creates a master and its writer.
+    pub(crate) fn new(mut database: Database, config: Config) -> (Self, Writer) {
+        database.idle_timeout = (config.lease / 5).clamp(CHECK_INTERVAL, 3 * CHECK_INTERVAL);
         let (sender, jobs) = mpsc::channel(QUEUE_LIMIT);
         let shared = Arc::new(Shared {
             jobs: sender,
-            reader: Reader(database.reader.clone()),
+            reader: Reader::new(database.reader.clone()),
             subscribers: Subscribers::default(),
             view: Mutex::default(),
             ready: watch::Sender::new(true),
             is_shared: database.is_shared,
-            lease,
+            lease: config.lease,
         });
-        let (sessions, leases) = (Sessions::default(), Leases::new(lease, Instant::now()));
-        let connection = None;
+        let started = Instant::now();
         let writer = Writer {
             database,
-            connection,
+            connection: None,
             shared: shared.clone(),
             jobs,
-            sessions,
-            leases,
-            retention,
+            sessions: Sessions::default(),
+            detector: FailureDetector::default(),
+            started,
+            clock: Clock::new(started, now_ms()),
+            config,
+            next_check: started,
+            has_workers: false,
+            has_backlog: false,
+            is_committing: false,
         };
         (Self(shared), writer)
     }
@@ -231,11 +267,17 @@ impl Master {
             self.0.jobs.send(job).await.ok()?;
             outcome.await.ok()
         };
-        match tokio::time::timeout(DEADLINE, call).await {
+        match timeout(DEADLINE, call).await {
             Ok(Some(outcome)) => outcome,
             Ok(None) => Err(Error::Database("this master is shutting down".into())),
             Err(_) => Err(Error::Database(format!("no response within {DEADLINE:?}"))),
         }
+    }
+
+    /// Renews the lease of a worker: see [`Transaction::renew`].
+    pub(crate) async fn renew(&self, heartbeat: Heartbeat) -> Result<Option<Reconciliation>> {
+        self.change((heartbeat, self.lease()), |txn, (it, lease)| Box::pin(txn.renew(it, *lease)))
+            .await
     }
 
     /// Starts assigning tasks to a connected worker. `connection` identifies the connection.
@@ -256,16 +298,13 @@ impl Writer {
     pub(crate) async fn run(mut self) -> Infallible {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut count = 0_u64;
         let mut batch = Vec::new();
         loop {
             tokio::select! {
                 // The tick goes first, because jobs may arrive continuously.
                 biased;
-                _ = ticks.tick() => {
-                    count += 1;
-                    self.tick(count.is_multiple_of(SLOW_TICK)).await;
-                }
+                _ = ticks.tick() => self.tick().await,
+                () = std::future::ready(()), if !batch.is_empty() => (),
                 Some(job) = self.jobs.recv() => batch.push(job),
             }
             let limit = (self.jobs.len() / 2).clamp(SPLIT_LIMIT, BATCH_LIMIT);
@@ -275,35 +314,46 @@ impl Writer {
                 batch.push(job);
             }
             self.commit(&mut batch).await;
+            if self.has_backlog {
+                ticks.reset_immediately();
+            }
         }
     }
 
-    /// Commits all jobs together. If that fails, commits them one by one.
+    /// Commits jobs together, and leaves in the batch those that must wait. If that fails before
+    /// the commit, it commits them one by one, because a single job may be the cause.
     async fn commit(&mut self, batch: &mut Vec<Job>) {
+        batch.retain(|job| {
+            match job {
+                Job::Submit(..) | Job::Change(_) => return true,
+                Job::Attach(session, worker) => self.sessions.attach(session, worker),
+                Job::Detach(session, connection) => self.sessions.detach(session, *connection),
+            }
+            false
+        });
         if batch.is_empty() {
             return;
         }
-        let mut failure = self.try_commit(batch).await.err();
-        // A single job may have caused the failure of the batch.
-        let mut skip_retry = batch.len() == 1;
+        let Err(mut failure) = self.try_commit(batch).await else {
+            return self.set_database_error(None);
+        };
+        // A commit without a response may have succeeded, so its jobs must not be repeated.
+        let mut may_repeat = batch.len() > 1 && !self.is_committing;
         for job in std::mem::take(batch) {
             let mut single = vec![job];
-            if !skip_retry && let Err(error) = self.try_commit(&mut single).await {
+            if may_repeat && let Err(error) = self.try_commit(&mut single).await {
                 // Without a connection, the remaining jobs would only time out too.
-                skip_retry = self.connection.is_none() && self.connect().await.is_err();
-                failure = Some(error);
+                may_repeat = self.connection.is_some() || self.connect().await.is_ok();
+                failure = error;
             }
-            let error = failure.as_ref().expect("the first attempt failed");
-            for job in single {
-                match job {
-                    // The callers may have timed out.
-                    Job::Submit(_, caller) => _ = caller.send(Err(error.clone())),
-                    Job::Change(work) => work.respond(Err(error.clone())),
-                    Job::Attach(..) | Job::Detach(..) => (),
-                }
+            match single.pop() {
+                // The callers may have timed out.
+                Some(Job::Submit(_, caller)) => _ = caller.send(Err(failure.clone())),
+                Some(Job::Change(work)) => work.respond(Err(failure.clone())),
+                Some(Job::Attach(..) | Job::Detach(..)) | None => (),
             }
         }
-        self.set_database_error(failure);
+        self.set_database_error(Some(failure));
     }
 
     async fn connect(&mut self) -> Result<&mut AnyConnection> {
@@ -313,29 +363,33 @@ impl Writer {
         Ok(self.connection.as_mut().expect("it has just been made"))
     }
 
-    /// Writes one transaction and empties the batch. If that fails, the batch remains.
+    /// Writes one transaction, and removes its jobs from the batch. If that fails, they remain.
     async fn try_commit(&mut self, batch: &mut Vec<Job>) -> Result<()> {
-        let writing = tokio::time::timeout(DEADLINE, self.write(batch)).await;
+        let writing = timeout(DEADLINE, self.write(batch)).await;
         let timed_out = || Err(Error::Database(format!("no response within {DEADLINE:?}")));
         let written = writing.unwrap_or_else(|_| timed_out());
-        let Committed { sessions, assignments, effects, ids } = match written {
+        let Committed { sessions, assignments, effects, ids, postponed } = match written {
             Ok(written) => written,
-            Err(error) => {
+            Err(mut error) => {
                 // The connection may be broken, or in the middle of a transaction. It closes after
                 // the next one has opened: on a full disk, SQLite cannot open a database that is
                 // closed.
                 self.connection = self.database.connect().await.ok();
+                if let (Error::Database(reason), true) = (&mut error, self.is_committing) {
+                    reason.push_str("; the change may have been made");
+                }
                 return Err(error);
             }
         };
         self.sessions = sessions;
         let mut ids = ids.into_iter();
-        for job in batch.drain(..) {
+        for (position, job) in std::mem::take(batch).into_iter().enumerate() {
             match job {
                 // The callers may have timed out.
                 Job::Submit(_, caller) => {
                     _ = caller.send(Ok(ids.next().expect("one for each task")));
                 }
+                Job::Change(_) if postponed <= position => batch.push(job),
                 Job::Change(work) => work.respond(Ok(())),
                 Job::Attach(..) | Job::Detach(..) => (),
             }
@@ -348,29 +402,37 @@ impl Writer {
     async fn write(&mut self, batch: &mut [Job]) -> Result<Committed> {
         // Changed only if the transaction succeeds.
         let mut sessions = self.sessions.clone();
-        let is_shared = self.database.is_shared;
+        let (is_shared, started) = (self.database.is_shared, Instant::now());
         let begin = if is_shared { "BEGIN" } else { "BEGIN IMMEDIATE" };
-        let mut connection = self.connect().await?.begin_with(begin).await?;
-        let mut txn = Transaction::new(&mut connection, is_shared);
+        self.is_committing = false;
+        self.connect().await?;
+        let connection = self.connection.as_mut().expect("it has just been made");
+        let mut connection = connection.begin_with(begin).await?;
+        let mut txn = Transaction::new(&mut connection, is_shared, self.clock.time(Instant::now()));
+        (txn.notifies, txn.budget_end) = (self.config.notifies, Some(started.into_std() + BUDGET));
         let plain = batch.iter().filter_map(|job| match job {
             Job::Submit(task, _) => Some(&**task),
             Job::Change(_) | Job::Attach(..) | Job::Detach(..) => None,
         });
         let plain = plain.collect::<Vec<_>>();
         let ids = if plain.is_empty() { Vec::new() } else { txn.insert(&plain).await? };
+        let mut postponed = 0;
         for job in batch {
-            match job {
-                Job::Submit(..) => (),
-                Job::Change(work) => work.apply(&mut txn).await?,
-                Job::Attach(session, worker) => sessions.attach(session, worker),
-                Job::Detach(session, connection) => sessions.detach(session, *connection),
+            postponed += 1;
+            if let Job::Change(work) = job {
+                work.apply(&mut txn).await?;
+                if txn.is_over_budget() {
+                    break;
+                }
             }
         }
+        txn.settle().await?;
         sessions.update(&txn.effects);
         let assignments = sessions.dispatch(&mut txn).await?;
         let effects = std::mem::take(&mut txn.effects);
+        self.is_committing = true;
         connection.commit().await?;
-        Ok(Committed { sessions, assignments, effects, ids })
+        Ok(Committed { sessions, assignments, effects, ids, postponed })
     }
 
     fn apply_effects(&mut self, effects: Vec<Effect>) {
@@ -378,9 +440,13 @@ impl Writer {
         for effect in effects {
             match effect {
                 Effect::TaskChanged(task) => self.shared.subscribers.notify(task),
-                Effect::LeaseRenewed { session, .. } => self.leases.renew(&session, Instant::now()),
+                Effect::LeaseRenewed { session, .. } => {
+                    self.detector.on_heartbeat(&session, self.started.elapsed());
+                }
                 Effect::SlotFreed { .. } => ended += 1,
                 Effect::Stop(session, attempt_id) => self.sessions.stop(&session, attempt_id),
+                Effect::Finished(task) => log_end(&task),
+                Effect::Backlog => self.has_backlog = true,
                 Effect::Drain(..) | Effect::SessionEnded(_) | Effect::Ready => (),
             }
         }
@@ -388,34 +454,61 @@ impl Writer {
     }
 
     /// Starts due tasks, runs schedules, deletes old tasks, and expires leases.
-    async fn tick(&mut self, is_slow: bool) {
-        let mut work = vec![job((), |txn, ()| {
-            Box::pin(async move {
-                txn.start_due().await?;
-                txn.run_schedules().await
-            })
-        })];
-        let ended_before = now_ms() - self.retention.as_millis() as i64;
-        work.push(job(ended_before, |txn, time| {
-            Box::pin(async move { txn.delete_old(*time).await.map(drop) })
+    async fn tick(&mut self) {
+        let is_check_due = self.next_check <= Instant::now();
+        let mut work = if is_check_due { self.check_leases().await } else { Vec::new() };
+        work.push(job((), |txn, ()| {
+            txn.check_due();
+            Box::pin(async { Ok(()) })
         }));
+        let has_backlog = std::mem::take(&mut self.has_backlog);
+        if let Some((awake_since, time)) = self.clock.awake_since(Instant::now())
+            && (RECONNECT_TIME <= time || !self.has_workers)
+        {
+            work.push(job(awake_since, |txn, since| Box::pin(txn.run_schedules(*since))));
+            if is_check_due || has_backlog {
+                work.push(job(self.config.retention.as_millis() as i64, |txn, retention_ms| {
+                    Box::pin(async move {
+                        txn.rewind_schedules().await?;
+                        txn.report_late_schedules().await?;
+                        txn.delete_old(txn.now - retention_ms).await.map(drop)
+                    })
+                }));
+            }
+        }
         if self.database.is_shared {
             // Another master may have added tasks.
             self.sessions.update(&[Effect::Ready]);
         }
-        if is_slow {
-            let heartbeats = self.shared.reader.heartbeats().await;
-            for (session, heartbeats) in self.leases.expired(heartbeats.ok(), Instant::now()) {
-                info!(session, "the lease of a worker has expired");
-                work.push(job((session, heartbeats), |txn, (session, heartbeats)| {
-                    Box::pin(txn.expire(session, *heartbeats))
-                }));
-            }
-            let counts = self.shared.reader.counts().await.unwrap_or_default();
-            let mut view = self.shared.view.lock().expect("no holder panics");
-            (view.queue, view.workers) = (counts, self.sessions.list());
+        while !work.is_empty() {
+            self.commit(&mut work).await;
         }
-        self.commit(&mut work).await;
+    }
+
+    /// Reads the clock and the sessions. Returns a job for each lease that has expired.
+    async fn check_leases(&mut self) -> Vec<Job> {
+        self.next_check = Instant::now() + CHECK_INTERVAL - TICK / 2;
+        let reader = &self.shared.reader;
+        let reading = async {
+            let sessions = reader.sessions(self.config.lease).await?;
+            let time = if self.database.is_shared { reader.server_time().await? } else { now_ms() };
+            Ok::<_, Error>((sessions, time))
+        };
+        let Ok(Ok((sessions, time))) = timeout(DEADLINE, reading).await else { return Vec::new() };
+        self.clock.observe(Instant::now(), time);
+        self.has_workers = !sessions.is_empty();
+        self.detector.check(self.started.elapsed(), sessions);
+        let silent: BTreeSet<_> = self.detector.silent().cloned().collect();
+        self.sessions.mark_silent(&silent);
+        reader.set_silent(silent);
+        self.shared.view.lock().expect("no holder panics").workers = self.sessions.list();
+        let expire = self.detector.expired().map(|(session, stored)| {
+            info!(session, "the lease of a worker has expired");
+            job((session.clone(), stored.heartbeats), |txn, (session, heartbeats)| {
+                Box::pin(txn.expire(session, *heartbeats))
+            })
+        });
+        expire.collect()
     }
 
     fn set_database_error(&self, failure: Option<Error>) {
@@ -429,6 +522,17 @@ impl Writer {
             self.shared.ready.send_replace(failure.is_none());
             view.database_error = failure;
         }
+    }
+}
+
+fn log_end(finished: &FinishedTask) {
+    let FinishedTask { id: task, state, exit_code, duration_ms, .. } = finished;
+    let [worker, schedule, reason] = [&finished.worker, &finished.schedule, &finished.reason]
+        .map(|text| Some(&**text).filter(|text| !text.is_empty()));
+    if matches!(state, State::Failed | State::Lost) {
+        warn!(task, %state, exit_code, duration_ms, worker, schedule, reason, "a task has ended");
+    } else {
+        info!(task, %state, exit_code, duration_ms, worker, schedule, reason, "a task has ended");
     }
 }
 

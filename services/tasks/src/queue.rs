@@ -1,11 +1,28 @@
 //! Every change of the queue. All changes that a master makes at the same time share a transaction,
 //! and several masters can work on one database: a statement changes a task only if the task is
 //! still in the expected state.
+//!
+//! No transaction grows with the data. A statement takes many rows as JSON, because the database
+//! may be far away, and work beyond [`BULK_LIMIT`] is left to the next transaction.
+//!
+//! | file | what it changes |
+//! |---|---|
+//! | `submission.rs` | adds tasks |
+//! | `attempts.rs` | heartbeats, output and results |
+//! | `cancel.rs` | cancels and retries tasks |
+//! | `settle.rs` | what follows from those: dependents, turns in a schedule, concurrency limits |
+//! | `schedules.rs` | schedules, and their new runs |
+//! | `results.rs` | the results of runs, and notifications |
+//! | `retention.rs` | deletes old tasks |
 
 mod attempts;
+mod cancel;
 mod filter;
-mod periodic;
 mod reader;
+mod results;
+mod retention;
+mod schedules;
+mod settle;
 mod submission;
 #[cfg(test)]
 mod tests;
@@ -16,20 +33,32 @@ mod postgres;
 
 use std::cmp::Reverse;
 use std::fmt::{self, Display};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use chassis::server::status::{FieldError, field_error};
-use sqlx::any::AnyRow;
-use sqlx::{AnyConnection, AssertSqlSafe, Row as _};
+use chassis::server::status::FieldError;
+use serde::Serialize;
+use sqlx::any::{AnyArguments, AnyRow};
+use sqlx::{Any, AnyConnection, Row as _};
 
 pub(crate) use self::attempts::{Heartbeat, Reconciliation};
-use self::filter::Selection;
-pub(crate) use self::reader::{Counts, Reader};
+pub(crate) use self::cancel::Action;
+pub(crate) use self::filter::IDS_LIMIT;
+pub(crate) use self::reader::{Counts, Reader, ScheduleStatistics};
+pub(crate) use self::results::PendingNotification;
+pub(crate) use self::settle::FinishedTask;
+use self::settle::Unsettled;
 pub(crate) use self::submission::NewTask;
-use crate::task::{AttemptId, Filter, NOT_FOR_LEGACY, Spec, now_ms};
+use crate::task::{AttemptId, NOT_FOR_LEGACY, SCHEDULE_VARIABLES, Spec, check_name, timestamp};
 
-/// The maximum number of tasks that one transaction cancels, retries or deletes.
+/// The maximum number of tasks or schedules in one step of a transaction.
 const BULK_LIMIT: usize = 500;
+/// How many runs of a schedule are shown with it, and kept whatever their age.
+const KEPT_RUNS: i64 = 20;
+/// The numbers, or the texts, of a [`list`] in the first value of a statement.
+const IDS: &str = "(SELECT CAST(value ->> 0 AS BIGINT) FROM json_each($1))";
+const NAMES: &str = "(SELECT value ->> 0 FROM json_each($1))";
+/// The columns that [`assignment`] reads.
+const ASSIGNMENT: &str = "id, attempt, spec, schedule, step, planned_at";
 /// A task is short if it finishes this soon after its assignment: see `master/dispatch.rs`.
 pub(crate) const SHORT_TASK_MS: i64 = 150;
 /// A worker returns a prefetched task that gets no slot within this time.
@@ -89,14 +118,10 @@ pub(crate) enum Effect {
     Drain(String, bool),
     /// A task may be ready to run.
     Ready,
-}
-
-/// A change of all tasks that match a filter.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Action {
-    Cancel,
-    /// Requeues finished tasks. Without ids in the filter, only those that did not succeed.
-    Retry,
+    /// A task has finished.
+    Finished(Box<FinishedTask>),
+    /// Periodic work is left for the next transaction.
+    Backlog,
 }
 
 /// A transaction.
@@ -106,7 +131,12 @@ pub(crate) struct Transaction<'c> {
     pub(crate) is_shared: bool,
     /// When it began, in milliseconds since 1970.
     pub(crate) now: i64,
+    /// Whether it stores notifications, because a master delivers them.
+    pub(crate) notifies: bool,
+    /// After this time it begins no further work.
+    pub(crate) budget_end: Option<Instant>,
     pub(crate) effects: Vec<Effect>,
+    unsettled: Unsettled,
 }
 
 /// A statement with its values. SQLite plans it again at every call if the plan may depend on a
@@ -116,29 +146,74 @@ macro_rules! sql {
 }
 use sql;
 
-/// A task that has just finished, with the fields that its parent and its dependents need.
-struct FinishedTask {
-    id: i64,
-    state: i64,
-    is_awaited: bool,
-    parent: i64,
+/// Like [`sql`], for a text that includes constant parts as `{NAME}`.
+macro_rules! format_sql {
+    ($text:literal $(, $value:expr)* $(,)?) => {
+        sqlx::query(sqlx::AssertSqlSafe(format!($text)))$(.bind($value))*
+    };
+}
+use format_sql;
+
+type Query<'q> = sqlx::query::Query<'q, Any, AnyArguments>;
+
+/// Encodes rows, such as tuples, for [`table`].
+fn rows<T: Serialize>(rows: impl IntoIterator<Item = T>) -> String {
+    serde_json::to_string(&Vec::from_iter(rows)).expect("texts and numbers serialize")
 }
 
-impl FinishedTask {
-    /// From a row of `id, is_awaited, parent`.
-    fn new(row: &AnyRow, state: i64) -> Self {
-        let is_awaited = row.get::<i64, _>(1) != 0;
-        Self { id: row.get(0), state, is_awaited, parent: row.get(2) }
-    }
+/// Encodes single values for [`IDS`] or [`NAMES`].
+fn list<T: Serialize>(values: impl IntoIterator<Item = T>) -> String {
+    rows(values.into_iter().map(|value| [value]))
+}
+
+/// The table `new` of the [`rows`] in the first value of a statement. `columns` is a list such as
+/// `name TEXT, count BIGINT`.
+fn table(columns: &str) -> String {
+    let column = |(index, column): (usize, &str)| {
+        let (name, kind) = column.trim().split_once(' ').expect("a name and a type");
+        format!("CAST(value ->> {index} AS {kind}) AS {name}")
+    };
+    let columns: Vec<_> = columns.split(',').enumerate().map(column).collect();
+    format!("(SELECT {} FROM json_each($1)) AS new", columns.join(", "))
 }
 
 impl<'c> Transaction<'c> {
-    pub(crate) fn new(connection: &'c mut AnyConnection, is_shared: bool) -> Self {
-        Self { connection, is_shared, now: now_ms(), effects: Vec::new() }
+    pub(crate) fn new(connection: &'c mut AnyConnection, is_shared: bool, now: i64) -> Self {
+        let (effects, unsettled) = Default::default();
+        Self { connection, is_shared, now, notifies: false, budget_end: None, effects, unsettled }
     }
 
-    /// The SQL suffix that locks the selected tasks, and skips those that other masters have
-    /// locked.
+    /// Whether the transaction has run for so long that further work should wait for the next.
+    pub(crate) fn is_over_budget(&self) -> bool {
+        self.budget_end.is_some_and(|end| end <= Instant::now())
+    }
+
+    /// Runs a statement, and returns the number of rows that it has changed.
+    async fn execute(&mut self, query: Query<'_>) -> Result<u64> {
+        Ok(query.execute(&mut *self.connection).await?.rows_affected())
+    }
+
+    async fn fetch(&mut self, query: Query<'_>) -> Result<Vec<AnyRow>> {
+        Ok(query.fetch_all(&mut *self.connection).await?)
+    }
+
+    async fn fetch_first(&mut self, query: Query<'_>) -> Result<Option<AnyRow>> {
+        Ok(self.fetch(query).await?.into_iter().next())
+    }
+
+    /// Requests another round of periodic work if a step has reached its limit.
+    fn note_backlog(&mut self, count: usize) {
+        if BULK_LIMIT <= count {
+            self.effects.push(Effect::Backlog);
+        }
+    }
+
+    /// The SQL suffix that locks the selected rows.
+    fn for_update(&self) -> &'static str {
+        if self.is_shared { " FOR UPDATE" } else { "" }
+    }
+
+    /// The same, but it skips the rows that other masters have locked.
     fn skip_locked(&self) -> &'static str {
         if self.is_shared { " FOR UPDATE SKIP LOCKED" } else { "" }
     }
@@ -186,7 +261,7 @@ impl<'c> Transaction<'c> {
     }
 
     /// Assigns up to `limit` tasks with this target to a worker, if its lease has not expired. With
-    /// `prefetch`, only tasks that were never assigned: see `master/dispatch.rs`.
+    /// `prefetch`, only tasks that were never assigned and may run again: see `master/dispatch.rs`.
     pub(crate) async fn lease(
         &mut self,
         target: &str,
@@ -195,7 +270,7 @@ impl<'c> Transaction<'c> {
         limit: usize,
         prefetch: bool,
     ) -> Result<Vec<(AttemptId, Spec)>> {
-        let condition = if prefetch { " AND attempt = 0" } else { "" };
+        let condition = if prefetch { " AND attempt = 0 AND at_most_once = 0" } else { "" };
         self.lease_matching(target, condition, session, worker, limit).await
     }
 
@@ -226,212 +301,24 @@ impl<'c> Transaction<'c> {
                 return Ok(Vec::new());
             }
         }
-        let text = format!(
+        let locked = self.skip_locked();
+        let lease = format_sql!(
             "WITH chosen AS MATERIALIZED (
                 SELECT id FROM tasks WHERE state = 1 AND target = CAST($1 AS TEXT){condition}
-                ORDER BY priority DESC, id LIMIT +$2{}
+                ORDER BY priority DESC, id LIMIT +$2{locked}
             )
             UPDATE tasks SET state = 2, attempt = attempt + 1, session = $3, worker = $4,
                 started_at = $5, exit_code = -1, reason = '', dropped_bytes = 0
-            WHERE id IN (SELECT id FROM chosen) RETURNING id, attempt, spec",
-            self.skip_locked()
+            WHERE id IN (SELECT id FROM chosen) RETURNING {ASSIGNMENT}",
+            target,
+            limit as i64,
+            session,
+            worker,
+            self.now
         );
-        let leased = sql!(AssertSqlSafe(text), target, limit as i64, session, worker, self.now);
-        let leased = leased.fetch_all(&mut *self.connection).await?;
+        let leased = self.fetch(lease).await?;
         self.effects.extend(leased.iter().map(|row| Effect::TaskChanged(row.get(0))));
         leased.iter().map(assignment).collect()
-    }
-
-    /// Propagates the final state of tasks: updates their parents, unblocks their dependents, and
-    /// cancels the dependents that can no longer run.
-    async fn propagate(&mut self, mut finished: Vec<FinishedTask>) -> Result<()> {
-        let mut may_be_ready = false;
-        while let Some(task) = finished.pop() {
-            self.effects.push(Effect::TaskChanged(task.id));
-            if task.parent != 0 {
-                finished.extend(self.finish_subtask(task.parent).await?);
-            }
-            if !task.is_awaited {
-                continue;
-            }
-            let waiting =
-                sql!("DELETE FROM awaits WHERE awaited = $1 RETURNING task, any_end", task.id);
-            for row in waiting.fetch_all(&mut *self.connection).await? {
-                let (waiting, any_end): (i64, i64) = (row.get(0), row.get(1));
-                if task.state == 3 || any_end != 0 {
-                    let count =
-                        "UPDATE tasks SET pending = pending - 1 WHERE id = $1 AND state = 0";
-                    sql!(count, waiting).execute(&mut *self.connection).await?;
-                    may_be_ready = true;
-                } else {
-                    let reason = format!("it waited for task {}, which did not succeed", task.id);
-                    finished.extend(self.cancel_queued(waiting, &reason).await?);
-                }
-            }
-        }
-        if may_be_ready {
-            self.start_due().await?;
-        }
-        Ok(())
-    }
-
-    /// Counts a finished subtask. Returns its parent if it was the last one.
-    async fn finish_subtask(&mut self, parent: i64) -> Result<Option<FinishedTask>> {
-        let count = "UPDATE tasks SET pending = pending - 1 WHERE id = $1 AND state = 2
-                     RETURNING id, is_awaited, parent, pending, is_cancelled";
-        let row = sql!(count, parent).fetch_optional(&mut *self.connection).await?;
-        let Some(row) = row.filter(|row| row.get::<i64, _>(3) == 0) else { return Ok(None) };
-        let failed = "SELECT count(*) FROM tasks WHERE parent = $1 AND parent <> 0 AND state <> 3";
-        let failed: i64 = sql!(failed, parent).fetch_one(&mut *self.connection).await?.get(0);
-        let (state, reason) = match failed {
-            0 => (3, String::new()),
-            _ if row.get::<i64, _>(4) != 0 => (5, "cancelled".to_owned()),
-            1 => (4, "it did not succeed on 1 worker".to_owned()),
-            failed => (4, format!("it did not succeed on {failed} workers")),
-        };
-        let end = "UPDATE tasks SET state = $2, finished_at = $3, reason = $4 WHERE id = $1";
-        sql!(end, parent, state, self.now, reason).execute(&mut *self.connection).await?;
-        Ok(Some(FinishedTask::new(&row, state)))
-    }
-
-    /// Cancels a queued task. Returns `None` if it is running or finished.
-    async fn cancel_queued(&mut self, id: i64, reason: &str) -> Result<Option<FinishedTask>> {
-        let cancel = "UPDATE tasks SET state = 5, finished_at = $2, reason = $3, is_cancelled = 1
-                      WHERE id = $1 AND (state = 0 OR state = 1) RETURNING id, is_awaited, parent";
-        let cancelled = sql!(cancel, id, self.now, reason);
-        let cancelled = cancelled.fetch_optional(&mut *self.connection).await?;
-        let Some(cancelled) = cancelled else { return Ok(None) };
-        let waits = sql!("DELETE FROM awaits WHERE task = $1 RETURNING awaited, any_end", id);
-        for row in waits.fetch_all(&mut *self.connection).await? {
-            if row.get::<i64, _>(1) != 0 {
-                self.skip_scheduled(id, row.get(0)).await?;
-            }
-        }
-        Ok(Some(FinishedTask::new(&cancelled, 5)))
-    }
-
-    /// Changes the next [`BULK_LIMIT`] tasks with an id above `after`. Returns the number of
-    /// changed tasks, and the next `after` if there may be more.
-    pub(crate) async fn change_page(
-        &mut self,
-        action: Action,
-        filter: &Filter,
-        after: i64,
-    ) -> Result<(u64, Option<i64>)> {
-        let condition = match action {
-            Action::Cancel => "state < 3 AND is_cancelled = 0",
-            // A subtask is retried with its parent, unless the filter names its id.
-            Action::Retry if filter.ids.is_empty() => "(state = 4 OR state = 5) AND parent = 0",
-            Action::Retry => "state > 2",
-        };
-        let ids = Selection::of(filter)?.with(condition).ids(self, after).await?;
-        let mut count = 0;
-        for &id in &ids {
-            count += match action {
-                Action::Cancel => self.cancel_one(id).await.map(|()| 1)?,
-                Action::Retry => u64::from(self.retry_one(id).await?),
-            };
-        }
-        Ok((count, ids.get(BULK_LIMIT - 1).copied()))
-    }
-
-    pub(super) async fn cancel_one(&mut self, id: i64) -> Result<()> {
-        if let Some(finished) = self.cancel_queued(id, "cancelled").await? {
-            return self.propagate(vec![finished]).await;
-        }
-        let mark = "UPDATE tasks SET is_cancelled = 1 WHERE id = $1 AND state = 2
-                    RETURNING session, attempt";
-        let marked = sql!(mark, id).fetch_optional(&mut *self.connection).await?;
-        let Some(marked) = marked else { return Ok(()) };
-        let (session, attempt): (String, i64) = (marked.get(0), marked.get(1));
-        if !session.is_empty() {
-            let attempt_id = AttemptId { task: id, attempt: attempt as u32 };
-            self.effects.push(Effect::Stop(session, attempt_id));
-            return Ok(());
-        }
-        let subtasks =
-            sql!("SELECT id FROM tasks WHERE parent = $1 AND parent <> 0 AND state < 3", id);
-        for subtask in subtasks.fetch_all(&mut *self.connection).await? {
-            Box::pin(self.cancel_one(subtask.get(0))).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns false if the task is already requeued, or depends on one that did not succeed.
-    async fn retry_one(&mut self, id: i64) -> Result<bool> {
-        let lock = "UPDATE tasks SET pending = 0 WHERE id = $1 AND state > 2
-                    RETURNING id, target, parent, spec";
-        let row = sql!(lock, id).fetch_optional(&mut *self.connection).await?;
-        let Some(row) = row else { return Ok(false) };
-        let spec = parse_spec(&row.get::<String, _>(3))?;
-        if let parent @ 1.. = row.get::<i64, _>(2) {
-            return self.retry_subtasks(parent, &[row]).await.map(|()| true);
-        }
-        let Ok(awaited) = self.lock_dependencies(&spec.after).await else { return Ok(false) };
-        let failed = "SELECT id, target FROM tasks WHERE parent = $1 AND parent <> 0 AND state > 3";
-        let failed = sql!(failed, id).fetch_all(&mut *self.connection).await?;
-        match failed.is_empty() {
-            true => self.reset(id, &awaited).await?,
-            false => self.retry_subtasks(id, &failed).await?,
-        }
-        Ok(true)
-    }
-
-    /// Requeues finished subtasks, from rows of `id, target`. Their parent runs until they finish.
-    async fn retry_subtasks(&mut self, parent: i64, subtasks: &[AnyRow]) -> Result<()> {
-        let resume = "UPDATE tasks SET state = 2, is_cancelled = 0, finished_at = 0, reason = '',
-                          pending = $2 + CASE WHEN state = 2 THEN pending ELSE 0 END
-                      WHERE id = $1 AND state >= 2";
-        sql!(resume, parent, subtasks.len() as i64).execute(&mut *self.connection).await?;
-        self.effects.push(Effect::TaskChanged(parent));
-        for subtask in subtasks {
-            self.reset(subtask.get(0), &[]).await?;
-            if let Some((_, worker)) = subtask.get::<String, _>(1).split_once('=') {
-                self.cancel_orphaned_subtasks(worker).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Requeues a finished task. Its failures and lost workers no longer count.
-    async fn reset(&mut self, id: i64, awaited: &[i64]) -> Result<()> {
-        self.archive_attempt(id, None).await?;
-        let (state, pending) = (i64::from(awaited.is_empty()), awaited.len() as i64);
-        let reset = "UPDATE tasks SET state = $2, pending = $3, run_at = $4, failures = 0,
-                         is_cancelled = 0, session = '', finished_at = 0, reason = '',
-                         exit_code = -1, attempts_before_retry = attempt
-                     WHERE id = $1";
-        sql!(reset, id, state, pending, self.now).execute(&mut *self.connection).await?;
-        self.effects.extend([Effect::TaskChanged(id), Effect::Ready]);
-        self.add_dependencies(id, awaited, false).await
-    }
-
-    /// Marks tasks as dependencies of another one. Returns those that have not finished.
-    async fn lock_dependencies(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
-        let mut awaited = Vec::new();
-        for &id in ids {
-            // Locks the task, so that it cannot finish concurrently.
-            let mark = sql!("UPDATE tasks SET is_awaited = 1 WHERE id = $1 RETURNING state", id);
-            let marked = mark.fetch_optional(&mut *self.connection).await?;
-            match marked.map(|row| row.get::<i64, _>(0)) {
-                Some(..=2) if !awaited.contains(&id) => awaited.push(id),
-                Some(..=3) => (),
-                Some(_) => {
-                    return Err(field_error("after", format!("task {id} did not succeed")).into());
-                }
-                None => return Err(field_error("after", format!("there is no task {id}")).into()),
-            }
-        }
-        Ok(awaited)
-    }
-
-    async fn add_dependencies(&mut self, id: i64, awaited: &[i64], any_end: bool) -> Result<()> {
-        for &awaited in awaited {
-            let add = "INSERT INTO awaits (awaited, task, any_end) VALUES ($1, $2, $3)";
-            let add = sql!(add, awaited, id, i64::from(any_end));
-            add.execute(&mut *self.connection).await?;
-        }
-        Ok(())
     }
 
     /// Copies the latest attempt of a task to the history, before the next one overwrites it.
@@ -441,16 +328,39 @@ impl<'c> Transaction<'c> {
                            CASE WHEN $3 = '' THEN reason ELSE $3 END, started_at,
                            CASE WHEN finished_at = 0 THEN $2 ELSE finished_at END
                     FROM tasks WHERE id = $1 AND attempt > 0 ON CONFLICT DO NOTHING";
-        let archive = sql!(archive, id, self.now, reason.unwrap_or_default());
-        archive.execute(&mut *self.connection).await?;
+        self.execute(sql!(archive, id, self.now, reason.unwrap_or_default())).await.map(drop)
+    }
+
+    /// Stops or resumes assigning tasks to workers of this name. A drain survives their restart.
+    pub(crate) async fn drain(&mut self, worker: &str, is_draining: bool) -> Result<()> {
+        let missing = || Error::NotFound(format!("there is no worker {worker}"));
+        check_name("name", worker).map_err(|_| missing())?;
+        let drain = "UPDATE workers SET is_draining = $2 WHERE name = $1";
+        let sessions = self.execute(sql!(drain, worker, i64::from(is_draining))).await?;
+        let persist = match is_draining {
+            true => {
+                "INSERT INTO drains SELECT name FROM workers WHERE name = $1
+                 ON CONFLICT DO NOTHING"
+            }
+            false => "DELETE FROM drains WHERE worker = $1",
+        };
+        if sessions + self.execute(sql!(persist, worker)).await? == 0 {
+            return Err(missing());
+        }
+        self.effects.extend([Effect::Drain(worker.to_owned(), is_draining), Effect::Ready]);
         Ok(())
     }
 }
 
-/// From a row of `id, attempt, spec`.
+/// From a row of the columns [`ASSIGNMENT`].
 fn assignment(row: &AnyRow) -> Result<(AttemptId, Spec)> {
     let attempt_id = AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 };
-    Ok((attempt_id, parse_spec(&row.get::<String, _>(2))?))
+    let mut spec = parse_spec(&row.get::<String, _>(2))?;
+    let planned_at = timestamp(row.get(5)).map(|time| format!("{time:.0}"));
+    let values = [row.get(3), row.get(4), planned_at.unwrap_or_default()];
+    let variables = SCHEDULE_VARIABLES.into_iter().zip(values).filter(|(_, it)| !it.is_empty());
+    spec.env.extend(variables.map(|(name, value)| (name.to_owned(), value)));
+    Ok((attempt_id, spec))
 }
 
 fn parse_spec(json: &str) -> Result<Spec> {

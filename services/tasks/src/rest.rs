@@ -1,24 +1,26 @@
 //! The REST interface: `POST /tasks` with the body of the course document (`docs/origin.md`), and
 //! everything else that the gRPC service does. `/openapi.json` describes it.
 
+mod body;
+mod constraints;
 mod handlers;
+mod openapi;
 mod problem;
+mod schedules;
 
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post, put};
+use axum::routing::{get, post};
 use chassis::Shutdown;
 use chassis::client::channel::is_loopback;
-use serde_json::json;
-use utoipa::OpenApi;
 
 use self::problem::Problem;
-use crate::access::Access;
+use crate::access::{Access, Denial, Right};
 use crate::master::Master;
 use crate::task::SPEC_LIMIT;
 
@@ -30,27 +32,12 @@ struct Api {
     shutdown: Shutdown,
 }
 
-#[derive(OpenApi)]
-#[openapi(
-    info(title = "Ensemble tasks", description = "Runs commands on workers, and loses none."),
-    paths(
-        handlers::submit,
-        handlers::list,
-        handlers::show,
-        handlers::output,
-        handlers::cancel_one,
-        handlers::retry_one,
-        handlers::cancel,
-        handlers::retry,
-        handlers::workers,
-        handlers::drain,
-        handlers::resume,
-        handlers::schedules,
-        handlers::put_schedule,
-        handlers::remove_schedule,
-    )
-)]
-struct Description;
+impl Api {
+    fn authorize(&self, headers: &HeaderMap, right: Right) -> Result<(), Denial> {
+        let header = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        self.access.check(header, right)
+    }
+}
 
 /// All routes.
 pub(crate) fn routes(master: Master, access: Arc<Access>, shutdown: Shutdown) -> Router {
@@ -66,9 +53,16 @@ pub(crate) fn routes(master: Master, access: Arc<Access>, shutdown: Shutdown) ->
         .route("/workers", get(handlers::workers))
         .route("/workers/{name}/drain", post(handlers::drain))
         .route("/workers/{name}/resume", post(handlers::resume))
-        .route("/schedules", get(handlers::schedules))
-        .route("/schedules/{name}", put(handlers::put_schedule).delete(handlers::remove_schedule))
-        .route("/openapi.json", get(async || describe()))
+        .route("/schedules", get(schedules::list))
+        .route(
+            "/schedules/{name}",
+            get(schedules::show).put(schedules::put).delete(schedules::remove),
+        )
+        .route("/schedules/{name}/pause", post(schedules::pause))
+        .route("/schedules/{name}/resume", post(schedules::resume))
+        .route("/schedules/{name}/run", post(schedules::run))
+        .route("/schedules/{name}/runs", get(schedules::runs))
+        .route("/openapi.json", get(async || json_response(&openapi::document())))
         .route_layer(middleware::from_fn(reject_query))
         .route_layer(middleware::from_fn_with_state(api.clone(), guard))
         // Probes have no token.
@@ -98,9 +92,12 @@ async fn health(State(api): State<Api>) -> Response {
 
 /// Rejects a query where the handler would ignore it, such as `POST /tasks?priority=5`.
 async fn reject_query(request: Request, next: Next) -> Response {
-    let path = request.uri().path();
-    let reads_query = [Method::GET, Method::HEAD].contains(request.method())
-        && (path == "/tasks" || path.ends_with("/output"));
+    let segments: Vec<_> = request.uri().path().split('/').skip(1).collect();
+    let reads_query = match segments[..] {
+        ["tasks"] => is_read(&request),
+        ["tasks", _, "output"] | ["schedules", _, "run" | "runs"] => true,
+        _ => false,
+    };
     if let Some(query) = request.uri().query().filter(|query| !query.is_empty() && !reads_query) {
         let reason = format!("?{query}: this request has no query parameters; see /openapi.json");
         return Problem::new(StatusCode::BAD_REQUEST, reason).into_response();
@@ -108,13 +105,8 @@ async fn reject_query(request: Request, next: Next) -> Response {
     next.run(request).await
 }
 
-fn describe() -> Response {
-    let mut description = json!(Description::openapi());
-    let bearer = json!({ "type": "http", "scheme": "bearer" });
-    description["components"]["securitySchemes"]["token"] = bearer;
-    // A master on loopback may have no token.
-    description["security"] = json!([{ "token": [] }, {}]);
-    json_response(&description)
+fn is_read(request: &Request) -> bool {
+    [Method::GET, Method::HEAD].contains(request.method())
 }
 
 fn json_response(value: &impl serde::Serialize) -> Response {
@@ -122,7 +114,7 @@ fn json_response(value: &impl serde::Serialize) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], json).into_response()
 }
 
-/// Rejects requests without the token, and cross-site requests from browsers (CSRF).
+/// Rejects requests whose token lacks the right, and cross-site requests from browsers (CSRF).
 async fn guard(State(api): State<Api>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
@@ -142,9 +134,15 @@ async fn guard(State(api): State<Api>, request: Request, next: Next) -> Response
         let reason = "without TASKS_TOKEN, address this master as localhost or 127.0.0.1";
         return Problem::new(StatusCode::FORBIDDEN, reason).into_response();
     }
-    if let Err(reason) = api.access.check(text(header::AUTHORIZATION)) {
-        let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
-        return (challenge, Problem::new(StatusCode::UNAUTHORIZED, reason)).into_response();
+    let right = if is_read(&request) { Right::Read } else { Right::Submit };
+    match api.authorize(headers, right) {
+        Ok(()) => next.run(request).await,
+        Err(Denial::Unauthenticated(reason)) => {
+            let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
+            (challenge, Problem::new(StatusCode::UNAUTHORIZED, reason)).into_response()
+        }
+        Err(Denial::Forbidden(reason)) => {
+            Problem::new(StatusCode::FORBIDDEN, reason).into_response()
+        }
     }
-    next.run(request).await
 }

@@ -1,15 +1,18 @@
 //! The roles `task-master` and `task-worker`.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use chassis::platform::shim;
 use chassis::{Chassis, Environment, Role, Services, Settings as _};
+use tokio::task::JoinSet;
 
 use crate::access::{self, Access, TokenSource};
 use crate::database::Database;
-use crate::master::Master;
+use crate::master::{self, Master, Metrics};
+use crate::notifier::Notifier;
 use crate::rest;
 use crate::service::Service;
 use crate::task::{Labels, WORKER_LABEL, check_name};
@@ -36,11 +39,29 @@ chassis::settings! {
         /// A file with the token, used if TASKS_TOKEN is unset. If the file is missing, the master
         /// creates it with a random token.
         token_file: Option<String> = "",
-        /// How long a worker keeps running tasks without a master, in milliseconds. Its tasks run
-        /// elsewhere after one and a half times this.
-        lease_ms: u64 = "10000",
-        /// How long finished tasks and their output are kept, in hours.
+        /// A token for workers, which allows nothing else. TASKS_TOKEN is then for clients alone.
+        worker_token: Option<String> = "",
+        /// A file with that token, like TASKS_TOKEN_FILE.
+        worker_token_file: Option<String> = "",
+        /// A token that allows reading tasks, their output, workers and schedules.
+        read_token: Option<String> = "",
+        /// A file with that token, like TASKS_TOKEN_FILE.
+        read_token_file: Option<String> = "",
+        /// How long a worker keeps running tasks without a master, in milliseconds. The tasks of a
+        /// silent worker run elsewhere a little later. A shorter value applies to a worker after
+        /// its restart.
+        lease_ms: u64 = "300000",
+        /// How long finished tasks and their output are kept, in hours. The last 20 runs of each
+        /// schedule stay.
         retention_hours: u64 = "168",
+        /// The URL that gets a POST when a task fails, and when a schedule is late or recovers, such
+        /// as an incoming webhook of Slack.
+        webhook: Option<String> = "",
+        /// The key that signs these requests, as Standard Webhooks specifies: `whsec_BASE64`.
+        webhook_key: Option<String> = "",
+        /// A line for the shell that runs instead, until it exits with 0 within 10 s. It gets the JSON on its
+        /// standard input, and the text in NOTIFICATION_TEXT.
+        notify_command: Option<String> = "",
     }
 }
 
@@ -58,6 +79,18 @@ chassis::settings! {
         token: Option<String> = "",
         /// A file with that token, used if TASKS_TOKEN is unset. The worker waits until it exists.
         token_file: Option<String> = "",
+        /// The token for workers, if the masters have one. It is used instead of TASKS_TOKEN.
+        worker_token: Option<String> = "",
+        /// A file with that token, like TASKS_TOKEN_FILE.
+        worker_token_file: Option<String> = "",
+        /// A directory with a file for each secret, which a task names with `--secret`.
+        secrets_directory: Option<String> = "",
+        /// The variables of this process that every command gets, as `NAME,…`, besides HOME, PATH
+        /// and a few others.
+        variables: Option<String> = "",
+        /// A file of this worker alone, by which it knows after a crash that its commands have
+        /// ended, so that they need not wait for the lease. If unset, a temporary file.
+        session_file: Option<String> = "",
         /// How many tasks it runs at once.
         slots: u32 = "4",
         /// Its labels, as `name=value,…`, by which a task can select it.
@@ -70,7 +103,7 @@ chassis::settings! {
         time_limit: Option<u64> = "",
         /// Time between SIGTERM and SIGKILL when a command is stopped, in milliseconds.
         stop_ms: u64 = "5000",
-        /// How much output of a task is kept, in KiB.
+        /// How much output of a task is kept, in KiB: its beginning and its end.
         output_kib: usize = "10240",
         /// The maximum memory of each process of a command, in MiB.
         memory_mib: Option<u64> = "",
@@ -116,38 +149,71 @@ pub static ROLES: &[&Role] = &[&MASTER, &WORKER];
 async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let settings: MasterSettings = chassis.environment.read()?;
     let rest_address = chassis::resolve(&settings.rest_address, "the REST interface")?;
-    let token = TokenSource::new(settings.token, settings.token_file).read_or_generate()?;
-    let access = Access::new(token, &[chassis.address, rest_address])?;
-    if access.has_token() {
+    let token = |token: &Option<String>, file: &Option<String>| {
+        TokenSource::new(token.clone(), file.clone()).read_or_generate()
+    };
+    let access = Access {
+        submit: token(&settings.token, &settings.token_file)?,
+        worker: token(&settings.worker_token, &settings.worker_token_file)?,
+        read: token(&settings.read_token, &settings.read_token_file)?,
+    };
+    access.validate(&[chassis.address, rest_address])?;
+    let notifier = notifier(&settings, &chassis.environment)?;
+    if access.has_token() || notifier.is_some() {
         // A worker on this machine may run commands as the same user.
         shim::hide_from_children();
     }
     if let Some(warning) = access::warning(&chassis.environment) {
         tracing::warn!("{warning}");
     }
-    ensure!(settings.lease_ms >= 500, "TASKS_LEASE_MS={}: at least 500", settings.lease_ms);
+    let MasterSettings { lease_ms, retention_hours, .. } = settings;
+    ensure!((500..=86_400_000).contains(&lease_ms), "TASKS_LEASE_MS={lease_ms}: use 500 to a day");
+    ensure!(
+        retention_hours <= 1_000_000,
+        "TASKS_RETENTION_HOURS={retention_hours}: at most 1000000"
+    );
     let database = Database::open(&settings.database).await;
     let database = database.with_context(|| match settings.database.contains("://") {
         // It may contain a password.
         true => "TASKS_DATABASE".to_owned(),
         false => format!("TASKS_DATABASE={}", settings.database),
     })?;
-    let lease = Duration::from_millis(settings.lease_ms);
-    let retention = Duration::from_secs(settings.retention_hours * 3600);
-    let (master, writer) = Master::new(database, lease, retention);
-    let mut writing = tokio::spawn(writer.run());
+    let config = master::Config {
+        lease: Duration::from_millis(lease_ms),
+        retention: Duration::from_secs(retention_hours * 3600),
+        notifies: notifier.is_some(),
+    };
+    let (master, writer) = Master::new(database, config);
+    let (mut background, metrics) = (JoinSet::new(), Metrics::default());
+    chassis.telemetry.registry().register(Box::new(metrics.clone()))?;
+    background.spawn(writer.run());
+    background.spawn(master.clone().monitor(metrics));
+    if let Some(notifier) = notifier {
+        background.spawn(notifier.run(master.clone()));
+    }
     let access = Arc::new(access);
     let (shutdown, network) = (chassis.shutdown.clone(), chassis.faults.network());
     let service = Service { master: master.clone(), shutdown, network };
     let rest = rest::routes(master.clone(), access.clone(), chassis.shutdown.clone());
     let services = service.services(access, rest_address, rest);
-    let served = tokio::select! {
+    tokio::select! {
         served = chassis.serve_view(&settings.id, services, move || master.view()) => served,
-        // The writer stops only if it panics.
-        Err(panic) = &mut writing => Err(panic).context("writing the database"),
-    };
-    writing.abort();
-    served
+        // They stop only if they panic.
+        Some(Err(panic)) = background.join_next() => Err(panic).context("using the database"),
+    }
+}
+
+fn notifier(
+    settings: &MasterSettings,
+    environment: &Environment,
+) -> anyhow::Result<Option<Notifier>> {
+    Ok(match (&settings.webhook, &settings.webhook_key, &settings.notify_command) {
+        (None, None, None) => None,
+        (Some(url), key, None) => Some(Notifier::webhook(url, key.as_deref())?),
+        (None, None, Some(line)) => Some(Notifier::command(line.clone(), inherited(environment))),
+        (None, Some(_), _) => bail!("TASKS_WEBHOOK_KEY has no effect without TASKS_WEBHOOK"),
+        (Some(_), _, Some(_)) => bail!("set either TASKS_WEBHOOK or TASKS_NOTIFY_COMMAND"),
+    })
 }
 
 async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
@@ -176,18 +242,23 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     let has_random_port = is_default && chassis.listen_on_any_port().await?;
     // No other process of this machine has the same address. Windows forbids `:` in a name.
     let session_file = format!("ensemble-task-worker-{}", chassis.address).replace(':', "-");
+    // The next start would not find the file of a random port.
+    let session_file = (!has_random_port).then(|| std::env::temp_dir().join(session_file));
+    let token = match (settings.worker_token.clone(), settings.worker_token_file.clone()) {
+        (None, None) => TokenSource::new(settings.token.clone(), settings.token_file.clone()),
+        (token, file) => TokenSource::new(token, file),
+    };
     let config = Config {
         name: name.clone(),
         labels: labels.collect::<Result<_, _>>()?,
         slots: settings.slots,
         masters: items(&settings.masters).collect(),
-        token: TokenSource::new(settings.token.clone(), settings.token_file.clone()),
-        limits: limits(&settings, &chassis.environment),
+        token,
+        limits: limits(&settings, &chassis.environment)?,
         // The other half of the grace period is for stopping the remaining commands, and for
         // reporting it.
         drain: grace / 2,
-        // The next start would not find the file of a random port.
-        session_file: (!has_random_port).then(|| std::env::temp_dir().join(session_file)),
+        session_file: settings.session_file.clone().map(PathBuf::from).or(session_file),
     };
     ensure!(!config.masters.is_empty(), "TASKS_MASTERS: name at least one");
     shim::adopt_orphans();
@@ -200,7 +271,8 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     chassis.serve_view_beside(&name, services, view, work).await
 }
 
-fn limits(settings: &WorkerSettings, environment: &Environment) -> Limits {
+/// The variables that every command gets.
+fn inherited(environment: &Environment) -> Labels {
     let inherited = shim::INHERITED.iter().filter_map(|wanted| {
         // Windows has `Path`.
         let (_, value) = environment.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
@@ -208,8 +280,23 @@ fn limits(settings: &WorkerSettings, environment: &Environment) -> Limits {
     });
     let mut environment: Labels = inherited.collect();
     environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
-    Limits {
+    environment
+}
+
+fn limits(settings: &WorkerSettings, own: &Environment) -> anyhow::Result<Limits> {
+    let mut environment = inherited(own);
+    for name in items(settings.variables.as_deref().unwrap_or_default()) {
+        let value =
+            own.get(&name).with_context(|| format!("TASKS_VARIABLES: {name} is not set"))?;
+        environment.insert(name, value.to_owned());
+    }
+    let secrets = settings.secrets_directory.as_ref().map(PathBuf::from);
+    if let Some(path) = secrets.as_ref().filter(|path| !path.is_dir()) {
+        bail!("TASKS_SECRETS_DIRECTORY={}: not a directory", path.display());
+    }
+    Ok(Limits {
         environment,
+        secrets,
         shell: settings.shell.as_deref().unwrap_or(shim::SHELL).to_owned(),
         programs: items(settings.programs.as_deref().unwrap_or_default()).collect(),
         time_limit_ms: settings.time_limit.map(|seconds| seconds * 1_000),
@@ -217,7 +304,7 @@ fn limits(settings: &WorkerSettings, environment: &Environment) -> Limits {
         output: settings.output_kib << 10,
         memory: settings.memory_mib.map(|mebibytes| mebibytes << 20),
         processes: settings.processes,
-    }
+    })
 }
 
 /// The items of a comma-separated list.

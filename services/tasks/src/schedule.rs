@@ -1,18 +1,34 @@
-//! Schedules, which create tasks at the times of a cron expression.
+//! Schedules, which create tasks at the times of a cron expression, and their runs.
+
+mod timetable;
+
+use std::collections::BTreeSet;
+use std::fmt::{self, Display};
 
 use chassis::server::status::{Parsed, field_error};
-use croner::Cron;
-use croner::parser::CronParser;
+use clap::ValueEnum;
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::task::{Spec, check_name};
+pub(crate) use self::timetable::Timetable;
+use crate::task::{DURATION_LIMIT_MS, Spec, check_name, is_default};
 
-/// The policy for a schedule that is due while its previous task has not finished.
+/// The maximum size of a schedule as JSON, in bytes.
+const SCHEDULE_LIMIT: usize = 64 << 10;
+pub(crate) const STEPS_LIMIT: usize = 32;
+/// A time that is older than this when a master starts counts as missed, in milliseconds.
+const MISSED_AFTER_MS: i64 = 5_000;
+/// How many missed times run under [`Missed::All`].
+const CATCH_UP_LIMIT: usize = 1_000;
+/// How many missed times get a record of their own.
+const SKIPS_LIMIT: usize = 100;
+const HOUR_MS: i64 = 60 * 60 * 1_000;
+
+/// The policy for a schedule that is due while one of its tasks has not finished. Two tasks of a
+/// schedule never run at once.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum,
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, ValueEnum,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Overlap {
@@ -25,27 +41,65 @@ pub enum Overlap {
     Replace,
 }
 
-/// Creates a task at the times of a cron expression.
+/// The policy for the times at which no master ran.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, ValueEnum,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum Missed {
+    /// They are recorded as skipped.
+    Skip,
+    /// The latest one runs.
+    #[default]
+    Once,
+    /// Each one runs, up to 1,000.
+    All,
+}
+
+/// A step of a chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Step {
+    /// Its name within the chain.
+    pub name: String,
+    /// Its task.
+    pub spec: Spec,
+}
+
+/// Creates a task, or a chain of tasks, at the times of a cron expression.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
     /// The name of the schedule.
     #[serde(default)]
     pub name: String,
-    /// A cron expression of five fields, or of six that begin with the seconds.
+    /// A cron expression of five fields, or of six that begin with the seconds, or a word such as
+    /// `@midnight` or `@every 90s`. It may begin with `CRON_TZ=ZONE`.
     #[schema(example = "0 3 * * MON-FRI")]
     pub cron: String,
     /// The time zone of the expression, such as `Europe/Berlin`. Without it, UTC.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
-    /// The policy if the previous task has not finished.
+    /// The policy if one of its tasks has not finished.
     #[serde(default)]
     pub overlap: Overlap,
+    /// The policy for the times at which no master ran.
+    #[serde(default)]
+    pub missed: Missed,
+    /// It is late if it has not succeeded this long after a planned time. Without it, the time
+    /// until its next run, but 1 to 24 hours.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schema(maximum = 31_622_400_000_u64)]
+    pub deadline_ms: u64,
     /// A paused schedule creates no tasks.
     #[serde(default)]
     pub paused: bool,
-    /// The task that it creates.
-    pub spec: Spec,
+    /// The task that it creates. Either this or `steps` is required.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Spec>,
+    /// A chain of tasks, each of which runs after the one before has succeeded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<Step>,
     /// When it is due next. Set by the master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(read_only)]
@@ -54,74 +108,220 @@ pub struct Schedule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(read_only)]
     pub last: Option<i64>,
+    /// The states of its last 20 runs, the newest last. Set by the master.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(read_only)]
+    pub results: Vec<RunState>,
+}
+
+/// The state of a run.
+// The database and `ensemble.tasks.v1.RunState` have the same numbers, which are those of tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum RunState {
+    /// A task of the run is queued or running.
+    Unfinished = 2,
+    /// All its tasks have succeeded.
+    Succeeded,
+    /// A task has failed.
+    Failed,
+    /// A task was cancelled.
+    Cancelled,
+    /// A task is lost.
+    Lost,
+    /// No task was created.
+    Skipped,
+}
+
+impl RunState {
+    /// The state with this number.
+    pub(crate) fn of(number: i64) -> Option<Self> {
+        Self::value_variants().iter().copied().find(|state| *state as i64 == number)
+    }
+}
+
+impl Display for RunState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().expect("no state is hidden").get_name())
+    }
+}
+
+/// What happened at one time of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+pub struct Run {
+    /// Its number within the schedule.
+    pub number: i64,
+    /// The time that it is for.
+    pub planned_at: Timestamp,
+    /// The current state.
+    pub state: RunState,
+    /// The id of its first task, unless it was skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<i64>,
+    /// Why it was skipped or has not succeeded.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// The time from the start of its first task to the end of its last.
+    #[serde(skip_serializing_if = "is_default")]
+    pub duration_ms: i64,
+}
+
+/// What to do about a time of a schedule that has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    /// Run it, if [`Schedule::overlap`] allows.
+    Run,
+    /// Run it after the unfinished tasks of the schedule.
+    CatchUp,
+    /// Skip it for this reason.
+    Skip(&'static str),
 }
 
 impl Schedule {
-    /// Validates the schedule, and returns when it is first due after `time`.
-    pub(crate) fn next_after(&self, time: Timestamp) -> Parsed<Timestamp> {
+    /// Validates the schedule, and returns when it is first due after `now`, in milliseconds.
+    pub(crate) fn check(&self, now: i64) -> Parsed<i64> {
         check_name("name", &self.name)?;
-        self.spec.check().map_err(|error| error.within("spec"))?;
-        if !self.spec.key.is_empty() || !self.spec.after.is_empty() || self.spec.start_at.is_some()
-        {
-            return Err(field_error(
-                "spec",
-                "a scheduled task has no `key`, `after` or `start_at`",
-            ));
+        if self.spec.is_some() != self.steps.is_empty() {
+            return Err(field_error("spec", "give either this or `steps`"));
         }
-        let zone = match &*self.time_zone {
-            "" => TimeZone::UTC,
-            name => TimeZone::get(name).map_err(|_| {
-                field_error(
-                    "time_zone",
-                    format!("there is no {name}; give one such as Europe/Berlin"),
-                )
-            })?,
-        };
-        let cron: Cron = CronParser::new()
-            .parse(&self.cron)
-            .map_err(|error| field_error("cron", format!("{}: {error}", self.cron)))?;
-        match cron.find_next_occurrence(&time.to_zoned_datetime(zone), false) {
-            Ok(next) => Ok(next.timestamp()),
-            Err(error) => Err(field_error("cron", format!("{} never matches: {error}", self.cron))),
+        let mut names = BTreeSet::new();
+        for step in &self.steps {
+            check_name("steps", &step.name)?;
+            if !names.insert(&step.name) {
+                return Err(field_error("steps", format!("two have the name {}", step.name)));
+            }
         }
+        for (step, spec) in self.tasks() {
+            let field = if step.is_empty() { "spec".to_owned() } else { format!("steps.{step}") };
+            spec.check().map_err(|error| error.within(&field))?;
+            if !spec.key.is_empty() || !spec.after.is_empty() || spec.start_at.is_some() {
+                let reason = "a scheduled task has no `key`, `after` or `start_at`";
+                return Err(field_error(&field, reason));
+            }
+        }
+        for (field, value, unit, limit) in [
+            ("steps", self.steps.len() as u64, " steps", STEPS_LIMIT as u64),
+            ("deadline_ms", self.deadline_ms, "", DURATION_LIMIT_MS),
+            ("spec", self.definition().len() as u64, " bytes", SCHEDULE_LIMIT as u64),
+        ] {
+            if value > limit {
+                return Err(field_error(field, format!("{value}{unit}: at most {limit}")));
+            }
+        }
+        let never = || field_error("cron", format!("{} never matches", self.cron));
+        self.timetable()?.next_after(now).ok_or_else(never)
+    }
+
+    pub(crate) fn timetable(&self) -> Parsed<Timetable> {
+        Timetable::parse(&self.cron, &self.time_zone)
+    }
+
+    /// The tasks of one run, each with the name of its step.
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = (&str, &Spec)> {
+        let steps = self.steps.iter().map(|step| (&*step.name, &step.spec));
+        self.spec.iter().map(|spec| ("", spec)).chain(steps)
+    }
+
+    /// The schedule without what the master sets.
+    pub(crate) fn without_state(self) -> Self {
+        Self { next_at: None, last: None, results: Vec::new(), ..self }
+    }
+
+    /// The same as JSON.
+    pub(crate) fn definition(&self) -> String {
+        serde_json::to_string(&self.clone().without_state()).expect("texts and numbers serialize")
+    }
+
+    /// Replaces the values of the variables, which may be confidential.
+    pub(crate) fn hide_values(&mut self) {
+        let steps = self.steps.iter_mut().map(|step| &mut step.spec);
+        self.spec.iter_mut().chain(steps).for_each(Spec::hide_values);
+    }
+
+    /// When the schedule is late unless it has succeeded since `planned`.
+    pub(crate) fn late_at(&self, timetable: &Timetable, planned: i64) -> i64 {
+        let period = || timetable.next_after(planned).map_or(i64::MAX, |next| next - planned);
+        match self.deadline_ms {
+            0 => planned + period().clamp(HOUR_MS, 24 * HOUR_MS),
+            deadline_ms => planned + deadline_ms.cast_signed(),
+        }
+    }
+
+    /// Decides on the times from `first` to `now`. A master has run since `awake_since`.
+    pub(crate) fn decide(
+        &self,
+        timetable: &Timetable,
+        [first, now, awake_since]: [i64; 3],
+    ) -> Vec<(i64, Decision)> {
+        let limit = if self.missed == Missed::All { CATCH_UP_LIMIT } else { SKIPS_LIMIT };
+        let times = std::iter::successors(Some(first), |time| timetable.next_after(*time));
+        let mut times: Vec<_> = times.take_while(|time| *time <= now).take(limit + 2).collect();
+        let is_cut = times.len() > limit + 1;
+        let Some(last) = times.pop() else { return Vec::new() };
+        let latest = if is_cut { timetable.latest_until(now).unwrap_or(last) } else { last };
+        let decide =
+            |time: i64| match (self.missed, time == latest, time + MISSED_AFTER_MS < awake_since) {
+                (_, true, false) | (Missed::Once, true, true) => Decision::Run,
+                (Missed::All, ..) => Decision::CatchUp,
+                (_, _, true) => Decision::Skip("no master ran at that time"),
+                (_, false, false) => {
+                    Decision::Skip("the next time had come before a master saw this")
+                }
+            };
+        let mut decisions: Vec<_> = times.into_iter().map(|time| (time, decide(time))).collect();
+        if let Some((_, decision)) = decisions.last_mut().filter(|_| is_cut) {
+            *decision =
+                Decision::Skip("it was missed, like all times from here to the next record");
+        }
+        decisions.push((latest, decide(latest)));
+        decisions
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
-    fn next(cron: &str, time_zone: &str, after: &str) -> Result<String, String> {
-        let spec = json!({ "cmd": "true" });
-        let json = json!({ "name": "test", "cron": cron, "time_zone": time_zone, "spec": spec });
-        let schedule: Schedule = serde_json::from_value(json).unwrap();
-        let next = schedule.next_after(after.parse().unwrap());
-        next.map(|next| next.to_string()).map_err(|error| error.to_string())
+    const MINUTE: i64 = 60_000;
+
+    /// The minutes that run, and the number of skip records, after a master was away for some.
+    fn after_outage(missed: Missed, minutes: i64, seconds: i64) -> (Vec<i64>, usize) {
+        let schedule = Schedule { cron: "* * * * *".into(), missed, ..Schedule::default() };
+        let now = minutes * MINUTE + seconds * 1_000;
+        let all = schedule.decide(&schedule.timetable().unwrap(), [MINUTE, now, now]);
+        let (skipped, run): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|(_, decision)| matches!(decision, Decision::Skip(_)));
+        (run.into_iter().map(|(time, _)| time / MINUTE).collect(), skipped.len())
     }
 
     #[test]
-    fn next_time_respects_the_time_zone_and_its_summer_time() {
-        let daily = |after| next("30 2 * * *", "Europe/Berlin", after).unwrap();
-        assert_eq!(daily("2026-01-10T00:00:00Z"), "2026-01-10T01:30:00Z");
-        assert_eq!(daily("2026-07-10T00:00:00Z"), "2026-07-10T00:30:00Z");
-        // 02:30 does not exist on the day when summer time begins: the task runs right after.
-        assert_eq!(daily("2026-03-29T00:00:00Z"), "2026-03-29T01:00:00Z");
-        let seconds = next("*/10 * * * * *", "", "2026-01-10T00:00:05Z").unwrap();
-        assert_eq!(seconds, "2026-01-10T00:00:10Z");
+    fn missed_times_are_skipped_or_run_once_or_all_run() {
+        assert_eq!(after_outage(Missed::Skip, 3, 30), (vec![], 3));
+        assert_eq!(after_outage(Missed::Skip, 3, 2), (vec![3], 2), "the last one is on time");
+        assert_eq!(after_outage(Missed::Once, 3, 30), (vec![3], 2));
+        assert_eq!(after_outage(Missed::All, 3, 30), (vec![1, 2, 3], 0));
+    }
+
+    #[test]
+    fn outage_of_a_year_leaves_a_limited_number_of_records() {
+        assert_eq!(after_outage(Missed::Once, 525_600, 30), (vec![525_600], 101));
+        let expected = (1..=1_000).chain([525_600]).collect();
+        assert_eq!(after_outage(Missed::All, 525_600, 30), (expected, 1));
     }
 
     #[test]
     fn invalid_schedules_name_the_field() {
-        for (cron, zone, expected) in [
-            ("0 0 30 2 *", "", "cron: 0 0 30 2 * never matches"),
-            ("61 * * * *", "", "cron: 61 * * * *: "),
-            ("often", "", "cron: often: "),
-            ("* * * * *", "Mars/Base", "time_zone: there is no Mars/Base"),
+        let (spec, step) = (r#""spec":{"cmd":"x"}"#, r#"{"name":"a","spec":{"cmd":"x"}}"#);
+        for (cron, rest, expected) in [
+            ("0 0 30 2 *", spec, "cron: 0 0 30 2 * never matches"),
+            ("@daily", r#""paused":true"#, "spec: give either"),
+            ("@daily", &format!(r#"{spec},"steps":[{step}]"#), "spec: give either"),
+            ("@daily", &format!(r#""steps":[{step},{step}]"#), "steps: two have the name a"),
+            ("@daily", r#""steps":[{"name":"a","spec":{}}]"#, "steps.a.cmd: missing"),
         ] {
-            let error = next(cron, zone, "2026-01-10T00:00:00Z").unwrap_err();
-            assert!(error.starts_with(expected), "{error}");
+            let json = format!(r#"{{"name":"it","cron":"{cron}",{rest}}}"#);
+            let error = serde_json::from_str::<Schedule>(&json).unwrap().check(0).unwrap_err();
+            assert!(error.to_string().starts_with(expected), "{error}");
         }
     }
 }

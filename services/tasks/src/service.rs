@@ -23,11 +23,12 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status};
 
 use self::faulty::FaultyService;
-use crate::access::Access;
+use crate::access::{Access, Denial, Right};
 use crate::client::wire;
 use crate::master::Master;
 use crate::network;
 use crate::queue::{Action, Error};
+use crate::schedule::Schedule;
 use crate::task::{Event, Filter, SPEC_LIMIT};
 
 /// The maximum size of a message.
@@ -60,30 +61,55 @@ impl From<Error> for Status {
     }
 }
 
+impl From<Denial> for Status {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::Unauthenticated(reason) => Self::unauthenticated(reason),
+            Denial::Forbidden(reason) => Self::permission_denied(reason),
+        }
+    }
+}
+
+/// Whether the token of a request has [`Right::Submit`]. It is an extension of the request.
+#[derive(Clone, Copy)]
+struct MaySubmit(Result<(), Denial>);
+
+/// Returns the message of a request that changes something, if its token allows that.
+fn change<T>(request: Request<T>) -> Result<T, Status> {
+    request.extensions().get::<MaySubmit>().expect("every request is checked").0?;
+    Ok(request.into_inner())
+}
+
 impl Service {
-    /// The services of both ports. Every call must send the token, if there is one.
+    /// The services of both ports. Every call must send a token, if there is one.
     pub(crate) fn services(
         &self,
         access: Arc<Access>,
         rest_address: SocketAddr,
         rest: axum::Router,
     ) -> Services {
-        let check = move |request: Request<()>| {
-            let header = request.metadata().get("authorization");
-            let header = header.and_then(|header| header.to_str().ok());
-            access.check(header).map_err(Status::unauthenticated)?;
-            Ok(request)
+        let check = |right| {
+            let access = access.clone();
+            move |mut request: Request<()>| {
+                let header = request.metadata().get("authorization");
+                let header = header.and_then(|header| header.to_str().ok());
+                access.check(header, right)?;
+                let may_submit = MaySubmit(access.check(header, Right::Submit));
+                request.extensions_mut().insert(may_submit);
+                Ok(request)
+            }
         };
         let tasks = TaskServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT);
         let workers = WorkerServiceServer::new(self.clone());
         let workers = workers.max_decoding_message_size(MESSAGE_LIMIT);
         let legacy = NodeServiceServer::new(self.clone());
-        let tasks = InterceptedService::new(tasks, check.clone());
-        let workers = InterceptedService::new(workers, check.clone());
+        let tasks = InterceptedService::new(tasks, check(Right::Read));
+        let workers = InterceptedService::new(workers, check(Right::Work));
         let tasks = FaultyService::new(tasks, &self.network);
         let workers = FaultyService::new(workers, &self.network);
         let rest = rest.layer(from_fn_with_state(self.network.clone(), network::transmit_rest));
         // A legacy worker exits without a message when it is rejected.
+        let check = check(Right::Work);
         let check_legacy = move |request: Request<()>| {
             check(request).inspect_err(|_: &Status| {
                 tracing::warn!("a legacy worker without the token is rejected");
@@ -119,10 +145,48 @@ impl Master {
         if total == 0 {
             // Fails for an unknown id.
             for id in filter.ids {
-                self.reader().task(id).await?;
+                let task = self.reader().task(id).await?;
+                if action == Action::Retry && task.state.is_final() {
+                    return Err(Error::Conflict(
+                        match task.spec.at_most_once && task.attempt > 0 {
+                            true => format!("task {id} runs at most once; submit a new one"),
+                            false => {
+                                format!("task {id} must wait for another; retry that one first")
+                            }
+                        },
+                    ));
+                }
             }
         }
         Ok(total)
+    }
+
+    /// The schedules. Those who may not change them do not see the values of their variables.
+    pub(crate) async fn schedules(&self, may_submit: bool) -> Result<Vec<Schedule>, Error> {
+        let mut schedules = self.reader().schedules().await?;
+        schedules.iter_mut().filter(|_| !may_submit).for_each(Schedule::hide_values);
+        Ok(schedules)
+    }
+
+    pub(crate) async fn put_schedule(
+        &self,
+        new: Schedule,
+        keep_paused: bool,
+    ) -> Result<Schedule, Error> {
+        self.change((new, keep_paused), |txn, (new, keep)| Box::pin(txn.put_schedule(new, *keep)))
+            .await
+    }
+
+    pub(crate) async fn pause_schedule(
+        &self,
+        name: String,
+        paused: bool,
+    ) -> Result<Schedule, Error> {
+        self.change((name, paused), |txn, (name, it)| Box::pin(txn.pause_schedule(name, *it))).await
+    }
+
+    pub(crate) async fn run_schedule(&self, name: String, key: String) -> Result<i64, Error> {
+        self.change((name, key), |txn, (name, key)| Box::pin(txn.run_schedule(name, key))).await
     }
 
     /// The output of a task as a stream: see [`Master::follow`]. A wrong id is an error of this
@@ -162,7 +226,7 @@ impl TaskService for Service {
     type FollowStream = Pin<Box<dyn Stream<Item = Result<pb::FollowResponse, Status>> + Send>>;
 
     async fn submit(&self, request: Request<pb::SubmitRequest>) -> RpcResult<pb::SubmitResponse> {
-        let spec = wire::required("spec", request.into_inner().spec)?;
+        let spec = wire::required("spec", change(request)?.spec)?;
         let id = self.master.submit(wire::read_spec(spec)?).await?;
         Ok(Response::new(pb::SubmitResponse { id }))
     }
@@ -199,13 +263,13 @@ impl TaskService for Service {
     }
 
     async fn cancel(&self, request: Request<pb::CancelRequest>) -> RpcResult<pb::CancelResponse> {
-        let filter = wire::read_filter(request.into_inner().filter)?;
+        let filter = wire::read_filter(change(request)?.filter)?;
         let count = self.master.change_all(filter, Action::Cancel).await?;
         Ok(Response::new(pb::CancelResponse { count }))
     }
 
     async fn retry(&self, request: Request<pb::RetryRequest>) -> RpcResult<pb::RetryResponse> {
-        let filter = wire::read_filter(request.into_inner().filter)?;
+        let filter = wire::read_filter(change(request)?.filter)?;
         let count = self.master.change_all(filter, Action::Retry).await?;
         Ok(Response::new(pb::RetryResponse { count }))
     }
@@ -223,7 +287,7 @@ impl TaskService for Service {
         &self,
         request: Request<pb::DrainWorkerRequest>,
     ) -> RpcResult<pb::DrainWorkerResponse> {
-        let pb::DrainWorkerRequest { name, resume } = request.into_inner();
+        let pb::DrainWorkerRequest { name, resume } = change(request)?;
         let drain = (name, !resume);
         self.master.change(drain, |txn, (name, drain)| Box::pin(txn.drain(name, *drain))).await?;
         Ok(Response::new(pb::DrainWorkerResponse {}))
@@ -231,9 +295,9 @@ impl TaskService for Service {
 
     async fn list_schedules(
         &self,
-        _: Request<pb::ListSchedulesRequest>,
+        request: Request<pb::ListSchedulesRequest>,
     ) -> RpcResult<pb::ListSchedulesResponse> {
-        let schedules = self.master.reader().schedules().await?;
+        let schedules = self.master.schedules(change(request).is_ok()).await?;
         let schedules = schedules.into_iter().map(wire::write_schedule).collect();
         Ok(Response::new(pb::ListSchedulesResponse { schedules }))
     }
@@ -242,9 +306,9 @@ impl TaskService for Service {
         &self,
         request: Request<pb::PutScheduleRequest>,
     ) -> RpcResult<pb::PutScheduleResponse> {
-        let schedule = wire::required("schedule", request.into_inner().schedule)?;
-        let schedule = wire::read_schedule(schedule)?;
-        let put = self.master.change(schedule, |txn, it| Box::pin(txn.put_schedule(it))).await?;
+        let pb::PutScheduleRequest { schedule, keep_paused } = change(request)?;
+        let schedule = wire::read_schedule(wire::required("schedule", schedule)?)?;
+        let put = self.master.put_schedule(schedule, keep_paused).await?;
         let schedule = Some(wire::write_schedule(put));
         Ok(Response::new(pb::PutScheduleResponse { schedule }))
     }
@@ -253,8 +317,37 @@ impl TaskService for Service {
         &self,
         request: Request<pb::RemoveScheduleRequest>,
     ) -> RpcResult<pb::RemoveScheduleResponse> {
-        let name = request.into_inner().name;
+        let name = change(request)?.name;
         self.master.change(name, |txn, name| Box::pin(txn.remove_schedule(name))).await?;
         Ok(Response::new(pb::RemoveScheduleResponse {}))
+    }
+
+    async fn pause_schedule(
+        &self,
+        request: Request<pb::PauseScheduleRequest>,
+    ) -> RpcResult<pb::PauseScheduleResponse> {
+        let pb::PauseScheduleRequest { name, resume } = change(request)?;
+        let schedule = Some(wire::write_schedule(self.master.pause_schedule(name, !resume).await?));
+        Ok(Response::new(pb::PauseScheduleResponse { schedule }))
+    }
+
+    async fn run_schedule(
+        &self,
+        request: Request<pb::RunScheduleRequest>,
+    ) -> RpcResult<pb::RunScheduleResponse> {
+        let pb::RunScheduleRequest { name, key } = change(request)?;
+        let task = self.master.run_schedule(name, key).await?;
+        Ok(Response::new(pb::RunScheduleResponse { task }))
+    }
+
+    async fn list_runs(
+        &self,
+        request: Request<pb::ListRunsRequest>,
+    ) -> RpcResult<pb::ListRunsResponse> {
+        let pb::ListRunsRequest { name, limit } = request.into_inner();
+        let runs = self.master.reader().runs(&name, limit).await?;
+        Ok(Response::new(pb::ListRunsResponse {
+            runs: runs.into_iter().map(wire::write_run).collect(),
+        }))
     }
 }

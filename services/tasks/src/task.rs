@@ -6,26 +6,45 @@ use std::fmt::{self, Display};
 use chassis::server::status::{Parsed, field_error};
 use clap::ValueEnum;
 use jiff::Timestamp;
+use jiff::tz::Offset;
 pub(crate) use proto::ensemble::tasks::v1::AttemptResult;
 use serde::{Deserialize, Serialize};
+pub(crate) use tasks_protocol::AttemptId;
+use tasks_protocol::Semantics;
 use utoipa::ToSchema;
 
 /// The maximum size of a specification, in bytes.
 pub const SPEC_LIMIT: usize = 1 << 20;
 /// The maximum number of tasks that one task can wait for.
-const AFTER_LIMIT: u64 = 1_000;
+pub(crate) const AFTER_LIMIT: u64 = 1_000;
 const ATTEMPTS_LIMIT: u64 = 1_000;
-/// The maximum size of a label's name or value, and of a key, in bytes.
-const NAME_LIMIT: usize = 200;
+const CONCURRENCY_LIMIT: u64 = 256;
+pub(crate) const SECRETS_LIMIT: u64 = 64;
+/// The maximum size of a target as text, in bytes. An index entry of PostgreSQL has at most 2,704.
+const TARGET_LIMIT: u64 = 2_000;
+/// Stands for the value of a variable or a secret.
+pub(crate) const HIDDEN: &str = "***";
+/// The variables that the master gives the tasks of a schedule.
+pub(crate) const SCHEDULE_VARIABLES: [&str; 3] = ["TASK_SCHEDULE", "TASK_STEP", "TASK_PLANNED_AT"];
+/// The maximum size of a label's name or value, and of a key, in characters.
+pub(crate) const NAME_LIMIT: usize = 200;
 /// The longest duration: a year.
-const DURATION_LIMIT_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
+pub(crate) const DURATION_LIMIT_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// The label that every worker has: its own name.
 pub(crate) const WORKER_LABEL: &str = "worker";
 /// The reason of a task that went to a legacy worker, which reports no outcome.
 pub(crate) const SENT: &str = "sent";
 /// The fields of [`Spec`] that a legacy worker does not support: it receives only a command line.
-pub(crate) const NOT_FOR_LEGACY: [&str; 5] =
-    ["env", "directory", "input", "time_limit_ms", "attempts"];
+pub(crate) const NOT_FOR_LEGACY: [&str; 8] = [
+    "env",
+    "directory",
+    "input",
+    "time_limit_ms",
+    "attempts",
+    "at_most_once",
+    "concurrency_key",
+    "secrets",
+];
 
 /// Names and values.
 pub type Labels = BTreeMap<String, String>;
@@ -41,10 +60,11 @@ pub struct Spec {
     /// A program and its arguments, run without a shell.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub argv: Vec<String>,
-    /// Environment variables besides those that every task has.
+    /// Environment variables besides those that every task has. A task is returned without their
+    /// values, but they are stored: use `secrets` for a password.
     #[serde(skip_serializing_if = "Labels::is_empty")]
     pub env: Labels,
-    /// The working directory. Without it, that of the worker.
+    /// The working directory. Without it, that of the worker; `~` is the home of its user.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub directory: String,
     /// The standard input of the command.
@@ -52,6 +72,7 @@ pub struct Spec {
     pub input: String,
     /// Time after which the command is stopped. Without it, the worker's own limit.
     #[serde(skip_serializing_if = "is_default")]
+    #[schema(maximum = 31_622_400_000_u64)]
     pub time_limit_ms: u64,
     /// Tasks with a higher priority run first.
     #[serde(skip_serializing_if = "is_default")]
@@ -61,9 +82,11 @@ pub struct Spec {
     pub labels: Labels,
     /// The maximum number of failed attempts. The default is 1.
     #[serde(skip_serializing_if = "is_default")]
+    #[schema(maximum = 1_000)]
     pub attempts: u32,
     /// The backoff before the second attempt. It doubles with each further one.
     #[serde(skip_serializing_if = "is_default")]
+    #[schema(maximum = 31_622_400_000_u64)]
     pub backoff_ms: u64,
     /// The earliest start.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,6 +100,20 @@ pub struct Spec {
     /// The workers that may run the task.
     #[serde(skip_serializing_if = "is_default")]
     pub target: Target,
+    /// The command is never started again. It keeps running without a master, and the task is lost
+    /// if its worker is.
+    #[serde(skip_serializing_if = "is_default")]
+    pub at_most_once: bool,
+    /// Tasks with the same concurrency key share the limit `concurrency`, across all workers.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub concurrency_key: String,
+    /// How many tasks with that key may run at once. The default is 1.
+    #[serde(skip_serializing_if = "is_default")]
+    #[schema(maximum = 256)]
+    pub concurrency: u32,
+    /// Names of secrets on the worker. Each becomes the environment variable of its name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<String>,
 }
 
 /// The workers that may run a task.
@@ -118,7 +155,7 @@ pub(crate) fn matches(target: &str, labels: &Labels) -> bool {
     target.is_empty() || target.split(',').all(has)
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -149,6 +186,7 @@ impl Spec {
         if let Some(name) = self.env.keys().find(|name| name.is_empty() || name.contains('=')) {
             return Err(field_error("env", format!("`{name}` cannot be the name of a variable")));
         }
+        self.check_options()?;
         check_labels("labels", &self.labels)?;
         if let Target::Labels(labels) = &self.target {
             if labels.is_empty() {
@@ -160,14 +198,59 @@ impl Spec {
             ("time_limit_ms", self.time_limit_ms, "", DURATION_LIMIT_MS),
             ("backoff_ms", self.backoff_ms, "", DURATION_LIMIT_MS),
             ("attempts", self.attempts.into(), "", ATTEMPTS_LIMIT),
+            ("concurrency", self.concurrency.into(), "", CONCURRENCY_LIMIT),
+            ("secrets", self.secrets.len() as u64, " names", SECRETS_LIMIT),
+            ("target", self.target.to_text().len() as u64, " bytes", TARGET_LIMIT),
             ("after", self.after.len() as u64, " tasks", AFTER_LIMIT),
-            ("key", self.key.len() as u64, " bytes", NAME_LIMIT as u64),
+            ("key", self.key.chars().count() as u64, " characters", NAME_LIMIT as u64),
         ] {
             if value > limit {
                 return Err(field_error(field, format!("{value}{unit}: at most {limit}")));
             }
         }
         Ok(())
+    }
+
+    fn check_options(&self) -> Parsed<()> {
+        if self.start_at.is_some_and(|time| Offset::UTC.to_datetime(time).year() < 0) {
+            return Err(field_error("start_at", "RFC 3339 has no time before the year 0"));
+        }
+        if self.at_most_once && self.attempts > 1 {
+            return Err(field_error("attempts", "a task that runs at most once has one attempt"));
+        }
+        if self.concurrency > 0 && self.concurrency_key.is_empty() {
+            return Err(field_error("concurrency", "it has no effect without a concurrency key"));
+        }
+        if !self.concurrency_key.is_empty() {
+            check_name("concurrency_key", &self.concurrency_key)?;
+        }
+        match self.secrets.iter().find(|name| !is_variable(name) || self.env.contains_key(*name)) {
+            Some(name) => {
+                let rule = "use letters, digits and `_`, and no name that `env` has";
+                Err(field_error("secrets", format!("`{name}` cannot name a secret: {rule}")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn semantics(&self) -> Semantics {
+        if self.at_most_once { Semantics::AtMostOnce } else { Semantics::AtLeastOnce }
+    }
+
+    /// Replaces the values of the variables, which may be confidential.
+    pub(crate) fn hide_values(&mut self) {
+        self.env.values_mut().for_each(|value| HIDDEN.clone_into(value));
+    }
+
+    /// The first line of the command, with at most this many characters.
+    pub(crate) fn short_command(&self, width: usize) -> String {
+        let line = self.command_line();
+        let first = line.lines().next().unwrap_or_default();
+        let mut short: String = first.chars().take(width).collect();
+        if short.len() < line.len() {
+            short.push('…');
+        }
+        short
     }
 
     /// The command as a line for the shell.
@@ -180,6 +263,13 @@ impl Spec {
     }
 }
 
+/// Whether a shell accepts this as the name of a variable.
+pub(crate) fn is_variable(name: &str) -> bool {
+    name.starts_with(|it: char| !it.is_ascii_digit())
+        && name.len() <= NAME_LIMIT
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+}
+
 /// Checks the names and values of labels.
 pub(crate) fn check_labels(field: &str, labels: &Labels) -> Parsed<()> {
     let mut texts = labels.iter().flat_map(|(name, value)| [name, value]);
@@ -189,11 +279,11 @@ pub(crate) fn check_labels(field: &str, labels: &Labels) -> Parsed<()> {
 /// Checks a text that can be part of a label. It must not contain the separators of [`label_text`].
 pub(crate) fn check_name(field: &str, name: &str) -> Parsed<()> {
     let is_allowed = |it: char| !it.is_control() && !"=,*".contains(it);
-    if (1..=NAME_LIMIT).contains(&name.len()) && name.chars().all(is_allowed) {
+    if (1..=NAME_LIMIT).contains(&name.chars().count()) && name.chars().all(is_allowed) {
         return Ok(());
     }
-    let rule = format!("1 to {NAME_LIMIT} bytes without `=`, `,` and `*`");
-    Err(field_error(field, format!("`{name}` is not a valid label: {rule}")))
+    let rule = format!("1 to {NAME_LIMIT} characters without `=`, `,` and `*`");
+    Err(field_error(field, format!("`{name}` is not a valid name: {rule}")))
 }
 
 /// The state of a task.
@@ -211,6 +301,8 @@ pub enum State {
     Failed,
     /// The task was cancelled, or a task that it depends on did not succeed.
     Cancelled,
+    /// The task runs at most once, and was interrupted or its worker is gone.
+    Lost,
 }
 
 impl State {
@@ -249,7 +341,7 @@ pub struct Task {
     /// The exit code of this attempt; 128 + N after signal N.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
-    /// The reason for the state, if it is not obvious.
+    /// The reason for the state, if it is not obvious, such as what a queued task waits for.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// When it was submitted.
@@ -266,7 +358,13 @@ pub struct Task {
     /// The schedule that created the task.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
-    /// Bytes of output that were dropped because of the worker's limit.
+    /// Its step in the chain of that schedule.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub step: String,
+    /// The time of that schedule that it is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub planned_at: Option<Timestamp>,
+    /// Bytes in the middle of the output that were dropped because of the worker's limit.
     #[serde(skip_serializing_if = "is_default")]
     pub dropped_bytes: i64,
 }
@@ -334,13 +432,8 @@ pub struct Worker {
     pub running: u32,
     /// Whether it gets no new tasks.
     pub draining: bool,
-}
-
-/// Identifies one attempt of a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-pub(crate) struct AttemptId {
-    pub(crate) task: i64,
-    pub(crate) attempt: u32,
+    /// Whether it has missed its last heartbeats. It keeps its tasks until its lease has expired.
+    pub silent: bool,
 }
 
 /// Bytes that a command wrote.
@@ -410,7 +503,11 @@ mod tests {
             (r#"{"cmd":"true","labels":{"a":"b,c"}}"#, "labels: `b,c`"),
             (r#"{"cmd":"true","target":{"labels":{}}}"#, "target: no labels"),
             (r#"{"cmd":"true","target":"some"}"#, "unknown variant `some`"),
+            (r#"{"cmd":"true","start_at":"0000-01-01T00:00:00+01:00"}"#, "start_at: "),
             (r#"{"cmd":"true","attempts":1001}"#, "attempts: 1001"),
+            (r#"{"cmd":"true","attempts":2,"at_most_once":true}"#, "has one attempt"),
+            (r#"{"cmd":"true","concurrency":2}"#, "without a concurrency key"),
+            (r#"{"cmd":"true","secrets":["../token"]}"#, "secrets: `../token`"),
         ] {
             let error = spec(json).unwrap_err();
             assert!(error.contains(expected), "{json}: {error}");

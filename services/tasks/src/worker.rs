@@ -2,11 +2,11 @@
 //! acknowledges them.
 //!
 //! Heartbeats renew its lease. If the lease expires, its commands are killed before a master
-//! assigns their tasks to other workers.
+//! assigns their tasks to other workers, except those that run at most once.
 
 mod attempt;
-mod command;
 mod legacy_master;
+mod output;
 mod printer;
 mod session_file;
 
@@ -20,18 +20,19 @@ use chassis::client::Backoff;
 use chassis::platform::shim::clock_ms;
 use chassis::{Chassis, Events, NetworkFaults, Shutdown};
 use serde::Serialize;
+use tasks_protocol::{Lease, Semantics};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, sleep};
 use tokio_stream::StreamExt as _;
 use tracing::{info, warn};
 
 pub(crate) use self::attempt::Limits;
 use self::attempt::Runner;
-use self::command::{ShimPool, StopMode};
 use self::session_file::SessionFile;
 use crate::access::TokenSource;
 use crate::client::master_connection::{Incoming, MasterConnection, Outgoing, Renewal, connect};
 use crate::queue::{Heartbeat, PREFETCH_TIMEOUT};
+use crate::shims::{ShimPool, StopMode};
 use crate::task::{AttemptId, AttemptResult, Labels, Report, ReportKind, Spec, now_ms};
 
 /// Backpressure: with this many unacknowledged reports, commands block when they write.
@@ -42,11 +43,6 @@ const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Durat
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// At shutdown, a worker tries for this long to deliver its last reports.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time between heartbeats until a master has sent the duration of the lease.
-const INITIAL_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// With this many unanswered heartbeats, the next one waits. Otherwise they would queue up at a
-/// slow master, and each would be answered after the lease that it renews has ended.
-const PENDING_HEARTBEATS_LIMIT: usize = 2;
 /// While enough tasks wait for a slot, reports are not urgent, and are batched for this long.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// The number of finished attempts in the view.
@@ -97,6 +93,8 @@ pub(crate) struct View {
 /// An attempt that is prefetched or running, or whose result is not yet acknowledged.
 struct AttemptState {
     stop_mode: watch::Sender<StopMode>,
+    /// Its semantics, once it has started.
+    started_as: Option<Semantics>,
     /// The attempt no longer belongs to this worker, so nothing about it is reported.
     is_lost: bool,
     /// The attempt has finished, and only the acknowledgement of its result is missing.
@@ -116,10 +114,8 @@ pub(crate) struct Worker {
     session: String,
     session_file: Option<SessionFile>,
     ended_sessions: Vec<String>,
-    heartbeats: u64,
-    /// When the last heartbeats were sent, by number.
-    sent_heartbeats: BTreeMap<u64, u64>,
-    heartbeat_interval: Duration,
+    lease: Lease,
+    /// The end of the lease for the shims, in milliseconds of [`clock_ms`].
     lease_end: watch::Sender<u64>,
     attempts: BTreeMap<AttemptId, AttemptState>,
     /// Tasks that wait for a slot, and since when.
@@ -158,9 +154,7 @@ impl Worker {
             session_file: None,
             ended_sessions: Vec::new(),
             is_ready: watch::Sender::default(),
-            heartbeats: 0,
-            sent_heartbeats: BTreeMap::new(),
-            heartbeat_interval: INITIAL_HEARTBEAT_INTERVAL,
+            lease: Lease::default(),
             lease_end,
             attempts: BTreeMap::new(),
             waiting: VecDeque::new(),
@@ -237,9 +231,15 @@ impl Worker {
     async fn wait_to_reconnect(&mut self, delay: Duration, shutdown: &mut Shutdown) {
         let end = Instant::now() + delay;
         loop {
+            let drain_end = self.drain_end.unwrap_or(end);
             tokio::select! {
                 () = tokio::time::sleep_until(end) => return,
-                () = shutdown.requested(), if self.attempts.is_empty() => return,
+                () = shutdown.requested(), if self.drain_end.is_none() => {
+                    return self.begin_drain();
+                }
+                () = tokio::time::sleep_until(drain_end), if self.drain_end.is_some() => {
+                    self.end_drain();
+                }
                 Some(report) = self.reports.recv(), if self.unacknowledged.len() < REPORT_LIMIT => {
                     self.add_report(report);
                 }
@@ -255,19 +255,19 @@ impl Worker {
         shutdown: &mut Shutdown,
     ) -> anyhow::Result<()> {
         self.sent = 0;
-        let mut heartbeat = tokio::time::interval(self.heartbeat_interval);
+        self.lease.on_new_connection();
+        let mut heartbeat = tokio::time::interval(self.lease.interval());
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The first message must contain a heartbeat.
-        let mut is_heartbeat_due = true;
-        let (first_heartbeat, mut next_reports) = (self.heartbeats + 1, Instant::now());
+        let (mut is_heartbeat_due, mut next_reports) = (true, Instant::now());
         loop {
             let drain_end = self.drain_end.unwrap_or_else(Instant::now);
             // Further reports are batched while the master commits the previous ones.
             let has_reports = self.sent == 0 && !self.unacknowledged.is_empty();
             let has_backlog = self.waiting.len() >= self.config.slots as usize;
             let is_report_due = !has_backlog || next_reports <= Instant::now();
-            let pending = self.sent_heartbeats.range(first_heartbeat..).count();
-            let has_heartbeat = is_heartbeat_due && pending < PENDING_HEARTBEATS_LIMIT;
+            let has_heartbeat = is_heartbeat_due && self.lease.has_room();
+            let failover_delay = self.lease.failover_time().map(|time| time.saturating_sub(now()));
             let has_message = has_heartbeat || (has_reports && is_report_due);
             let first = self.waiting.front();
             let prefetch_deadline =
@@ -276,13 +276,18 @@ impl Worker {
                 message = messages.next() => {
                     let message = message.context("the master has closed the connection")??;
                     if self.handle(message).await? {
-                        heartbeat = tokio::time::interval(self.heartbeat_interval);
+                        heartbeat = tokio::time::interval(self.lease.interval());
+                        heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
                     }
                 }
                 Some(report) = self.reports.recv(), if self.unacknowledged.len() < REPORT_LIMIT => {
                     self.add_report(report);
                 }
                 _ = heartbeat.tick() => is_heartbeat_due = true,
+                () = sleep(failover_delay.unwrap_or_default()), if failover_delay.is_some() => {
+                    self.lease.fail_over();
+                    bail!("the master does not respond to heartbeats");
+                }
                 permit = sender.reserve(), if has_message => {
                     permit?.send(self.next_message(has_heartbeat));
                     is_heartbeat_due &= !has_heartbeat;
@@ -293,27 +298,34 @@ impl Worker {
                     self.return_prefetched();
                 }
                 () = shutdown.requested(), if self.drain_end.is_none() => {
-                    info!(tasks = self.attempts.len(), "draining");
                     is_heartbeat_due = true;
-                    self.update_view(|view| view.is_draining = true);
-                    self.drain_end = Some(Instant::now() + self.config.drain);
-                    while !self.waiting.is_empty() {
-                        self.return_prefetched();
-                    }
+                    self.begin_drain();
                 }
                 () = tokio::time::sleep_until(drain_end), if self.drain_end.is_some() => {
-                    let tasks = self.attempts.len();
-                    warn!(tasks, "still running: another worker runs them again");
-                    for state in self.attempts.values() {
-                        let _ = state.stop_mode.send(StopMode::Requeue);
-                    }
-                    self.drain_end = Some(Instant::now() + self.config.drain);
+                    self.end_drain();
                 }
             }
             if self.drain_end.is_some() && self.attempts.is_empty() {
                 return self.leave(sender, messages).await;
             }
         }
+    }
+
+    fn begin_drain(&mut self) {
+        info!(tasks = self.attempts.len(), "draining");
+        self.update_view(|view| view.is_draining = true);
+        self.drain_end = Some(Instant::now() + self.config.drain);
+        while !self.waiting.is_empty() {
+            self.return_prefetched();
+        }
+    }
+
+    fn end_drain(&mut self) {
+        warn!(tasks = self.attempts.len(), "still running; they are stopped");
+        for state in self.attempts.values() {
+            let _ = state.stop_mode.send(StopMode::Requeue);
+        }
+        self.drain_end = Some(Instant::now() + self.config.drain);
     }
 
     /// Ends the session, so that the master need not wait for the lease to expire.
@@ -323,8 +335,9 @@ impl Worker {
         mut messages: impl tokio_stream::Stream<Item = anyhow::Result<Incoming>> + Unpin,
     ) -> anyhow::Result<()> {
         self.ended_sessions.push(self.session.clone());
-        sender.send(self.next_message(true)).await?;
-        let number = self.heartbeats;
+        let message = self.next_message(true);
+        let number = message.heartbeat.as_ref().map_or(0, |heartbeat| heartbeat.number);
+        sender.send(message).await?;
         let is_response =
             |message: &Incoming| message.renewal.is_some_and(|it| it.heartbeat == number);
         while let Some(message) = messages.next().await
@@ -335,21 +348,23 @@ impl Worker {
 
     /// Drops the state of the session whose lease has expired, and starts a new one.
     async fn start_session(&mut self) {
-        for attempt_id in self.attempts.keys().copied().collect::<Vec<_>>() {
+        let stays =
+            |state: &AttemptState| state.started_as.is_some_and(Semantics::outlives_session);
+        let others = self.attempts.iter().filter(|(_, state)| !stays(state));
+        for attempt_id in others.map(|(attempt_id, _)| *attempt_id).collect::<Vec<_>>() {
             self.abandon(attempt_id);
         }
-        while !self.attempts.is_empty()
+        while self.attempts.values().any(|state| state.is_lost)
             && let Some(report) = self.reports.recv().await
         {
             self.add_report(report);
         }
         self.events
             .publish("the lease has expired: the tasks run elsewhere, and a new session starts");
-        self.unacknowledged.clear();
+        self.unacknowledged.retain(|(_, report)| self.attempts.contains_key(&report.attempt_id));
         self.ended_sessions.push(std::mem::replace(&mut self.session, chassis::secret()));
         self.write_session();
-        self.heartbeats = 0;
-        self.sent_heartbeats.clear();
+        self.lease.start_session();
         self.lease_end.send_replace(0);
     }
 
@@ -362,19 +377,15 @@ impl Worker {
     }
 
     fn next_message(&mut self, has_heartbeat: bool) -> Outgoing {
-        let heartbeat = has_heartbeat.then(|| {
-            self.heartbeats += 1;
-            self.sent_heartbeats.insert(self.heartbeats, clock_ms());
-            Heartbeat {
-                session: self.session.clone(),
-                worker: self.config.name.clone(),
-                labels: self.config.labels.clone(),
-                slots: if self.drain_end.is_some() { 0 } else { self.config.slots },
-                is_legacy: false,
-                attempt_ids: self.attempts.keys().copied().collect::<BTreeSet<_>>(),
-                number: self.heartbeats,
-                ended_sessions: self.ended_sessions.clone(),
-            }
+        let heartbeat = has_heartbeat.then(|| Heartbeat {
+            session: self.session.clone(),
+            worker: self.config.name.clone(),
+            labels: self.config.labels.clone(),
+            slots: if self.drain_end.is_some() { 0 } else { self.config.slots },
+            is_legacy: false,
+            attempt_ids: self.attempts.keys().copied().collect::<BTreeSet<_>>(),
+            number: self.lease.send_heartbeat(now()),
+            ended_sessions: self.ended_sessions.clone(),
         });
         let mut message = Outgoing { heartbeat, ..Outgoing::default() };
         let mut bytes = 0;
@@ -394,6 +405,7 @@ impl Worker {
 
     /// Handles a message of the master. Returns whether the heartbeat interval has changed.
     async fn handle(&mut self, message: Incoming) -> anyhow::Result<bool> {
+        self.lease.on_message(now());
         while let Some((number, _)) = self.unacknowledged.front()
             && *number <= message.acknowledged
         {
@@ -424,14 +436,13 @@ impl Worker {
                 bail!("the lease has expired");
             }
             self.ended_sessions.clear();
-            let sent = self.sent_heartbeats.remove(&number);
-            self.sent_heartbeats.retain(|&other, _| other > number);
             self.update_view(|view| view.heartbeats += 1);
-            if let Some(sent) = sent {
-                self.lease_end.send_replace(sent + lease_ms);
+            let interval = self.lease.interval();
+            if self.lease.renew(now(), number, Duration::from_millis(lease_ms)) {
+                self.lease_end.send_replace(self.lease.end().as_millis() as u64);
+                self.fill_slots();
             }
-            let interval = Heartbeat::interval(Duration::from_millis(lease_ms));
-            is_changed = std::mem::replace(&mut self.heartbeat_interval, interval) != interval;
+            is_changed = self.lease.interval() != interval;
         }
         for (attempt_id, spec) in message.assignments {
             self.start(attempt_id, spec);
@@ -450,7 +461,8 @@ impl Worker {
     fn return_prefetched(&mut self) {
         if let Some((attempt_id, ..)) = self.waiting.pop_front() {
             let reason = "its worker was busy".into();
-            let result = AttemptResult { requeue: true, reason, ..AttemptResult::default() };
+            let (requeue, not_started) = (true, true);
+            let result = AttemptResult { requeue, not_started, reason, ..AttemptResult::default() };
             self.add_report(Report { attempt_id, kind: ReportKind::Finished(result) });
         }
     }
@@ -471,23 +483,29 @@ impl Worker {
 
     fn start(&mut self, attempt_id: AttemptId, spec: Spec) {
         // A master repeats an assignment that may have been lost.
-        if self.attempts.contains_key(&attempt_id) {
+        if self.attempts.contains_key(&attempt_id) || !self.lease.accept(attempt_id) {
             return;
         }
         let stop_mode = watch::Sender::new(StopMode::KeepRunning);
-        let state = AttemptState { stop_mode, is_lost: false, has_ended: false };
+        let state = AttemptState { stop_mode, started_as: None, is_lost: false, has_ended: false };
         self.attempts.insert(attempt_id, state);
         self.waiting.push_back((attempt_id, spec, Instant::now()));
         self.fill_slots();
     }
 
-    /// Runs waiting tasks while there are free slots.
+    /// Runs waiting tasks while there are free slots. After a reconnection, a task may arrive before
+    /// the response that renews the lease.
     fn fill_slots(&mut self) {
+        if self.lease.end() <= now() {
+            return;
+        }
         let unfinished = self.attempts.values().filter(|state| !state.has_ended).count();
         let running = unfinished - self.waiting.len();
         let free = (self.config.slots as usize).saturating_sub(running);
         for (attempt_id, spec, _) in self.waiting.drain(..free.min(self.waiting.len())) {
-            let stop_mode = self.attempts[&attempt_id].stop_mode.subscribe();
+            let state = self.attempts.get_mut(&attempt_id).expect("a waiting attempt has a state");
+            state.started_as = Some(spec.semantics());
+            let stop_mode = state.stop_mode.subscribe();
             tokio::spawn(self.runner.clone().run(attempt_id, spec, stop_mode));
             let (AttemptId { task, attempt }, started) = (attempt_id, now_ms());
             let attempt_view = AttemptView { task, attempt, started, ended: None, exit_code: None };
@@ -533,4 +551,9 @@ impl Worker {
             }
         });
     }
+}
+
+/// The time on the clock that the shims have too.
+fn now() -> Duration {
+    Duration::from_millis(clock_ms())
 }

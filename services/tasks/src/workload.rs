@@ -1,6 +1,7 @@
 //! The fault test `ensemble test tasks`: clients submit tasks and wait for them. The commands write
 //! a journal (`journal.rs`), which the checkers compare with the master's reports (`checkers.rs`).
 
+pub(crate) mod bugs;
 mod checkers;
 mod journal;
 
@@ -28,7 +29,9 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1_000;
 /// The lease that the README promises without `TASKS_LEASE_MS`.
-const DEFAULT_LEASE_MS: u64 = 10_000;
+const DEFAULT_LEASE_MS: u64 = 300_000;
+/// The share of the tasks that run at most once.
+const AT_MOST_ONCE_SHARE: f64 = 0.3;
 
 /// The fault test of the job runner.
 pub static WORKLOAD: Workload = Workload {
@@ -56,6 +59,10 @@ pub static WORKLOAD: Workload = Workload {
             "A machine that is paused for half a lease kills too late; outside Linux, so does \
              a paused shim",
         ),
+        (
+            "tasks/at-most-once",
+            "It ends as lost if its worker dies, or if its assignment does not arrive in time",
+        ),
         ("tasks/slots", "None"),
         ("tasks/no-overlap", "A worker that was paused or partitioned has 3 s to notice"),
     ],
@@ -63,14 +70,17 @@ pub static WORKLOAD: Workload = Workload {
         max_faulty: |nodes| nodes / 2,
         is_recovered,
         // A master waits for one and a half leases, and checks them once per second.
-        timing: Timing::with_long_fault(Duration::from_secs(19)),
+        timing: Timing {
+            settings: &[("TASKS_LEASE_MS", "10000")],
+            ..Timing::with_long_fault(Duration::from_secs(19))
+        },
         quick_timing: Timing {
             settings: &[("TASKS_LEASE_MS", "3000")],
             ..Timing::with_long_fault(Duration::from_secs(7))
         },
         ..NemesisConfig::of_processes("tasks")
     },
-    bugs: &[],
+    bugs: bugs::BUGS,
 };
 
 /// Whether each worker has a master, and the masters know as many workers.
@@ -110,8 +120,10 @@ async fn submit(mut client: Client) -> Result<(), Failure> {
             long_tasks -= 1;
             labels.extend(filter(LONG_LABEL, &client).labels);
         }
-        let operation = client.begin("submit", json!({ "task": name }));
-        match tasks.submit(Spec { labels, ..journal.task(&name, seconds) }).await {
+        let at_most_once = client.random.random_bool(AT_MOST_ONCE_SHARE);
+        let input = json!({ "task": name, "at_most_once": at_most_once });
+        let operation = client.begin("submit", input);
+        match tasks.submit(Spec { labels, at_most_once, ..journal.task(&name, seconds) }).await {
             Ok(id) => {
                 operation.succeeded(json!({ "id": id }));
                 if !is_long {
@@ -199,6 +211,12 @@ async fn read_all(client: Client) -> Result<(), Failure> {
         let mut response = task_json(task);
         let name = task.spec.labels.get(NAME_LABEL);
         response["journal"] = json!(name.and_then(|name| lines.get(name)));
+        if task.state == State::Lost {
+            let finished_at = task.finished_at.unwrap_or(task.created_at);
+            let after_ms = finished_at.as_millisecond() - task.created_at.as_millisecond();
+            response["worker"] = json!(task.worker);
+            response["after_ms"] = after_ms.into();
+        }
         if task.attempt > 1 {
             let earlier = tasks.show(task.id).await?.attempts;
             response["earlier"] = earlier.iter().map(|it| attempt_json(task, it)).collect();

@@ -35,6 +35,30 @@ spec:
                 secretKeyRef:
                   name: tasks
                   key: token
+            - name: TASKS_WORKER_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: tasks
+                  key: worker-token
+                  optional: true
+            - name: TASKS_READ_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: tasks
+                  key: read-token
+                  optional: true
+            - name: TASKS_WEBHOOK
+              valueFrom:
+                secretKeyRef:
+                  name: tasks
+                  key: webhook
+                  optional: true
+            - name: TASKS_WEBHOOK_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: tasks
+                  key: webhook-key
+                  optional: true
             - name: OTEL_EXPORTER_OTLP_TRACES_ENDPOINT
               value: http://console:4317
           startupProbe: &probe

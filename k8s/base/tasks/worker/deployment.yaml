@@ -33,6 +33,17 @@ spec:
                 secretKeyRef:
                   name: tasks
                   key: token
+            - name: TASKS_WORKER_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: tasks
+                  key: worker-token
+                  optional: true
+            - name: TASKS_SECRETS_DIRECTORY
+              value: /secrets
+            # The volume outlives the container, which then releases its old lease at once.
+            - name: TASKS_SESSION_FILE
+              value: /data/session
             - name: ENSEMBLE_GRACE_MS
               value: "55000"
             - name: OTEL_EXPORTER_OTLP_TRACES_ENDPOINT
@@ -40,6 +51,11 @@ spec:
           volumeMounts:
             - name: tmp
               mountPath: /tmp
+            - name: data
+              mountPath: /data
+            - name: secrets
+              mountPath: /secrets
+              readOnly: true
           startupProbe: &probe
             grpc:
               port: 50062
@@ -54,3 +70,9 @@ spec:
       volumes:
         - name: tmp
           emptyDir: {}
+        - name: data
+          emptyDir: {}
+        - name: secrets
+          secret:
+            secretName: tasks-secrets
+            optional: true

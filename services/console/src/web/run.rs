@@ -16,6 +16,7 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chassis::client::channel::Connector;
+use chassis::telemetry::Span;
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use command::watch::now;
@@ -47,6 +48,9 @@ pub(super) struct RunRequest {
     /// The files that the arguments name, in base64.
     #[serde(default)]
     files: BTreeMap<String, String>,
+    /// Whether the command leaves no trace and no entry in the list of actions, as for polling.
+    #[serde(default)]
+    is_quiet: bool,
 }
 
 /// Runs commands with the nodes that the console observes and the files that the browser sent.
@@ -177,9 +181,11 @@ async fn execute(
         let _ = lines.send(Ok(format!("{line}\n").into())).await;
     };
     let name = request.words.first().map_or("", |word| word);
-    let span = ConsoleSpan::start(&console.0.telemetry, format!("{} {name}", request.system));
+    let name = format!("{} {name}", request.system);
+    let span = (!request.is_quiet).then(|| ConsoleSpan::start(&console.0.telemetry, name));
+    let parent = span.as_ref().map_or_else(Span::unsampled, |span| span.span().clone());
     let (started, mut last, mut failure) = (Instant::now(), Value::Null, None);
-    let running = span.span().scope(async {
+    let running = parent.scope(async {
         while let Some(output) = execution.next().await {
             match output {
                 Output::Response(response) => {
@@ -197,13 +203,14 @@ async fn execute(
         }
     });
     running.await;
+    let took_us = started.elapsed().as_micros() as u64;
+    let Some(span) = span else { return send(json!({ "done": { "took_us": took_us } })).await };
     let trace_id = span.trace_id();
     let text = truncate_text(
         format!("{} {}", request.system, request.words.join(" ")),
         COMMAND_LINE_LIMIT,
     );
     console.record_span(span.end(&text, failure.as_deref()));
-    let took_us = started.elapsed().as_micros() as u64;
     send(json!({ "done": { "took_us": took_us, "trace_id": trace_id } })).await;
     let panel = catalog::PANELS.iter().find(|panel| panel.system == request.system);
     let action = Action {

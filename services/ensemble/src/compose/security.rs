@@ -13,9 +13,9 @@ pub(crate) fn has_secrets(settings: &Settings) -> bool {
     settings.keys().any(|name| is_secret(name))
 }
 
-/// Whether this variable is a token or a key.
+/// Whether this variable is a token, a key, or the URL of a webhook, which contains its key.
 pub(crate) fn is_secret(name: &str) -> bool {
-    name.ends_with("_TOKEN") || name.ends_with("_KEY")
+    ["_TOKEN", "_KEY", "_WEBHOOK"].iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// Removes the token files in volumes. Containers generate these tokens because other containers

@@ -3,6 +3,7 @@
 //! A setting reaches every role that lists it in its `--help`, whether or not the compose file
 //! mentions it. A setting that cannot take effect is an error.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail};
@@ -18,6 +19,9 @@ const RESERVED: [(&str, &str); 3] = [
     ("ENSEMBLE_TLS_DIR", "each service has its own certificate; use --certs DIRECTORY"),
     ("ENSEMBLE_EXIT_WITH_PARENT", "services always end with their supervisor; unset it"),
 ];
+
+/// The end of the name of a setting that lists other variables for its role, as `NAME,…`.
+const VARIABLE_LIST: &str = "_VARIABLES";
 
 /// The variables of the user's environment and of `.env`.
 #[derive(Clone, Debug)]
@@ -79,6 +83,7 @@ impl UserSettings {
             }
         }
         for unit in units {
+            self.add_listed_variables(unit)?;
             let variables = unit.environment.clone().into_iter().collect();
             let service = || format!("service {}", unit.service);
             unit.address = unit.role.check(&variables).with_context(service)?;
@@ -88,6 +93,22 @@ impl UserSettings {
             }
         }
         Ok(warnings)
+    }
+
+    /// Gives a service the variables that a setting such as `TASKS_VARIABLES` lists. A value that
+    /// the service has already stays.
+    fn add_listed_variables(&self, unit: &mut Unit) -> Result<()> {
+        for setting in settings(unit.role).filter(|name| name.ends_with(VARIABLE_LIST)) {
+            let list = unit.environment.get(&setting).cloned().unwrap_or_default();
+            for name in list.split(',').map(str::trim).filter(|name| !name.is_empty()) {
+                if let Entry::Vacant(entry) = unit.environment.entry(name.to_owned()) {
+                    let missing = || format!("{setting} lists {name}, which is not set");
+                    entry.insert(self.values.get(name).with_context(missing)?.clone());
+                    unit.user_settings.push(name.to_owned());
+                }
+            }
+        }
+        Ok(())
     }
 }
 

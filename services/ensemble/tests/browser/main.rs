@@ -19,6 +19,7 @@ mod raft;
 mod sandbox;
 mod session;
 mod simulator;
+mod tasks;
 mod untrusted;
 
 use std::panic::{self, AssertUnwindSafe};
@@ -30,12 +31,13 @@ use crate::page::Page;
 
 type Scenario = fn(&mut Cluster, &mut Page);
 
-const SCENARIOS: [(&str, Scenario); 8] = [
+const SCENARIOS: [(&str, Scenario); 9] = [
     ("every_view_is_readable_and_accessible_on_every_screen", appearance::test),
     ("overview_shows_all_processes_and_injects_faults_by_keyboard", overview::test),
     ("overlay_view_animates_requests_and_links_their_traces", overlay::test),
     ("raft_view_runs_commands_and_replays_elections", raft::test),
     ("chord_view_draws_lookups_with_exact_64_bit_ids", chord::test),
+    ("tasks_view_filters_tasks_follows_output_and_edits_schedules", tasks::test),
     ("simulator_steps_through_lessons_and_takes_actions", simulator::test),
     ("untrusted_text_never_becomes_markup", untrusted::test),
     ("login_requires_the_token", session::test),

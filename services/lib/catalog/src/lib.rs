@@ -38,6 +38,7 @@ pub static SIMULATIONS: &[&Simulation] = &[
     &gossip::SIMULATION,
     &multicast::SIMULATION,
     &tokenring::SIMULATION,
+    &tasks::SIMULATION,
     &overlay::SIMULATION,
     &transfer::SIMULATION,
 ];

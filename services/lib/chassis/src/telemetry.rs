@@ -121,6 +121,12 @@ impl Telemetry {
         self.metrics.meter("ensemble")
     }
 
+    /// Returns the registry behind `/metrics`, for metrics with more series than the 2,000 that an
+    /// instrument of the meter may have. They are not pushed to a collector.
+    pub fn registry(&self) -> &prometheus::Registry {
+        &self.registry
+    }
+
     /// Exports the numbers of a view, such as `ensemble_view{field="requests"}`.
     pub(crate) fn export_view(
         &self,

@@ -1,5 +1,6 @@
 //! A master and its workers with their default settings, and a bare tonic client.
 
+use std::ffi::OsStr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,16 @@ impl Cluster {
 
     /// Starts a master on the database in this directory, and this many workers.
     pub(super) async fn start(directory: TempDir, workers: usize) -> anyhow::Result<Self> {
+        let database = directory.path().join("tasks.db");
+        Self::start_on(database.as_os_str(), directory, workers).await
+    }
+
+    /// The same with another value of `TASKS_DATABASE`.
+    pub(super) async fn start_on(
+        database: &OsStr,
+        directory: TempDir,
+        workers: usize,
+    ) -> anyhow::Result<Self> {
         let [address, rest_address] = free_addresses();
         let mut command = Command::new(env!("CARGO_BIN_EXE_task-master"));
         command
@@ -36,7 +47,7 @@ impl Cluster {
             .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
             .env("TASKS_ADDRESS", address.to_string());
         command.env("TASKS_REST_ADDRESS", rest_address.to_string());
-        command.env("TASKS_DATABASE", directory.path().join("tasks.db"));
+        command.env("TASKS_DATABASE", database);
         let mut master = Process::start("task-master", command)?;
         master.serving(address, POLL_INTERVAL).await?;
         let mut processes = vec![master];

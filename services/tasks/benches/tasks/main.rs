@@ -3,6 +3,12 @@
 mod cluster;
 mod parts;
 mod peers;
+#[expect(clippy::unwrap_used, reason = "it is written for tests")]
+#[path = "../../tests/processes/postgres.rs"]
+mod postgres;
+#[path = "../../tests/processes/proxy.rs"]
+mod proxy;
+mod schedules;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -40,6 +46,8 @@ enum Part {
     Shell,
     /// The master with a million finished tasks
     Large,
+    /// 10,000 schedules that are due in the same second
+    Schedules,
 }
 
 fn main() -> ExitCode {
@@ -52,6 +60,7 @@ fn main() -> ExitCode {
             Part::Submit => parts::submissions(quick).await?,
             Part::Shell => parts::shell(&peers, quick).await?,
             Part::Large => parts::large(quick).await?,
+            Part::Schedules => schedules::measure(quick).await?,
         };
         Ok(vec![section])
     }))

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use proto::ensemble::tasks::v1 as pb;
 
 use crate::queue::Heartbeat;
-use crate::schedule::{Overlap, Schedule};
+use crate::schedule::{Missed, Overlap, Run, RunState, Schedule, Step};
 use crate::task::{
     Attempt, AttemptId, Chunk, Details, Filter, Labels, Report, ReportKind, Spec, State, Target,
     Task, Worker, timestamp,
@@ -42,6 +42,10 @@ pub(crate) fn write_spec(spec: Spec) -> pb::Spec {
         key: spec.key,
         every_worker,
         worker_labels: worker_labels.into_iter().collect(),
+        at_most_once: spec.at_most_once,
+        concurrency_key: spec.concurrency_key,
+        concurrency: spec.concurrency,
+        secrets: spec.secrets,
     }
 }
 
@@ -69,6 +73,10 @@ pub(crate) fn read_spec(spec: pb::Spec) -> Parsed<Spec> {
         after: spec.after,
         key: spec.key,
         target,
+        at_most_once: spec.at_most_once,
+        concurrency_key: spec.concurrency_key,
+        concurrency: spec.concurrency,
+        secrets: spec.secrets,
     })
 }
 
@@ -94,6 +102,8 @@ pub(crate) fn write_task(task: Task) -> pb::Task {
         parent: task.parent.unwrap_or_default(),
         schedule: task.schedule,
         dropped_bytes: task.dropped_bytes,
+        planned_ms: ms(task.planned_at),
+        step: task.step,
     }
 }
 
@@ -112,6 +122,8 @@ pub(crate) fn read_task(task: pb::Task) -> Parsed<Task> {
         parent: Some(task.parent).filter(|&parent| parent != 0),
         schedule: task.schedule,
         dropped_bytes: task.dropped_bytes,
+        planned_at: timestamp(task.planned_ms),
+        step: task.step,
     })
 }
 
@@ -171,13 +183,13 @@ pub(crate) fn read_filter(filter: Option<pb::Filter>) -> Parsed<Filter> {
 }
 
 pub(crate) fn write_worker(worker: Worker) -> pb::Worker {
-    let Worker { name, labels, slots, running, draining } = worker;
-    pb::Worker { name, labels: labels.into_iter().collect(), slots, running, draining }
+    let Worker { name, labels, slots, running, draining, silent } = worker;
+    pb::Worker { name, labels: labels.into_iter().collect(), slots, running, draining, silent }
 }
 
 pub(crate) fn read_worker(worker: pb::Worker) -> Worker {
-    let pb::Worker { name, labels, slots, running, draining } = worker;
-    Worker { name, labels: labels.into_iter().collect(), slots, running, draining }
+    let pb::Worker { name, labels, slots, running, draining, silent } = worker;
+    Worker { name, labels: labels.into_iter().collect(), slots, running, draining, silent }
 }
 
 pub(crate) fn write_schedule(schedule: Schedule) -> pb::Schedule {
@@ -186,13 +198,23 @@ pub(crate) fn write_schedule(schedule: Schedule) -> pb::Schedule {
         Overlap::Queue => pb::Overlap::Queue,
         Overlap::Replace => pb::Overlap::Replace,
     };
+    let missed = match schedule.missed {
+        Missed::Skip => pb::Missed::Skip,
+        Missed::Once => pb::Missed::Once,
+        Missed::All => pb::Missed::All,
+    };
+    let step = |step: Step| pb::Step { name: step.name, spec: Some(write_spec(step.spec)) };
     pb::Schedule {
         name: schedule.name,
         cron: schedule.cron,
         time_zone: schedule.time_zone,
         overlap: overlap.into(),
         paused: schedule.paused,
-        spec: Some(write_spec(schedule.spec)),
+        missed: missed.into(),
+        deadline_ms: schedule.deadline_ms,
+        spec: schedule.spec.map(write_spec),
+        steps: schedule.steps.into_iter().map(step).collect(),
+        results: schedule.results.into_iter().map(|state| state as i32).collect(),
         next_ms: ms(schedule.next_at),
         last: schedule.last.unwrap_or_default(),
     }
@@ -207,16 +229,44 @@ pub(crate) fn read_schedule(schedule: pb::Schedule) -> Parsed<Schedule> {
             return Err(field_error("overlap", format!("{}: no such choice", schedule.overlap)));
         }
     };
+    let missed = match pb::Missed::try_from(schedule.missed) {
+        Ok(pb::Missed::Skip) => Missed::Skip,
+        Ok(pb::Missed::Unspecified | pb::Missed::Once) => Missed::Once,
+        Ok(pb::Missed::All) => Missed::All,
+        Err(_) => {
+            return Err(field_error("missed", format!("{}: no such choice", schedule.missed)));
+        }
+    };
+    let step =
+        |it: pb::Step| Ok(Step { name: it.name, spec: read_spec(required("spec", it.spec)?)? });
     Ok(Schedule {
         name: schedule.name,
         cron: schedule.cron,
         time_zone: schedule.time_zone,
         overlap,
         paused: schedule.paused,
-        spec: read_spec(required("spec", schedule.spec)?)?,
+        missed,
+        deadline_ms: schedule.deadline_ms,
+        spec: schedule.spec.map(read_spec).transpose()?,
+        steps: schedule.steps.into_iter().map(step).collect::<Parsed<_>>()?,
+        results: schedule.results.into_iter().filter_map(|it| RunState::of(it.into())).collect(),
         next_at: timestamp(schedule.next_ms),
         last: Some(schedule.last).filter(|&last| last != 0),
     })
+}
+
+pub(crate) fn write_run(run: Run) -> pb::Run {
+    let Run { number, planned_at, state, task, reason, duration_ms } = run;
+    let (planned_ms, task) = (planned_at.as_millisecond(), task.unwrap_or_default());
+    pb::Run { number, planned_ms, state: state as i32, task, reason, duration_ms }
+}
+
+pub(crate) fn read_run(run: pb::Run) -> Parsed<Run> {
+    let pb::Run { number, planned_ms, state, task, reason, duration_ms } = run;
+    let planned_at = required("planned_ms", timestamp(planned_ms))?;
+    let (state, task) =
+        (required("state", RunState::of(state.into()))?, (task != 0).then_some(task));
+    Ok(Run { number, planned_at, state, task, reason, duration_ms })
 }
 
 pub(crate) fn write_attempt_id(attempt_id: AttemptId) -> pb::AttemptId {
@@ -270,7 +320,11 @@ pub(crate) fn read_report(report: pb::Report) -> Parsed<Report> {
     let attempt_id = read_attempt_id(required("attempt_id", attempt_id)?);
     let kind = match result {
         None => ReportKind::Output(sequence, Chunk { data: data.into(), is_error: error }),
-        Some(result) => ReportKind::Finished(result),
+        // PostgreSQL rejects a zero byte.
+        Some(result) => ReportKind::Finished(pb::AttemptResult {
+            reason: result.reason.replace('\0', ""),
+            ..result
+        }),
     };
     Ok(Report { attempt_id, kind })
 }

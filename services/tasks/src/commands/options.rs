@@ -12,7 +12,7 @@ pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
 }
 
 /// Collects the values of an option. A repeated name is an error, because one value would be lost.
-fn unique(option: &str, pairs: Vec<(String, String)>) -> Result<Labels, Failure> {
+pub(super) fn unique(option: &str, pairs: Vec<(String, String)>) -> Result<Labels, Failure> {
     let mut labels = Labels::new();
     for (name, value) in pairs {
         if labels.insert(name.clone(), value).is_some() {
@@ -23,7 +23,7 @@ fn unique(option: &str, pairs: Vec<(String, String)>) -> Result<Labels, Failure>
 }
 
 /// Parses a duration such as `1h 30m` into milliseconds.
-fn parse_duration(text: &str) -> Result<u64, String> {
+pub(super) fn parse_duration(text: &str) -> Result<u64, String> {
     let duration: SignedDuration =
         text.parse().map_err(|_| "give a duration such as 90s, 5m or `1h 30m`")?;
     let milliseconds = u64::try_from(duration.as_millis()).ok().filter(|&it| it > 0);
@@ -49,6 +49,9 @@ pub(super) struct SpecOptions {
     /// Set an environment variable
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_label)]
     env: Vec<(String, String)>,
+    /// Set a variable to the worker's secret of this name, which is never stored or shown
+    #[arg(long, value_name = "NAME")]
+    secret: Vec<String>,
     /// The working directory on the worker
     #[arg(long, value_name = "DIRECTORY")]
     directory: Option<String>,
@@ -71,6 +74,16 @@ pub(super) struct SpecOptions {
     /// The backoff before the second attempt; it doubles with each further one
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     backoff: Option<u64>,
+    /// Never start the command again: it outlives a master, and is lost with its worker
+    #[arg(long, conflicts_with_all = ["attempts", "backoff"])]
+    at_most_once: bool,
+    /// Limit the tasks with this key that run at once, across all workers
+    #[arg(long, value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    concurrency_key: Option<String>,
+    /// That limit [default: 1]
+    #[arg(long, value_name = "NUMBER", requires = "concurrency_key")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    concurrency: Option<u32>,
     /// The earliest start: a time, or a duration from now
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     start: Option<Timestamp>,
@@ -121,6 +134,10 @@ impl SpecOptions {
             after: self.after,
             key: self.key,
             target,
+            at_most_once: self.at_most_once,
+            concurrency_key: self.concurrency_key.unwrap_or_default(),
+            concurrency: self.concurrency.unwrap_or_default(),
+            secrets: self.secret,
         })
     }
 }

@@ -60,21 +60,28 @@ pub(super) async fn run(client: &Client, spec: Spec, session: &Session) -> Resul
         // The output stream ends when the command has stopped.
         std::future::pending::<Result<(), Failure>>().await
     };
+    let mut is_incomplete = false;
     let task = tokio::select! {
-        task = print(client, id, 0, true, session) => task?,
+        task = print(client, id, 0, true, session, &mut is_incomplete) => task?,
         cancelled = cancel => return cancelled,
     };
-    exit_status(&task)
+    exit_status(&task)?;
+    if is_incomplete {
+        return Err(Failure::new(format!("task {id} succeeded, but its output is incomplete")));
+    }
+    Ok(())
 }
 
 /// Prints the output of a task, or of its subtasks one after the other; with `follow`, until it
-/// finishes. `attempt` is 0 for the latest attempt and those that follow.
+/// finishes. `attempt` is 0 for the latest attempt and those that follow. Sets `is_incomplete` if
+/// the worker has dropped output.
 pub(super) async fn print(
     client: &Client,
     id: i64,
     attempt: u32,
     follow: bool,
     session: &Session,
+    is_incomplete: &mut bool,
 ) -> anyhow::Result<Task> {
     let client = if follow { &client.with_deadline(RECONNECT_DEADLINE) } else { client };
     let reading = || format!("reading the output of task {id}");
@@ -83,7 +90,9 @@ pub(super) async fn print(
         Ok(first) => first,
         Err(_) => {
             if follow && attempt == 0 {
-                session.progress(format!("task {id} is queued")).await;
+                let reason = client.show(id).await.with_context(reading)?.task.reason;
+                let colon = if reason.is_empty() { "" } else { ": " };
+                session.progress(format!("task {id} is queued{colon}{reason}")).await;
             }
             events.next().await
         }
@@ -102,7 +111,9 @@ pub(super) async fn print(
                     // Older subtasks belong to earlier attempts.
                     subtasks.retain(|subtask| Some(subtask.created_at) >= task.started_at);
                     for subtask in subtasks {
-                        Box::pin(print(client, subtask.id, attempt, follow, session)).await?;
+                        let id = subtask.id;
+                        Box::pin(print(client, id, attempt, follow, session, is_incomplete))
+                            .await?;
                     }
                 } else if has_started && attempt == 0 && (task.attempt > 1 || task.parent.is_some())
                 {
@@ -116,11 +127,14 @@ pub(super) async fn print(
     }
     let task = last.with_context(|| format!("task {id} no longer exists"))?;
     if task.dropped_bytes > 0 && [0, task.attempt].contains(&attempt) {
-        let dropped = format!("the last {} bytes of output were dropped", task.dropped_bytes);
+        *is_incomplete = true;
+        let dropped = format!("{} bytes in the middle of its output are lost", task.dropped_bytes);
         session.progress(format!("task {id}: {dropped}; raise TASKS_OUTPUT_KIB")).await;
     }
     if task.reason == SENT {
         session.progress(format!("task {id} {NO_OUTCOME}")).await;
+    } else if task.state == State::Succeeded && !task.reason.is_empty() {
+        session.progress(format!("task {id}: {}", task.reason)).await;
     }
     Ok(task)
 }
@@ -129,12 +143,12 @@ pub(super) async fn print(
 fn exit_status(task: &Task) -> Result<(), Failure> {
     let Task { id, state, exit_code, reason, .. } = task;
     // Exit codes of Windows have 32 bits.
-    let code = exit_code.map_or(1, |code| u8::try_from(code).unwrap_or(u8::MAX));
+    let code = exit_code.map_or(1, |code| u8::try_from(code).unwrap_or(u8::MAX)).max(1);
     match state {
         State::Succeeded if reason == SENT => Err(Failure::silent(1)),
         State::Succeeded => Ok(()),
         State::Cancelled => Err(Failure::new(format!("task {id}: {reason}")).code(130)),
-        State::Queued | State::Running | State::Failed => Err(match &**reason {
+        State::Queued | State::Running | State::Failed | State::Lost => Err(match &**reason {
             "" => Failure::silent(code),
             _ => Failure::new(format!("task {id}: {reason}")).code(code),
         }),

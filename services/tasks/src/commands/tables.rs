@@ -5,29 +5,20 @@ use std::fmt::Write as _;
 use command::{Cell, Colour, Table, paint};
 use jiff::Timestamp;
 
-use crate::schedule::Schedule;
-use crate::task::{Details, Spec, State, Task, Worker, label_text};
+use crate::schedule::{Run, RunState, Schedule};
+use crate::task::{Details, State, Task, Worker, label_text};
 
 /// The maximum number of characters of a command in a table.
 const COMMAND_WIDTH: usize = 60;
-
-/// The first characters of a command.
-fn command(spec: &Spec) -> String {
-    let line = spec.command_line();
-    let first = line.lines().next().unwrap_or_default();
-    let mut short: String = first.chars().take(COMMAND_WIDTH).collect();
-    if short.len() < line.len() {
-        short.push('…');
-    }
-    short
-}
+/// The number of runs that the table of schedules shows.
+const STRIP_LENGTH: usize = 10;
 
 fn colour(state: State) -> Colour {
     match state {
         State::Queued => Colour::BrightBlack,
         State::Running => Colour::Blue,
         State::Succeeded => Colour::Green,
-        State::Failed => Colour::Red,
+        State::Failed | State::Lost => Colour::Red,
         State::Cancelled => Colour::Yellow,
     }
 }
@@ -53,7 +44,7 @@ pub(super) fn tasks(tasks: &[Task]) -> String {
             (&task.worker).into(),
             time(task.started_at).into(),
             duration(task).into(),
-            command(&task.spec).into(),
+            task.spec.short_command(COMMAND_WIDTH).into(),
         ]);
     }
     table.to_string()
@@ -73,11 +64,13 @@ pub(super) fn details(details: &Details) -> String {
     line("exit code", task.exit_code.map(|code| code.to_string()).unwrap_or_default());
     line("worker", task.worker.clone());
     line("schedule", task.schedule.clone());
+    line("step", task.step.clone());
+    line("planned", time(task.planned_at));
     line("submitted", time(Some(task.created_at)));
     line("started", time(task.started_at));
     line("finished", time(task.finished_at));
     if task.dropped_bytes > 0 {
-        line("output", format!("its last {} bytes were dropped", task.dropped_bytes));
+        line("output", format!("{} bytes in its middle were dropped", task.dropped_bytes));
     }
     for attempt in attempts {
         let ended = time(Some(attempt.finished_at));
@@ -98,9 +91,10 @@ pub(super) fn details(details: &Details) -> String {
 pub(super) fn workers(workers: &[Worker]) -> String {
     let mut table = Table::new(["WORKER", "STATE", "TASKS", "SLOTS", "LABELS"]);
     for worker in workers {
-        let state = match worker.draining {
-            true => Cell::painted("draining", Colour::Yellow),
-            false => Cell::painted("ready", Colour::Green),
+        let state = match (worker.silent, worker.draining) {
+            (true, _) => Cell::painted("silent", Colour::Red),
+            (false, true) => Cell::painted("draining", Colour::Yellow),
+            (false, false) => Cell::painted("ready", Colour::Green),
         };
         let labels = label_text(&worker.labels);
         table.row([
@@ -115,7 +109,7 @@ pub(super) fn workers(workers: &[Worker]) -> String {
 }
 
 pub(super) fn schedules(schedules: &[Schedule]) -> String {
-    let mut table = Table::new(["SCHEDULE", "WHEN", "ZONE", "NEXT", "LAST TASK", "COMMAND"]);
+    let mut table = Table::new(["SCHEDULE", "WHEN", "ZONE", "NEXT", "LAST RUNS", "COMMAND"]);
     for schedule in schedules {
         let next = match schedule.paused {
             true => Cell::painted("paused", Colour::Yellow),
@@ -126,8 +120,47 @@ pub(super) fn schedules(schedules: &[Schedule]) -> String {
             (&schedule.cron).into(),
             if schedule.time_zone.is_empty() { "UTC" } else { &schedule.time_zone }.into(),
             next,
-            schedule.last.map(|last| last.to_string()).unwrap_or_default().into(),
-            command(&schedule.spec).into(),
+            strip(&schedule.results).into(),
+            commands(schedule).into(),
+        ]);
+    }
+    table.to_string()
+}
+
+fn strip(results: &[RunState]) -> String {
+    let mark = |state: &RunState| match state {
+        RunState::Unfinished => '…',
+        RunState::Succeeded => '✓',
+        RunState::Failed | RunState::Lost => '✗',
+        RunState::Cancelled | RunState::Skipped => '-',
+    };
+    results.iter().rev().take(STRIP_LENGTH).rev().map(mark).collect()
+}
+
+/// The command of a schedule, or the names of its steps.
+fn commands(schedule: &Schedule) -> String {
+    match &schedule.spec {
+        Some(spec) => spec.short_command(COMMAND_WIDTH),
+        None => schedule.steps.iter().map(|step| &*step.name).collect::<Vec<_>>().join(" → "),
+    }
+}
+
+pub(super) fn runs(runs: &[Run]) -> String {
+    let mut table = Table::new(["PLANNED", "STATE", "TASK", "TOOK", "REASON"]);
+    for run in runs {
+        let colour = match run.state {
+            RunState::Unfinished => Colour::Blue,
+            RunState::Succeeded => Colour::Green,
+            RunState::Failed | RunState::Lost => Colour::Red,
+            RunState::Cancelled | RunState::Skipped => Colour::Yellow,
+        };
+        let took = (run.duration_ms > 0).then(|| format!("{:.2} s", run.duration_ms as f64 / 1e3));
+        table.row([
+            time(Some(run.planned_at)).into(),
+            Cell::painted(run.state, colour),
+            run.task.map(|id| id.to_string()).unwrap_or_default().into(),
+            took.unwrap_or_default().into(),
+            (&run.reason).into(),
         ]);
     }
     table.to_string()

@@ -1,6 +1,6 @@
 //! Assigns tasks to connected workers: each to the one with the most free slots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -49,6 +49,8 @@ pub(crate) struct Session {
     slots: usize,
     running: usize,
     is_draining: bool,
+    /// It has missed its last heartbeats, so a task would probably wait for its lease to expire.
+    is_silent: bool,
     /// Its last task was short: see [`Sessions::dispatch`].
     has_short_tasks: bool,
     outbox: Outbox,
@@ -67,6 +69,7 @@ impl Session {
             // It gets no tasks until its first heartbeat reports how many it runs.
             running: usize::MAX,
             is_draining: false,
+            is_silent: false,
             has_short_tasks: false,
             outbox,
             connection,
@@ -75,7 +78,7 @@ impl Session {
 
     /// Returns how many more tasks the worker may get, with or without prefetching.
     fn free(&self, prefetch: bool) -> usize {
-        let limit = match (self.is_draining, prefetch && self.has_short_tasks) {
+        let limit = match (self.is_draining || self.is_silent, prefetch && self.has_short_tasks) {
             (true, _) => 0,
             (false, true) => PREFETCH_PER_SLOT * self.slots,
             (false, false) => self.slots,
@@ -130,6 +133,7 @@ impl Sessions {
                     self.may_have_work = true;
                     if let Some(session) = self.connected.get_mut(&**session) {
                         (session.running, session.is_draining) = (*running, *is_draining);
+                        session.is_silent = false;
                     }
                 }
                 Effect::Drain(worker, is_draining) => {
@@ -138,8 +142,17 @@ impl Sessions {
                     named.for_each(|session| session.is_draining = *is_draining);
                 }
                 Effect::SessionEnded(session) => _ = self.connected.remove(&**session),
-                Effect::TaskChanged(_) | Effect::Stop(..) => (),
+                Effect::TaskChanged(_)
+                | Effect::Stop(..)
+                | Effect::Finished(_)
+                | Effect::Backlog => (),
             }
+        }
+    }
+
+    pub(super) fn mark_silent(&mut self, silent: &BTreeSet<String>) {
+        for (id, session) in &mut self.connected {
+            session.is_silent = silent.contains(&**id);
         }
     }
 

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sqlx::Row as _;
+use tasks_protocol::Semantics;
 
+use super::settle::FINISHED;
 use super::{
-    Effect, FinishedTask, Result, SHORT_TASK_MS, Transaction, assignment, parse_spec, sql,
+    ASSIGNMENT, Effect, Error, FinishedTask, IDS, Result, SHORT_TASK_MS, Transaction, assignment,
+    format_sql, list, parse_spec, rows, sql, table,
 };
-use crate::task::{AttemptId, AttemptResult, Chunk, Labels, Spec};
+use crate::task::{AttemptId, AttemptResult, Chunk, Labels, Report, ReportKind, Spec, State};
 
 /// A task fails when it has lost this many workers, because it may be what kills them.
 const MAX_LOST_WORKERS: i64 = 20;
@@ -29,20 +32,15 @@ pub(crate) struct Heartbeat {
     pub(crate) attempt_ids: BTreeSet<AttemptId>,
     /// The sequence number of this heartbeat in its session.
     pub(crate) number: u64,
-    /// Sessions of this worker that have ended, with all of their commands.
+    /// Sessions of this worker that have ended, with all commands that are not listed.
     pub(crate) ended_sessions: Vec<String>,
-}
-
-impl Heartbeat {
-    /// Returns the time between two heartbeats for a lease of this duration.
-    pub(crate) fn interval(lease: Duration) -> Duration {
-        lease / 5
-    }
 }
 
 /// The differences between the attempts that a worker reports and those in the database.
 #[derive(Debug, Default)]
 pub(crate) struct Reconciliation {
+    /// The length of the lease.
+    pub(crate) lease: Duration,
     /// Attempts of this worker that it does not know, because a message was lost.
     pub(crate) missing: Vec<(AttemptId, Spec)>,
     /// Attempts to stop because their task is cancelled.
@@ -52,69 +50,113 @@ pub(crate) struct Reconciliation {
 }
 
 impl Transaction<'_> {
-    /// Renews the lease of a worker. Returns `None` if it has expired: the worker has lost all of
-    /// its tasks and needs a new session.
-    pub(crate) async fn renew(&mut self, heartbeat: &Heartbeat) -> Result<Option<Reconciliation>> {
-        let session = &*heartbeat.session;
+    /// Renews the lease of a worker for at least `lease`. Returns `None` if it has expired: the
+    /// worker has lost its tasks and needs a new session.
+    pub(crate) async fn renew(
+        &mut self,
+        heartbeat: &Heartbeat,
+        lease: Duration,
+    ) -> Result<Option<Reconciliation>> {
+        let (session, lease_ms) = (&*heartbeat.session, lease.as_millis() as i64);
         let renew = match self.is_shared {
             true => {
-                "UPDATE workers SET heartbeats = heartbeats + 1 WHERE session = $1
-                     RETURNING is_draining"
+                "UPDATE workers SET renewals = renewals + 1 WHERE session = $1
+                 RETURNING is_draining, lease_ms"
             }
             // A single master remembers heartbeats itself, so that leases survive a full disk.
-            false => "SELECT is_draining FROM workers WHERE session = $1",
+            false => "SELECT is_draining, lease_ms FROM workers WHERE session = $1",
         };
-        let mut known = sql!(renew, session).fetch_optional(&mut *self.connection).await?;
+        let mut known = self.fetch_first(sql!(renew, session)).await?;
         let has_ended = heartbeat.ended_sessions.contains(&heartbeat.session);
-        let is_new = known.is_none() && heartbeat.number <= 1 && !has_ended;
-        if is_new {
+        if known.is_none() && heartbeat.number <= 1 && !has_ended {
             let labels = serde_json::to_string(&heartbeat.labels).expect("texts serialize");
-            let add = "INSERT INTO workers
-                       VALUES ($1, $2, $3, $4, 1, (SELECT count(*) FROM drains WHERE worker = $2))
-                       RETURNING is_draining";
-            let slots = i64::from(heartbeat.slots);
-            let add = sql!(add, session, &*heartbeat.worker, labels, slots);
-            known = add.fetch_optional(&mut *self.connection).await?;
-            self.effects.push(Effect::Ready);
+            let add = "INSERT INTO workers VALUES
+                           ($1, $2, $3, $4, 1, (SELECT count(*) FROM drains WHERE worker = $2), $5)
+                       RETURNING is_draining, lease_ms";
+            let (name, slots) = (&*heartbeat.worker, i64::from(heartbeat.slots));
+            known = self.fetch_first(sql!(add, session, name, labels, slots, lease_ms)).await?;
         }
         // The new session is added first, so that subtasks for this worker keep waiting.
         for session in &heartbeat.ended_sessions {
             self.end_session(session, "its worker stopped").await?;
         }
-        if has_ended || known.is_none() {
-            return Ok(None);
+        let Some(known) = known.filter(|_| !has_ended) else { return Ok(None) };
+        let (is_draining, stored_ms) = (known.get::<i64, _>(0) != 0, known.get::<i64, _>(1));
+        if stored_ms < lease_ms {
+            let store = "UPDATE workers SET lease_ms = $2 WHERE session = $1";
+            self.execute(sql!(store, session, lease_ms)).await?;
         }
-        let is_draining = known.is_some_and(|row| row.get::<i64, _>(0) != 0);
-        let (mut reconciliation, mut running) = (Reconciliation::default(), 0);
-        let mut lost = heartbeat.attempt_ids.clone();
+        let (reconciliation, running) = self.reconcile(heartbeat).await?;
+        let session = session.to_owned();
+        self.effects.push(Effect::LeaseRenewed { session, running, is_draining });
+        let lease = Duration::from_millis(stored_ms.max(lease_ms) as u64);
+        Ok(Some(Reconciliation { lease, ..reconciliation }))
+    }
+
+    /// Compares a worker's attempts with the database. Also returns how many it has.
+    async fn reconcile(&mut self, heartbeat: &Heartbeat) -> Result<(Reconciliation, usize)> {
+        let (mut reconciliation, mut missing) = (Reconciliation::default(), Vec::new());
+        let mut unknown = heartbeat.attempt_ids.clone();
         let select = "SELECT id, attempt, is_cancelled FROM tasks WHERE session = $1 AND state = 2";
-        for row in sql!(select, session).fetch_all(&mut *self.connection).await? {
+        let assigned = self.fetch(sql!(select, &*heartbeat.session)).await?;
+        for row in &assigned {
             let attempt_id = AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 };
-            running += 1;
-            if !lost.remove(&attempt_id) {
-                let missing =
-                    sql!("SELECT id, attempt, spec FROM tasks WHERE id = $1", attempt_id.task);
-                let missing = missing.fetch_one(&mut *self.connection).await?;
-                reconciliation.missing.push(assignment(&missing)?);
+            if !unknown.remove(&attempt_id) {
+                missing.push(attempt_id.task);
             }
             if row.get::<i64, _>(2) != 0 {
                 reconciliation.cancelled.push(attempt_id);
             }
         }
-        reconciliation.lost = lost.into_iter().collect();
-        self.effects.push(Effect::LeaseRenewed {
-            session: session.to_owned(),
-            running,
-            is_draining,
-        });
-        Ok(Some(reconciliation))
+        if !missing.is_empty() {
+            let select =
+                format_sql!("SELECT {ASSIGNMENT} FROM tasks WHERE id IN {IDS}", list(missing));
+            let missing = self.fetch(select).await?;
+            reconciliation.missing = missing.iter().map(assignment).collect::<Result<_>>()?;
+        }
+        let returned = self.resume_lost(&heartbeat.session, &unknown).await?;
+        unknown.retain(|attempt_id| !returned.contains(&attempt_id.task));
+        reconciliation.lost = unknown.into_iter().collect();
+        Ok((reconciliation, assigned.len() + returned.len()))
+    }
+
+    /// Gives lost tasks back to the worker that has returned with them in a new session. Returns
+    /// their ids.
+    async fn resume_lost(
+        &mut self,
+        session: &str,
+        attempts: &BTreeSet<AttemptId>,
+    ) -> Result<Vec<i64>> {
+        if attempts.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.settle().await?;
+        let new = table("task BIGINT, number BIGINT");
+        let select = format_sql!(
+            "SELECT id, parent FROM tasks, {new}
+             WHERE id = task AND attempt = number AND +state = 6 AND session <> $2",
+            rows(attempts.iter().map(|it| (it.task, it.attempt))),
+            session
+        );
+        let mut ids = Vec::new();
+        for row in self.fetch(select).await? {
+            let (id, parent): (i64, i64) = (row.get(0), row.get(1));
+            self.reopen_run(if parent == 0 { id } else { parent }, false).await?;
+            let resume = "UPDATE tasks SET state = 2, session = $2, finished_at = 0, reason = ''
+                          WHERE id = $1 AND state = 6";
+            if self.execute(sql!(resume, id, session)).await? > 0 && parent != 0 {
+                self.resume_parent(parent, 1).await?;
+            }
+            self.effects.push(Effect::TaskChanged(id));
+            ids.push(id);
+        }
+        Ok(ids)
     }
 
     /// Ends a session that sends no more heartbeats, unless another master has just received one.
     pub(crate) async fn expire(&mut self, session: &str, heartbeats: i64) -> Result<()> {
-        let lock = "UPDATE workers SET slots = 0 WHERE session = $1 AND heartbeats = $2";
-        let lock = sql!(lock, session, heartbeats).execute(&mut *self.connection).await?;
-        match lock.rows_affected() {
+        let lock = "UPDATE workers SET slots = 0 WHERE session = $1 AND renewals = $2";
+        match self.execute(sql!(lock, session, heartbeats)).await? {
             0 => Ok(()),
             _ => self.end_session(session, "its worker was lost").await,
         }
@@ -123,12 +165,13 @@ impl Transaction<'_> {
     /// Ends a session, and requeues its tasks.
     pub(crate) async fn end_session(&mut self, session: &str, reason: &str) -> Result<()> {
         let worker = sql!("DELETE FROM workers WHERE session = $1 RETURNING name", session);
-        let worker = worker.fetch_optional(&mut *self.connection).await?;
+        let worker = self.fetch_first(worker).await?;
         self.effects.push(Effect::SessionEnded(session.to_owned()));
         let select = "SELECT id, attempt FROM tasks WHERE session = $1 AND state = 2";
-        for row in sql!(select, session).fetch_all(&mut *self.connection).await? {
+        let result = AttemptResult { reason: reason.to_owned(), ..AttemptResult::default() };
+        for row in self.fetch(sql!(select, session)).await? {
             let attempt_id = AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 };
-            self.requeue(session, attempt_id, reason).await?;
+            self.interrupt(session, attempt_id, &result).await?;
         }
         match worker {
             Some(worker) => self.cancel_orphaned_subtasks(&worker.get::<String, _>(0)).await,
@@ -136,14 +179,45 @@ impl Transaction<'_> {
         }
     }
 
-    /// Stores output, unless the attempt was lost.
-    pub(crate) async fn write_output(
+    /// Stores the reports of a session, except those of attempts that it no longer has.
+    ///
+    /// # Errors
+    ///
+    /// The session has ended. Its worker keeps the reports, because it may bring a task that runs
+    /// at most once to its next session.
+    pub(crate) async fn record(&mut self, session: &str, reports: &[Report]) -> Result<()> {
+        let (mut succeeded, mut stored) = (Vec::new(), 0);
+        let success = AttemptResult { exit_code: Some(0), ..AttemptResult::default() };
+        for Report { attempt_id, kind } in reports {
+            stored += match kind {
+                ReportKind::Output(sequence, chunk) => {
+                    self.write_output(session, *attempt_id, *sequence, chunk).await?
+                }
+                ReportKind::Finished(result) if *result == success => {
+                    succeeded.push(*attempt_id);
+                    0
+                }
+                ReportKind::Finished(result) => {
+                    self.finish_attempt(session, *attempt_id, result).await.map(|()| 0)?
+                }
+            };
+        }
+        stored += self.succeed(session, &succeeded).await?;
+        let select = sql!("SELECT 1 FROM workers WHERE session = $1", session);
+        if stored < reports.len() && self.fetch(select).await?.is_empty() {
+            return Err(Error::Conflict("the lease has expired".into()));
+        }
+        Ok(())
+    }
+
+    /// Stores output, unless the attempt was lost. Returns the number of new chunks.
+    async fn write_output(
         &mut self,
         session: &str,
         attempt_id: AttemptId,
         sequence: u64,
         chunk: &Chunk,
-    ) -> Result<()> {
+    ) -> Result<usize> {
         let write = "INSERT INTO output (task, attempt, sequence, is_error, data)
                      SELECT id, attempt, $4, $5, $6 FROM tasks
                      WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2
@@ -151,9 +225,8 @@ impl Transaction<'_> {
         let (attempt, is_error) = (i64::from(attempt_id.attempt), i64::from(chunk.is_error));
         let data = chunk.data.clone();
         let write = sql!(write, attempt_id.task, attempt, session, sequence as i64, is_error, data);
-        write.execute(&mut *self.connection).await?;
         self.effects.push(Effect::TaskChanged(attempt_id.task));
-        Ok(())
+        Ok(self.execute(write).await? as usize)
     }
 
     /// Records the result of an attempt, unless the attempt was lost.
@@ -164,7 +237,7 @@ impl Transaction<'_> {
         result: &AttemptResult,
     ) -> Result<()> {
         if result.requeue {
-            return self.requeue(session, attempt_id, &result.reason).await;
+            return self.interrupt(session, attempt_id, result).await;
         }
         if result.exit_code != Some(0) || result.cancelled {
             return self.fail_attempt(session, attempt_id, result).await;
@@ -173,98 +246,104 @@ impl Transaction<'_> {
             let update = "UPDATE tasks SET dropped_bytes = $4, reason = $5
                           WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2";
             let (attempt, reason) = (i64::from(attempt_id.attempt), &*result.reason);
-            let update =
-                sql!(update, attempt_id.task, attempt, session, result.dropped_bytes, reason);
-            update.execute(&mut *self.connection).await?;
+            let dropped = result.dropped_bytes;
+            self.execute(sql!(update, attempt_id.task, attempt, session, dropped, reason)).await?;
         }
-        self.succeed(session, &[attempt_id]).await
+        self.succeed(session, &[attempt_id]).await.map(drop)
     }
 
-    /// Records successful attempts, unless they were lost. It takes one statement, because these
-    /// are most of what a busy master writes.
-    pub(crate) async fn succeed(&mut self, session: &str, attempt_ids: &[AttemptId]) -> Result<()> {
+    /// Records successful attempts, unless they were lost, and returns their number. It takes one
+    /// statement, because these are most of what a busy master writes.
+    async fn succeed(&mut self, session: &str, attempt_ids: &[AttemptId]) -> Result<usize> {
         if attempt_ids.is_empty() {
-            return Ok(());
+            return Ok(0);
         }
-        let succeed = "UPDATE tasks SET state = 3, finished_at = $2,
-                           exit_code = CASE WHEN reason = 'sent' THEN -1 ELSE 0 END
-                       WHERE session = $1 AND state = 2 AND (id, attempt) IN
-                           (SELECT CAST(value ->> 'task' AS BIGINT),
-                                CAST(value ->> 'attempt' AS BIGINT) FROM json_each($3))
-                       RETURNING id, is_awaited, parent, started_at";
-        let attempt_ids = serde_json::to_string(attempt_ids).expect("numbers serialize");
-        let succeed = sql!(succeed, session, self.now, attempt_ids);
-        let mut finished = Vec::new();
-        for row in succeed.fetch_all(&mut *self.connection).await? {
-            let is_short = self.now - row.get::<i64, _>(3) < SHORT_TASK_MS;
+        let succeed = format_sql!(
+            "UPDATE tasks SET state = 3, finished_at = $3,
+                exit_code = CASE WHEN reason = 'sent' THEN -1 ELSE 0 END
+             WHERE session = $2 AND state = 2 AND (id, attempt) IN
+                (SELECT CAST(value ->> 0 AS BIGINT), CAST(value ->> 1 AS BIGINT) FROM json_each($1))
+             RETURNING {FINISHED}",
+            rows(attempt_ids.iter().map(|it| (it.task, it.attempt))),
+            session,
+            self.now
+        );
+        let succeeded = self.fetch(succeed).await?;
+        for task in succeeded.iter().map(FinishedTask::new) {
+            let is_short = task.duration_ms < SHORT_TASK_MS;
             self.effects.push(Effect::SlotFreed { session: session.to_owned(), is_short });
-            finished.push(FinishedTask::new(&row, 3));
+            self.unsettled.finished.push(task);
         }
-        self.propagate(finished).await
+        Ok(succeeded.len())
     }
 
     /// Records a failed or cancelled attempt. Requeues the task if it has attempts left.
     async fn fail_attempt(
         &mut self,
         session: &str,
-        attempt_id: AttemptId,
+        AttemptId { task, attempt }: AttemptId,
         result: &AttemptResult,
     ) -> Result<()> {
         let fail = "UPDATE tasks SET failures = failures + 1, exit_code = $4, reason = $5,
-                        dropped_bytes = $6, finished_at = $7
+                        dropped_bytes = $6
                     WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2
-                    RETURNING id, is_awaited, parent, failures, is_cancelled, spec";
+                    RETURNING failures, is_cancelled, spec, concurrency_key";
         let exit_code = result.exit_code.map_or(-1, i64::from);
-        let (attempt, dropped) = (i64::from(attempt_id.attempt), result.dropped_bytes);
+        let (attempt, dropped) = (i64::from(attempt), result.dropped_bytes);
         let reason = if result.cancelled { "cancelled" } else { &*result.reason };
-        let failed =
-            sql!(fail, attempt_id.task, attempt, session, exit_code, reason, dropped, self.now);
-        let Some(row) = failed.fetch_optional(&mut *self.connection).await? else { return Ok(()) };
+        let fail = sql!(fail, task, attempt, session, exit_code, reason, dropped);
+        let Some(row) = self.fetch_first(fail).await? else { return Ok(()) };
         self.effects.push(Effect::SlotFreed { session: session.to_owned(), is_short: false });
-        let failures: i64 = row.get(3);
-        let spec = parse_spec(&row.get::<String, _>(5))?;
-        let is_cancelled = result.cancelled || row.get::<i64, _>(4) != 0;
-        if is_cancelled || failures >= i64::from(spec.attempts) {
-            let state = if is_cancelled { 5 } else { 4 };
-            let finish = sql!("UPDATE tasks SET state = $2 WHERE id = $1", attempt_id.task, state);
-            finish.execute(&mut *self.connection).await?;
-            return self.propagate(vec![FinishedTask::new(&row, state)]).await;
+        let failures: i64 = row.get(0);
+        let spec = parse_spec(&row.get::<String, _>(2))?;
+        if result.cancelled || row.get::<i64, _>(1) != 0 {
+            return self.finish(task, State::Cancelled, "cancelled").await;
         }
-        self.archive_attempt(attempt_id.task, None).await?;
+        if failures >= i64::from(spec.attempts) {
+            return self.finish(task, State::Failed, reason).await;
+        }
+        self.archive_attempt(task, None).await?;
         let factor = 1_u64 << (failures - 1).min(30);
         let backoff = spec.backoff_ms.saturating_mul(factor).min(MAX_BACKOFF_MS) as i64;
-        let requeue = "UPDATE tasks SET state = 0, run_at = $2, session = '', finished_at = 0
-                     WHERE id = $1";
-        sql!(requeue, attempt_id.task, self.now + backoff).execute(&mut *self.connection).await?;
-        self.effects.push(Effect::TaskChanged(attempt_id.task));
-        self.start_due().await
+        let requeue = "UPDATE tasks SET state = 0, run_at = $2, session = '' WHERE id = $1";
+        self.execute(sql!(requeue, task, self.now + backoff)).await?;
+        self.effects.push(Effect::TaskChanged(task));
+        self.unsettled.check_gates("", &row.get::<String, _>(3));
+        self.check_due();
+        Ok(())
     }
 
-    /// Requeues a task whose attempt was interrupted or never started.
-    async fn requeue(&mut self, session: &str, attempt_id: AttemptId, reason: &str) -> Result<()> {
-        let lock = "UPDATE tasks SET session = ''
+    /// Requeues a task whose attempt was interrupted or never started, if it may start again.
+    async fn interrupt(
+        &mut self,
+        session: &str,
+        AttemptId { task, attempt }: AttemptId,
+        AttemptResult { reason, not_started, .. }: &AttemptResult,
+    ) -> Result<()> {
+        let lock = "UPDATE tasks SET session = $3
                     WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2
-                    RETURNING id, is_awaited, parent, attempt - attempts_before_retry - failures,
-                        is_cancelled";
-        let lost = sql!(lock, attempt_id.task, i64::from(attempt_id.attempt), session);
-        let Some(row) = lost.fetch_optional(&mut *self.connection).await? else { return Ok(()) };
+                    RETURNING attempt - attempts_before_retry - failures, is_cancelled,
+                        at_most_once";
+        let lock = sql!(lock, task, i64::from(attempt), session);
+        let Some(row) = self.fetch_first(lock).await? else { return Ok(()) };
         self.effects.push(Effect::SlotFreed { session: session.to_owned(), is_short: false });
-        let (losses, is_cancelled): (i64, i64) = (row.get(3), row.get(4));
-        if is_cancelled == 0 && losses < MAX_LOST_WORKERS {
-            self.archive_attempt(attempt_id.task, Some(reason)).await?;
-            let requeue = sql!("UPDATE tasks SET state = 1 WHERE id = $1", attempt_id.task);
-            requeue.execute(&mut *self.connection).await?;
-            self.effects.extend([Effect::TaskChanged(attempt_id.task), Effect::Ready]);
-            return Ok(());
+        let [losses, is_cancelled, at_most_once] = [0, 1, 2].map(|it| row.get::<i64, _>(it));
+        let semantics =
+            if at_most_once == 0 { Semantics::AtLeastOnce } else { Semantics::AtMostOnce };
+        if !semantics.allows_another_attempt(!not_started) {
+            return self.finish(task, State::Lost, reason).await;
         }
-        let (state, reason) = match is_cancelled {
-            0 => (4, format!("{reason}, for the {losses}th time: perhaps because of this task")),
-            _ => (5, "cancelled".to_owned()),
-        };
-        let finish = "UPDATE tasks SET state = $2, finished_at = $3, reason = $4 WHERE id = $1";
-        sql!(finish, attempt_id.task, state, self.now, reason)
-            .execute(&mut *self.connection)
-            .await?;
-        self.propagate(vec![FinishedTask::new(&row, state)]).await
+        if is_cancelled != 0 {
+            return self.finish(task, State::Cancelled, "cancelled").await;
+        }
+        if losses >= MAX_LOST_WORKERS {
+            let reason = format!("{reason}, for the {losses}th time: perhaps because of this task");
+            return self.finish(task, State::Failed, &reason).await;
+        }
+        self.archive_attempt(task, Some(reason)).await?;
+        self.effects.extend([Effect::TaskChanged(task), Effect::Ready]);
+        self.execute(sql!("UPDATE tasks SET state = 1, session = '' WHERE id = $1", task))
+            .await
+            .map(drop)
     }
 }

@@ -9,7 +9,7 @@ use super::{BULK_LIMIT, Result, Transaction};
 use crate::task::{Filter, State};
 
 /// The maximum number of ids in a filter.
-const IDS_LIMIT: usize = 1_000;
+pub(crate) const IDS_LIMIT: usize = 1_000;
 
 /// Conditions on tasks, with their values.
 #[derive(Default)]
@@ -27,6 +27,12 @@ impl Selection {
         if filter.ids.len() > IDS_LIMIT {
             let reason = format!("{} ids; at most {IDS_LIMIT}", filter.ids.len());
             return Err(field_error("ids", reason).into());
+        }
+        let texts = [&filter.worker, &filter.schedule, &filter.command].into_iter();
+        let labels = filter.labels.iter().flat_map(|(name, value)| [name, value]);
+        if texts.chain(labels).any(|text| text.contains('\0')) {
+            // No task has a zero byte there, and PostgreSQL rejects it.
+            return Ok(selection.with("1 = 0"));
         }
         if !filter.ids.is_empty() {
             let ids = filter.ids.iter().map(|id| selection.bind(*id));

@@ -1,11 +1,16 @@
 //! Validates and inserts new tasks.
 
+use std::collections::BTreeMap;
+
 use chassis::server::status::field_error;
 use jiff::Timestamp;
-use sqlx::{AssertSqlSafe, Row as _};
+use sqlx::Row as _;
 
-use super::{Effect, Error, Result, Transaction, parse_spec, sql};
-use crate::task::{Labels, SPEC_LIMIT, Spec, Target, WORKER_LABEL, label_text};
+use super::{
+    ASSIGNMENT, Effect, Error, IDS, Result, Transaction, assignment, format_sql, list, parse_spec,
+    rows, sql, table,
+};
+use crate::task::{AttemptId, Labels, SPEC_LIMIT, Spec, Target, WORKER_LABEL, label_text};
 
 /// A validated task that is not in the database yet.
 #[derive(Clone, Debug)]
@@ -13,8 +18,18 @@ pub(crate) struct NewTask {
     spec: Spec,
     json: String,
     target: String,
-    parent: i64,
-    schedule: String,
+    origin: Origin,
+}
+
+/// What has created a task, unless a client has.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Origin {
+    pub(super) parent: i64,
+    pub(super) schedule: String,
+    pub(super) run: i64,
+    pub(super) planned_at: i64,
+    pub(super) step: String,
+    pub(super) steps_left: usize,
 }
 
 impl NewTask {
@@ -26,7 +41,7 @@ impl NewTask {
                 field_error("backoff_ms", "it has no effect without 2 or more attempts").into()
             );
         }
-        let task = Self::from_validated(spec, 0, "");
+        let task = Self::from_validated(spec, Origin::default());
         if task.json.len() > SPEC_LIMIT {
             let reason = format!("the task has {} bytes; at most {SPEC_LIMIT}", task.json.len());
             return Err(field_error("spec", reason).into());
@@ -35,48 +50,81 @@ impl NewTask {
     }
 
     /// Creates a subtask or a scheduled task from a specification that was already validated.
-    pub(super) fn from_validated(spec: Spec, parent: i64, schedule: &str) -> Self {
+    pub(super) fn from_validated(spec: Spec, origin: Origin) -> Self {
         let json = serde_json::to_string(&spec).expect("texts and numbers serialize");
         let target = spec.target.to_text();
-        Self { spec, json, target, parent, schedule: schedule.to_owned() }
+        Self { spec, json, target, origin }
     }
 
-    /// Whether the task is a single row: it has no key, dependencies or labels.
+    /// Whether the task needs no other row: it has no key and no dependencies.
     pub(crate) fn is_plain(&self) -> bool {
-        let Spec { key, after, labels, .. } = &self.spec;
-        key.is_empty() && after.is_empty() && labels.is_empty()
+        self.spec.key.is_empty() && self.spec.after.is_empty()
+    }
+
+    /// The limit of a task for all workers applies to its subtasks.
+    fn concurrency_key(&self) -> &str {
+        if self.spec.target == Target::All { "" } else { &self.spec.concurrency_key }
     }
 }
 
+/// The columns of a new task. Most tasks need only the first group.
+const COLUMNS: [&str; 2] = [
+    "state BIGINT, target TEXT, priority BIGINT, run_at BIGINT, pending BIGINT, parent BIGINT, \
+     schedule TEXT, key TEXT, spec TEXT",
+    ", at_most_once BIGINT, concurrency_key TEXT, concurrency BIGINT, run BIGINT, \
+     planned_at BIGINT, step TEXT, steps_left BIGINT",
+];
+
 impl Transaction<'_> {
-    /// Adds plain tasks. Returns their ids in the same order.
+    /// Adds tasks that wait for no others. Returns their ids in the same order.
     pub(crate) async fn insert(&mut self, tasks: &[&NewTask]) -> Result<Vec<i64>> {
         self.insert_waiting(tasks, 0).await
     }
 
-    async fn insert_waiting(&mut self, tasks: &[&NewTask], pending: i64) -> Result<Vec<i64>> {
-        let rows = tasks.iter().map(|NewTask { spec, json, target, parent, schedule }| {
-            let run_at = spec.start_at.map_or(0, Timestamp::as_millisecond).max(self.now);
-            let is_ready = pending == 0 && run_at == self.now;
-            let (state, Spec { priority, key, .. }) = (i64::from(is_ready), spec);
-            (state, target, priority, run_at, pending, parent, schedule, key, json)
-        });
-        let rows = serde_json::to_string(&rows.collect::<Vec<_>>()).expect("texts serialize");
-        let insert = "INSERT INTO tasks (state, target, priority, run_at, pending, parent,
-                          schedule, key, spec, created_at)
-                      SELECT CAST(value ->> 0 AS BIGINT), value ->> 1, CAST(value ->> 2 AS BIGINT),
-                          CAST(value ->> 3 AS BIGINT), CAST(value ->> 4 AS BIGINT),
-                          CAST(value ->> 5 AS BIGINT), value ->> 6, value ->> 7, value ->> 8, $2
-                      FROM json_each($1) RETURNING id";
-        let rows = sql!(insert, rows, self.now).fetch_all(&mut *self.connection).await?;
+    async fn insert_waiting(&mut self, tasks: &[&NewTask], pending: usize) -> Result<Vec<i64>> {
+        let (now, mut has_more) = (self.now, false);
+        let values = rows(tasks.iter().map(|task| {
+            let (NewTask { spec, json, target, origin }, limited) = (task, task.concurrency_key());
+            let Origin { parent, schedule, run, planned_at, step, steps_left } = origin;
+            let run_at = spec.start_at.map_or(0, Timestamp::as_millisecond).max(now);
+            let state = match (pending > 0 || run_at > now, &**schedule, limited) {
+                (true, ..) => 0,
+                (false, "", "") => 1,
+                (false, "", _) => -1,
+                (false, ..) => -2,
+            };
+            has_more |= spec.at_most_once || !limited.is_empty() || *run > 0;
+            self.unsettled.check_gates(schedule, limited);
+            let (once, limit) = (u8::from(spec.at_most_once), spec.concurrency.max(1));
+            let Spec { priority, key, .. } = spec;
+            #[rustfmt::skip]
+            let row = (state, target, priority, run_at, pending, parent, schedule, key, json,
+                once, limited, limit, run, planned_at, step, steps_left);
+            row
+        }));
+        let columns = COLUMNS[..=usize::from(has_more)].concat();
+        let (new, names) = (table(&columns), columns.replace(" BIGINT", "").replace(" TEXT", ""));
+        let insert = format_sql!(
+            "INSERT INTO tasks ({names}, created_at) SELECT {names}, $2 FROM {new} RETURNING id",
+            values,
+            now
+        );
         // Ids ascend in the order of the rows, but they may be returned in another one.
-        let mut ids: Vec<i64> = rows.iter().map(|row| row.get(0)).collect();
+        let mut ids: Vec<i64> = self.fetch(insert).await?.iter().map(|row| row.get(0)).collect();
         ids.sort_unstable();
+        let labels = tasks.iter().zip(&ids).flat_map(|(task, id)| {
+            task.spec.labels.iter().map(move |(name, value)| (format!("{name}={value}"), id))
+        });
+        if let labels @ [_, ..] = &labels.collect::<Vec<_>>()[..] {
+            let new = table("label TEXT, task BIGINT");
+            self.execute(format_sql!("INSERT INTO labels SELECT * FROM {new}", rows(labels)))
+                .await?;
+        }
         self.effects.push(Effect::Ready);
         Ok(ids)
     }
 
-    /// Adds a task with its labels and dependencies, or finds the one with the same key.
+    /// Adds a task with its dependencies, or finds the one with the same key.
     pub(crate) async fn submit(&mut self, task: &NewTask) -> Result<i64> {
         if !task.spec.key.is_empty() {
             let existing =
@@ -95,45 +143,61 @@ impl Transaction<'_> {
             }
         }
         let awaited = self.lock_dependencies(&task.spec.after).await?;
-        self.add(task, &awaited, false).await
+        let id = self.insert_waiting(&[task], awaited.len()).await?[0];
+        self.add_dependencies(id, &awaited).await?;
+        Ok(id)
     }
 
-    /// Adds a task that waits for others: until they have succeeded, or with `any_end` until they
-    /// have finished in any state.
-    pub(super) async fn add(
-        &mut self,
-        task: &NewTask,
-        awaited: &[i64],
-        any_end: bool,
-    ) -> Result<i64> {
-        let id = self.insert_waiting(&[task], awaited.len() as i64).await?[0];
-        self.add_dependencies(id, awaited, any_end).await?;
-        for (name, value) in &task.spec.labels {
-            let label = sql!("INSERT INTO labels VALUES ($1, $2)", format!("{name}={value}"), id);
-            label.execute(&mut *self.connection).await?;
+    /// Marks tasks as dependencies of another one, which also keeps them from finishing
+    /// concurrently. Returns those that have not finished.
+    pub(super) async fn lock_dependencies(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
         }
-        Ok(id)
+        let mark = format_sql!(
+            "UPDATE tasks SET is_awaited = 1 WHERE id IN {IDS} RETURNING id, state",
+            list(ids)
+        );
+        let marked = self.fetch(mark).await?;
+        let states: BTreeMap<i64, i64> = marked.iter().map(|it| (it.get(0), it.get(1))).collect();
+        for id in ids {
+            return Err(Error::Conflict(match states.get(id) {
+                Some(..=3) => continue,
+                Some(_) => format!("after: task {id} did not succeed"),
+                None => format!("after: there is no task {id}"),
+            }));
+        }
+        Ok(states.into_iter().filter(|(_, state)| *state < 3).map(|(id, _)| id).collect())
+    }
+
+    pub(super) async fn add_dependencies(&mut self, id: i64, awaited: &[i64]) -> Result<()> {
+        if !awaited.is_empty() {
+            let new = table("awaited BIGINT");
+            let add =
+                format_sql!("INSERT INTO awaits SELECT awaited, $2 FROM {new}", list(awaited), id);
+            self.execute(add).await?;
+        }
+        Ok(())
     }
 
     /// Creates the subtasks of tasks that run on every worker, if there are workers.
     pub(crate) async fn start_on_all_workers(&mut self) -> Result<()> {
         let workers = sql!("SELECT DISTINCT name FROM workers WHERE is_draining = 0 ORDER BY name");
-        let workers = workers.fetch_all(&mut *self.connection).await?;
+        let workers = self.fetch(workers).await?;
         if workers.is_empty() {
             return Ok(());
         }
-        let text = format!(
-            "SELECT id, spec FROM tasks WHERE state = 1 AND target = '*' LIMIT 10{}",
-            self.skip_locked()
+        let locked = self.skip_locked();
+        let select = format_sql!(
+            "SELECT {ASSIGNMENT} FROM tasks WHERE state = 1 AND target = '*' LIMIT 10{locked}"
         );
-        for row in sql!(AssertSqlSafe(text)).fetch_all(&mut *self.connection).await? {
-            let (id, spec): (i64, String) = (row.get(0), row.get(1));
-            let spec = parse_spec(&spec)?;
+        for row in self.fetch(select).await? {
+            let (AttemptId { task: parent, .. }, spec) = assignment(&row)?;
             let subtask = |worker: String| {
                 let target = Target::Labels(Labels::from([(WORKER_LABEL.into(), worker)]));
                 let (key, after, labels) = (String::new(), Vec::new(), Labels::new());
                 let spec = Spec { target, key, after, labels, ..spec.clone() };
-                NewTask::from_validated(spec, id, "")
+                NewTask::from_validated(spec, Origin { parent, ..Origin::default() })
             };
             let subtasks = workers.iter().map(|row| subtask(row.get(0))).collect::<Vec<_>>();
             self.insert(&subtasks.iter().collect::<Vec<_>>()).await?;
@@ -141,25 +205,21 @@ impl Transaction<'_> {
                              pending = (SELECT count(*) FROM tasks
                                         WHERE parent = $1 AND parent <> 0 AND state < 3)
                          WHERE id = $1";
-            let start = sql!(start, id, self.now);
-            start.execute(&mut *self.connection).await?;
-            self.effects.push(Effect::TaskChanged(id));
+            self.execute(sql!(start, parent, self.now)).await?;
+            self.effects.push(Effect::TaskChanged(parent));
         }
-        Ok(())
+        self.settle().await
     }
 
     /// Cancels the subtasks that wait for a worker that is gone.
     pub(super) async fn cancel_orphaned_subtasks(&mut self, worker: &str) -> Result<()> {
-        let sessions = sql!("SELECT 1 FROM workers WHERE name = $1", worker);
-        if sessions.fetch_optional(&mut *self.connection).await?.is_some() {
+        if !self.fetch(sql!("SELECT 1 FROM workers WHERE name = $1", worker)).await?.is_empty() {
             return Ok(());
         }
         let target = label_text(&Labels::from([(WORKER_LABEL.into(), worker.to_owned())]));
-        let subtasks = "SELECT id FROM tasks WHERE state < 2 AND target = $1 AND parent <> 0";
-        let mut finished = Vec::new();
-        for subtask in sql!(subtasks, target).fetch_all(&mut *self.connection).await? {
-            finished.extend(self.cancel_queued(subtask.get(0), "the worker is gone").await?);
-        }
-        self.propagate(finished).await
+        let select = "SELECT id FROM tasks WHERE state < 2 AND target = $1 AND parent <> 0";
+        let subtasks = self.fetch(sql!(select, target)).await?;
+        let ids: Vec<_> = subtasks.iter().map(|row| row.get(0)).collect();
+        self.cancel(&ids, "the worker is gone").await
     }
 }

@@ -1,5 +1,8 @@
 //! Tests the queue on both databases, with a virtual clock.
 
+mod limits;
+mod schedules;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
@@ -10,10 +13,12 @@ use tokio::sync::Mutex;
 use super::postgres::Postgres;
 use super::*;
 use crate::database::Database;
-use crate::schedule::{Overlap, Schedule};
-use crate::task::{AttemptResult, Chunk, Details, SPEC_LIMIT, State};
+use crate::task::{
+    AttemptResult, Chunk, Details, Filter, Report, ReportKind, SPEC_LIMIT, State, now_ms,
+};
 
 const NONE: [i64; 0] = [];
+const LEASE: Duration = Duration::from_secs(10);
 
 struct Queue {
     reader: Reader,
@@ -33,7 +38,7 @@ async fn postgres_schema() -> Option<(Arc<Postgres>, String)> {
     *shared = Arc::downgrade(&server);
     let (url, schema) = (server.url(), format!("test_{}", chassis::seed()));
     let database = Database::open_version(&url, 0).await.unwrap();
-    let create = sql!(AssertSqlSafe(format!("CREATE SCHEMA {schema}")));
+    let create = sql!(sqlx::AssertSqlSafe(format!("CREATE SCHEMA {schema}")));
     create.execute(&database.reader).await.unwrap();
     Some((server, format!("{url}?options[search_path]={schema}")))
 }
@@ -55,7 +60,7 @@ impl Queue {
     async fn open(location: &str) -> Self {
         let database = Database::open(location).await.unwrap();
         let connection = database.connect().await.unwrap();
-        let (reader, is_shared) = (Reader(database.reader.clone()), database.is_shared);
+        let (reader, is_shared) = (Reader::new(database.reader.clone()), database.is_shared);
         Self { reader, connection, is_shared, now: now_ms() }
     }
 
@@ -77,9 +82,10 @@ impl Queue {
         change: impl AsyncFnOnce(&mut Transaction<'_>) -> Result<T>,
     ) -> Result<T> {
         let mut connection = self.connection.begin().await?;
-        let mut txn = Transaction::new(&mut connection, self.is_shared);
-        txn.now = self.now;
+        let mut txn = Transaction::new(&mut connection, self.is_shared, self.now);
+        txn.notifies = true;
         let changed = change(&mut txn).await;
+        txn.settle().await?;
         connection.commit().await?;
         changed
     }
@@ -117,7 +123,7 @@ impl Queue {
         let (session, worker) = (worker.to_owned(), worker.to_owned());
         let attempt_ids = BTreeSet::from(attempt_ids);
         let heartbeat = Heartbeat { session, worker, number, attempt_ids, ..Heartbeat::default() };
-        self.change(async |txn| txn.renew(&heartbeat).await).await.unwrap()
+        self.change(async |txn| txn.renew(&heartbeat, LEASE).await).await.unwrap()
     }
 
     async fn finish_attempt(&mut self, worker: &str, id: i64, exit_code: i32) {
@@ -132,10 +138,33 @@ impl Queue {
     async fn advance(&mut self, ms: i64) {
         self.now += ms;
         let tick = async |txn: &mut Transaction<'_>| {
-            txn.start_due().await?;
-            txn.run_schedules().await
+            txn.check_due();
+            txn.rewind_schedules().await?;
+            txn.run_schedules(0).await?;
+            txn.report_late_schedules().await
         };
         self.change(tick).await.unwrap();
+    }
+
+    async fn end_session(&mut self, worker: &str) {
+        self.change(async |txn| txn.end_session(worker, "lost").await).await.unwrap();
+    }
+
+    /// Delivers the notifications that are due, and returns their events.
+    async fn notifications(&mut self) -> Vec<String> {
+        let mut events = Vec::new();
+        while let Some(it) =
+            self.change(async |txn| txn.claim_notification(LEASE).await).await.unwrap()
+        {
+            let body: serde_json::Value = serde_json::from_str(&it.body).unwrap();
+            events.push(body["event"].as_str().unwrap().to_owned());
+            self.change(async |txn| txn.release_notification(it.id, None).await).await.unwrap();
+        }
+        events
+    }
+
+    async fn reason(&self, id: i64) -> String {
+        self.details(id).await.task.reason
     }
 
     async fn details(&self, id: i64) -> Details {
@@ -234,7 +263,7 @@ async fn task_for_every_worker_finishes_after_its_last_subtask() {
             queue.finish_attempt(worker, subtask, 0).await;
         }
         assert_eq!(queue.state(id).await, State::Running);
-        queue.change(async |txn| txn.end_session("c", "lost").await).await.unwrap();
+        queue.end_session("c").await;
         let Details { task, subtasks, .. } = queue.details(id).await;
         assert_eq!((task.state, &*task.reason), (State::Failed, "it did not succeed on 1 worker"));
         let reasons: Vec<_> = subtasks.iter().map(|subtask| &*subtask.reason).collect();
@@ -280,23 +309,21 @@ async fn reports_of_a_lost_worker_are_ignored_and_its_task_is_requeued() {
             // A heartbeat has arrived since the master counted them.
             queue.change(async |txn| txn.expire("a", 0).await).await.unwrap();
             assert!(queue.renew("a", 3, [attempt_id]).await.is_some());
-            queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
+            queue.end_session("a").await;
             assert!(queue.renew("a", 3, [attempt_id]).await.is_none());
             let chunk = Chunk { data: b"late".into(), is_error: false };
-            let write = async |txn: &mut Transaction<'_>| {
-                txn.write_output("a", attempt_id, 1, &chunk).await
-            };
-            queue.change(write).await.unwrap();
+            let reports = [Report { attempt_id, kind: ReportKind::Output(1, chunk) }];
+            queue.change(async |txn| txn.record("a", &reports).await).await.unwrap_err();
             queue.finish_attempt("a", id, 0).await;
             assert_eq!(queue.state(id).await, State::Queued);
             assert_eq!(queue.reader.output(id, attempt, 0).await.unwrap(), []);
         }
         queue.work("a").await;
-        queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
+        queue.end_session("a").await;
         assert_eq!(queue.state(id).await, State::Failed, "it may be what kills the workers");
         queue.retry(&[id]).await;
         queue.work("a").await;
-        queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
+        queue.end_session("a").await;
         assert_eq!(queue.state(id).await, State::Queued, "a retry counts from zero");
     })
     .await;
@@ -328,42 +355,6 @@ async fn task_that_a_busy_worker_returned_is_not_prefetched_again() {
         assert_eq!(lease(true).await, [AttemptId { task, attempt: 1 }]);
         assert_eq!(lease(true).await, []);
         assert_eq!(lease(false).await, [AttemptId { task, attempt: 2 }]);
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn overlapping_runs_of_a_schedule_are_skipped_queued_or_replaced() {
-    on_each_database(async |mut queue| {
-        // The beginning of a minute.
-        queue.now -= queue.now % 60_000;
-        for overlap in [Overlap::Skip, Overlap::Queue, Overlap::Replace] {
-            let json = r#"{"name":"it","cron":"* * * * *","spec":{"cmd":"x","labels":{"a":"b"}}}"#;
-            let schedule = Schedule { overlap, ..serde_json::from_str(json).unwrap() };
-            queue.change(async |txn| txn.put_schedule(&schedule).await).await.unwrap();
-            // No master ran for ten minutes: the schedule catches up with one task.
-            queue.advance(600_000).await;
-            let first = queue.work("a").await;
-            assert_eq!(first.len(), 1, "{overlap:?}");
-            queue.advance(60_000).await;
-            let filter = Filter { state: Some(State::Queued), ..Filter::default() };
-            let waiting = queue.reader.list(&filter, 0, 0).await.unwrap().len();
-            assert_eq!(waiting, usize::from(overlap != Overlap::Skip), "{overlap:?}");
-            if overlap == Overlap::Queue {
-                queue.change_page(Action::Cancel, &filter, 0).await;
-            }
-            queue.advance(60_000).await;
-            assert_eq!(queue.work("a").await, NONE, "the first one has not ended");
-            let cancelled = queue.renew("a", 2, []).await.unwrap().cancelled.len();
-            assert_eq!(cancelled, usize::from(overlap == Overlap::Replace), "{overlap:?}");
-            queue.finish_attempt("a", first[0], 1).await;
-            for id in queue.work("a").await {
-                queue.finish_attempt("a", id, 0).await;
-            }
-        }
-        let labels = [("a".to_owned(), "b".to_owned())].into();
-        let filter = Filter { labels, schedule: "it".into(), ..Filter::default() };
-        assert_eq!(queue.reader.list(&filter, 0, 0).await.unwrap().len(), 7);
     })
     .await;
 }
@@ -433,7 +424,7 @@ async fn size_limit_applies_to_schedules_but_not_to_subtasks() {
     queue.change(async |txn| txn.start_on_all_workers().await).await.unwrap();
     let json = format!(r#"{{"name":"it","cron":"* * * * *","spec":{}}}"#, spec(SPEC_LIMIT));
     let schedule = serde_json::from_str(&json).unwrap();
-    let put = queue.change(async |txn| txn.put_schedule(&schedule).await).await;
+    let put = queue.change(async |txn| txn.put_schedule(&schedule, false).await).await;
     assert!(matches!(put, Err(Error::Invalid(..))));
 }
 
@@ -459,7 +450,7 @@ async fn drain_outlasts_the_worker_until_it_is_resumed() {
         queue.renew("a", 1, []).await;
         for is_draining in [true, false] {
             queue.change(async |txn| txn.drain("a", is_draining).await).await.unwrap();
-            queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
+            queue.end_session("a").await;
             queue.renew("a", 1, []).await;
             assert_eq!(queue.reader.workers().await.unwrap()[0].draining, is_draining);
         }
@@ -478,10 +469,33 @@ async fn upgrade_from_the_first_version_keeps_the_data() {
         sqlx::raw_sql(fill).execute(&mut old.connect().await.unwrap()).await.unwrap();
         drop(old);
         let mut queue = Queue::open(location).await;
-        queue.change(async |txn| txn.end_session("a", "lost").await).await.unwrap();
+        queue.end_session("a").await;
         assert_eq!(queue.work("b").await, [1]);
         queue.renew("a", 1, []).await;
         assert!(queue.reader.workers().await.unwrap()[0].draining);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn upgrade_from_the_third_version_keeps_schedules_and_their_running_tasks() {
+    with_each_empty_database(async |location| {
+        let old = Database::open_version(location, 3).await.unwrap();
+        let fill = r#"INSERT INTO workers VALUES ('a', 'a', '{}', 1, 1, 0);
+            INSERT INTO schedules (name, definition, next_at, last)
+            VALUES ('it', '{"name":"it","cron":"* * * * *","overlap":"skip","paused":false,
+                "spec":{"cmd":"x"}}', 60000, 1);
+            INSERT INTO tasks (state, target, priority, run_at, pending, parent, schedule, key,
+                spec, created_at, attempt, session)
+            VALUES (2, '', 0, 0, 0, 0, 'it', '', '{"cmd":"x"}', 1, 1, 'a')"#;
+        sqlx::raw_sql(fill).execute(&mut old.connect().await.unwrap()).await.unwrap();
+        drop(old);
+        let mut queue = Queue::open(location).await;
+        queue.advance(0).await;
+        assert_eq!(queue.work("b").await, NONE, "the task of the old version still runs");
+        queue.finish_attempt("a", 1, 0).await;
+        queue.advance(60_000).await;
+        assert_eq!((queue.state(1).await, queue.work("b").await), (State::Succeeded, vec![2]));
     })
     .await;
 }

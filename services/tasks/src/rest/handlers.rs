@@ -1,4 +1,5 @@
-//! One handler for each REST endpoint.
+//! The handlers for tasks and workers. Each lists the responses that are special to it, and
+//! `openapi.rs` adds those that all requests have.
 
 #![allow(unused_qualifications, reason = "utoipa generates them")]
 
@@ -9,18 +10,17 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::sse::{Event as SseEvent, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_stream::StreamExt as _;
 use utoipa::{IntoParams, ToSchema};
 
+use super::body::parse;
 use super::problem::Problem;
 use super::{Api, json_response};
 use crate::queue::{Action, Error};
-use crate::schedule::Schedule;
 use crate::task::{Details, Event, Filter, Labels, Spec, State as TaskState, Task, Worker};
 
-type HandlerResult = Result<Response, Problem>;
+pub(super) type HandlerResult = Result<Response, Problem>;
 
 /// The response to a submission.
 #[derive(Serialize, ToSchema)]
@@ -48,6 +48,7 @@ pub(crate) struct Page {
     /// Only this state.
     state: Option<TaskState>,
     /// Only tasks with all of these labels, such as `team=web,kind=backup`.
+    #[param(pattern = "^([^,]*=[^,]*)?(,([^,]*=[^,]*)?)*$")]
     labels: String,
     /// Only tasks whose latest attempt this worker ran.
     worker: String,
@@ -57,7 +58,8 @@ pub(crate) struct Page {
     command: String,
     /// Only tasks with a smaller id: the smallest of the last page.
     before: i64,
-    /// The maximum number of tasks to return, up to 1,000.
+    /// The maximum number of tasks to return. Without it, 100.
+    #[param(maximum = 1_000)]
     limit: u32,
 }
 
@@ -70,32 +72,12 @@ pub(crate) struct Follow {
     attempt: u32,
 }
 
-/// Parses a JSON body. The content type is required because the forms of web sites cannot send it.
-fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Result<T, Problem> {
-    let content_type = headers.get(header::CONTENT_TYPE).map(|it| it.as_bytes());
-    if !content_type.is_some_and(|it| it.starts_with(b"application/json")) {
-        let reason = "the body must be JSON: send the header `Content-Type: application/json`";
-        return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
-    }
-    serde_json::from_slice(body)
-        .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, format!("the body: {error}")))
-}
-
 fn parse_id(text: &str) -> Result<i64, Problem> {
     text.parse().map_err(|_| Error::NotFound(format!("{text}: not a task id")).into())
 }
 
-/// Submit a task
-#[utoipa::path(post, path = "/tasks", request_body = Spec,
-    responses((status = 202, body = Accepted), (status = "4XX", body = Problem)))]
-pub(super) async fn submit(
-    State(api): State<Api>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> HandlerResult {
-    let spec: Spec = parse(&headers, &body)?;
-    let has_key = !spec.key.is_empty();
-    let id = api.master.submit(spec).await?;
+/// The response for a new task, or for the task that has used the key before.
+pub(super) async fn accepted(api: &Api, id: i64, has_key: bool) -> HandlerResult {
     let state = match has_key {
         true => api.master.reader().task(id).await?.state,
         false => TaskState::Queued,
@@ -105,9 +87,29 @@ pub(super) async fn submit(
     Ok((StatusCode::ACCEPTED, location, accepted).into_response())
 }
 
+/// Submit a task
+#[utoipa::path(post, path = "/tasks", operation_id = "submit_task", tag = "tasks",
+    request_body = Spec,
+    responses(
+        (status = 202, description = "The task is stored.", body = Accepted,
+            headers(("Location" = String, description = "The path of the task."))),
+        (status = 409, description = "The key belongs to another specification, or a task in \
+            `after` does not exist or did not succeed."),
+    ))]
+pub(super) async fn submit(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> HandlerResult {
+    let spec: Spec = parse(&headers, &body)?;
+    let has_key = !spec.key.is_empty();
+    accepted(&api, api.master.submit(spec).await?, has_key).await
+}
+
 /// List tasks, the newest first
-#[utoipa::path(get, path = "/tasks", params(Page),
-    responses((status = 200, body = Vec<Task>), (status = "4XX", body = Problem)))]
+#[utoipa::path(get, path = "/tasks", operation_id = "list_tasks", tag = "tasks",
+    params(Page),
+    responses((status = 200, description = "One page of tasks.", body = Vec<Task>)))]
 pub(super) async fn list(State(api): State<Api>, Query(page): Query<Page>) -> HandlerResult {
     let pairs = page.labels.split(',').filter(|pair| !pair.is_empty());
     let labels = pairs.map(|pair| {
@@ -122,8 +124,12 @@ pub(super) async fn list(State(api): State<Api>, Query(page): Query<Page>) -> Ha
 }
 
 /// Show a task
-#[utoipa::path(get, path = "/tasks/{id}", params(("id" = i64, Path)),
-    responses((status = 200, body = Details), (status = "4XX", body = Problem)))]
+#[utoipa::path(get, path = "/tasks/{id}", operation_id = "show_task", tag = "tasks",
+    params(("id" = i64, Path, description = "The id of the task.")),
+    responses(
+        (status = 200, description = "The task with its attempts and subtasks.", body = Details),
+        (status = 404, description = "There is no such task."),
+    ))]
 pub(super) async fn show(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
     Ok(json_response(&api.master.reader().details(parse_id(&task)?).await?))
 }
@@ -133,9 +139,13 @@ pub(super) async fn show(State(api): State<Api>, Path(task): Path<String>) -> Ha
 /// With `Accept: text/event-stream`, events `output`, `error` (standard error) and `task` follow
 /// until the task has finished: `data` is a JSON text, or the task. Otherwise, all output so far
 /// as it was written.
-#[utoipa::path(get, path = "/tasks/{id}/output", params(("id" = i64, Path), Follow),
-    responses((status = 200, content((String = "text/plain"), (String = "text/event-stream"))),
-        (status = "4XX", body = Problem)))]
+#[utoipa::path(get, path = "/tasks/{id}/output", operation_id = "read_output", tag = "tasks",
+    params(("id" = i64, Path, description = "The id of the task."), Follow),
+    responses(
+        (status = 200, description = "The output.",
+            content((String = "text/plain"), (String = "text/event-stream"))),
+        (status = 404, description = "There is no such task or attempt."),
+    ))]
 pub(super) async fn output(
     State(api): State<Api>,
     Path(task): Path<String>,
@@ -190,8 +200,12 @@ fn sse_event(event: Result<Event, Error>, tails: &mut [Vec<u8>; 2]) -> SseEvent 
 }
 
 /// Cancel a task
-#[utoipa::path(post, path = "/tasks/{id}/cancel", params(("id" = i64, Path)),
-    responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
+#[utoipa::path(post, path = "/tasks/{id}/cancel", operation_id = "cancel_task", tag = "tasks",
+    params(("id" = i64, Path, description = "The id of the task.")),
+    responses(
+        (status = 200, description = "The count is 0 if the task had finished.", body = Changed),
+        (status = 404, description = "There is no such task."),
+    ))]
 pub(super) async fn cancel_one(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
     let ids = vec![parse_id(&task)?];
     let filter = Filter { ids, ..Filter::default() };
@@ -200,8 +214,13 @@ pub(super) async fn cancel_one(State(api): State<Api>, Path(task): Path<String>)
 }
 
 /// Retry a finished task
-#[utoipa::path(post, path = "/tasks/{id}/retry", params(("id" = i64, Path)),
-    responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
+#[utoipa::path(post, path = "/tasks/{id}/retry", operation_id = "retry_task", tag = "tasks",
+    params(("id" = i64, Path, description = "The id of the task.")),
+    responses(
+        (status = 200, description = "The count is 0 if the task is unfinished.", body = Changed),
+        (status = 404, description = "There is no such task."),
+        (status = 409, description = "The task runs at most once, or must wait for another."),
+    ))]
 pub(super) async fn retry_one(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
     let ids = vec![parse_id(&task)?];
     let filter = Filter { ids, ..Filter::default() };
@@ -210,8 +229,12 @@ pub(super) async fn retry_one(State(api): State<Api>, Path(task): Path<String>) 
 }
 
 /// Cancel all tasks that match a filter
-#[utoipa::path(post, path = "/tasks/cancel", request_body = Filter,
-    responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
+#[utoipa::path(post, path = "/tasks/cancel", operation_id = "cancel_tasks", tag = "tasks",
+    request_body = Filter,
+    responses(
+        (status = 200, description = "The tasks are cancelled.", body = Changed),
+        (status = 404, description = "No task was changed, and one of the ids is unknown."),
+    ))]
 pub(super) async fn cancel(
     State(api): State<Api>,
     headers: HeaderMap,
@@ -223,8 +246,13 @@ pub(super) async fn cancel(
 }
 
 /// Retry all tasks that match a filter and have not succeeded
-#[utoipa::path(post, path = "/tasks/retry", request_body = Filter,
-    responses((status = 200, body = Changed), (status = "4XX", body = Problem)))]
+#[utoipa::path(post, path = "/tasks/retry", operation_id = "retry_tasks", tag = "tasks",
+    request_body = Filter,
+    responses(
+        (status = 200, description = "The tasks are queued again.", body = Changed),
+        (status = 404, description = "No task was changed, and one of the ids is unknown."),
+        (status = 409, description = "No task was changed, and one cannot be retried."),
+    ))]
 pub(super) async fn retry(
     State(api): State<Api>,
     headers: HeaderMap,
@@ -236,61 +264,34 @@ pub(super) async fn retry(
 }
 
 /// List the workers
-#[utoipa::path(get, path = "/workers", responses((status = 200, body = Vec<Worker>)))]
+#[utoipa::path(get, path = "/workers", operation_id = "list_workers", tag = "workers",
+    responses((status = 200, description = "The workers, by name.", body = Vec<Worker>)))]
 pub(super) async fn workers(State(api): State<Api>) -> HandlerResult {
     Ok(json_response(&api.master.reader().workers().await?))
 }
 
 /// Stop assigning tasks to a worker
-#[utoipa::path(post, path = "/workers/{name}/drain", params(("name" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem)))]
+#[utoipa::path(post, path = "/workers/{name}/drain", operation_id = "drain_worker", tag = "workers",
+    params(("name" = String, Path, description = "The name of the worker.")),
+    responses(
+        (status = 204, description = "The worker gets no new tasks."),
+        (status = 404, description = "There is no such worker."),
+    ))]
 pub(super) async fn drain(State(api): State<Api>, Path(name): Path<String>) -> HandlerResult {
     api.master.change(name, |txn, name| Box::pin(txn.drain(name, true))).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// Resume assigning tasks to a worker
-#[utoipa::path(post, path = "/workers/{name}/resume", params(("name" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem)))]
+#[utoipa::path(post, path = "/workers/{name}/resume", operation_id = "resume_worker",
+    tag = "workers",
+    params(("name" = String, Path, description = "The name of the worker.")),
+    responses(
+        (status = 204, description = "The worker gets tasks again."),
+        (status = 404, description = "There is no such worker."),
+    ))]
 pub(super) async fn resume(State(api): State<Api>, Path(name): Path<String>) -> HandlerResult {
     api.master.change(name, |txn, name| Box::pin(txn.drain(name, false))).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
-}
-
-/// List the schedules
-#[utoipa::path(get, path = "/schedules", responses((status = 200, body = Vec<Schedule>)))]
-pub(super) async fn schedules(State(api): State<Api>) -> HandlerResult {
-    Ok(json_response(&api.master.reader().schedules().await?))
-}
-
-/// Add a schedule, or replace the one of this name
-#[utoipa::path(put, path = "/schedules/{name}", params(("name" = String, Path)),
-    request_body = Schedule,
-    responses((status = 200, body = Schedule), (status = "4XX", body = Problem)))]
-pub(super) async fn put_schedule(
-    State(api): State<Api>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> HandlerResult {
-    let schedule: Schedule = parse(&headers, &body)?;
-    if !schedule.name.is_empty() && schedule.name != name {
-        let reason = format!("the path names `{name}`; give the same name, or none");
-        return Err(Error::Invalid("name".into(), reason).into());
-    }
-    let schedule = Schedule { name, ..schedule };
-    let put = api.master.change(schedule, |txn, it| Box::pin(txn.put_schedule(it))).await?;
-    Ok(json_response(&put))
-}
-
-/// Remove a schedule. Its tasks stay
-#[utoipa::path(delete, path = "/schedules/{name}", params(("name" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem)))]
-pub(super) async fn remove_schedule(
-    State(api): State<Api>,
-    Path(name): Path<String>,
-) -> HandlerResult {
-    api.master.change(name, |txn, name| Box::pin(txn.remove_schedule(name))).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

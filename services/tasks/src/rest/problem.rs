@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::queue::Error;
 
-const CONTENT_TYPE: &str = "application/problem+json";
+pub(super) const CONTENT_TYPE: &str = "application/problem+json";
 /// The maximum size of a rejection by axum.
 const DETAIL_LIMIT: usize = 4_096;
 

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use proto::compat::core as compat;
 use proto::compat::core::node_service_server::NodeService;
+use tasks_protocol::heartbeat_interval;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_stream::Stream;
@@ -17,7 +18,7 @@ use super::workers::CONNECTIONS;
 use super::{RpcResult, Service};
 use crate::master::WorkerMessage;
 use crate::queue::{Error, Heartbeat, Result};
-use crate::task::{AttemptId, AttemptResult, NOT_FOR_LEGACY, SENT, Spec};
+use crate::task::{AttemptId, AttemptResult, NOT_FOR_LEGACY, SCHEDULE_VARIABLES, SENT, Spec};
 
 /// Commands that wait for a slow worker.
 const COMMAND_LIMIT: usize = 64;
@@ -37,21 +38,20 @@ impl Service {
         };
         let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         self.master.attach(&heartbeat, outbox, connection).await;
-        let mut interval = tokio::time::interval(Heartbeat::interval(self.master.lease()));
+        let mut interval = tokio::time::interval(heartbeat_interval(self.master.lease()));
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 _ = interval.tick() => {
                     heartbeat.number += 1;
-                    let renew = heartbeat.clone();
-                    let renewing = self.master.change(renew, |txn, it| Box::pin(txn.renew(it)));
-                    if renewing.await?.is_none() {
+                    if self.master.renew(heartbeat.clone()).await?.is_none() {
                         return Err(Error::Conflict("the lease has expired: reconnect".into()));
                     }
                 }
                 Some(message) = messages.recv() => {
                     if let WorkerMessage::Assign(tasks) = message {
-                        for (attempt_id, spec) in tasks {
+                        for (attempt_id, mut spec) in tasks {
+                            spec.env.retain(|name, _| !SCHEDULE_VARIABLES.contains(&&**name));
                             self.send(session, commands, attempt_id, &spec).await?;
                         }
                     }

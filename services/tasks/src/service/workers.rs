@@ -16,31 +16,14 @@ use super::{RpcResult, Service};
 use crate::client::wire;
 use crate::master::{Outbox, WorkerMessage};
 use crate::network::transmit_each;
-use crate::queue::{Reconciliation, Result, Transaction};
-use crate::task::{AttemptResult, Report, ReportKind, check_labels, check_name};
+use crate::queue::{Reconciliation, Result};
+use crate::task::{Report, ReportKind, check_labels, check_name};
 
 /// Messages that are buffered for a slow worker; more are repeated after its next heartbeat.
 const OUTBOX_LIMIT: usize = 1_024;
 
 /// Numbers all connections of this process.
 pub(super) static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
-
-async fn record(txn: &mut Transaction<'_>, session: &str, reports: &[Report]) -> Result<()> {
-    let mut succeeded = Vec::new();
-    let success = AttemptResult { exit_code: Some(0), ..AttemptResult::default() };
-    for Report { attempt_id, kind } in reports {
-        match kind {
-            ReportKind::Output(sequence, chunk) => {
-                txn.write_output(session, *attempt_id, *sequence, chunk).await?;
-            }
-            ReportKind::Finished(result) if *result == success => succeeded.push(*attempt_id),
-            ReportKind::Finished(result) => {
-                txn.finish_attempt(session, *attempt_id, result).await?;
-            }
-        }
-    }
-    txn.succeed(session, &succeeded).await
-}
 
 /// The master's side of one connection.
 struct Connection {
@@ -88,7 +71,7 @@ impl Connection {
         }
         let reports = (session.clone(), reports);
         master
-            .change(reports, |txn, (session, reports)| Box::pin(record(txn, session, reports)))
+            .change(reports, |txn, (session, reports)| Box::pin(txn.record(session, reports)))
             .await?;
         self.send(WorkerMessage::Acknowledged(last_report)).await;
         Ok(())
@@ -98,6 +81,9 @@ impl Connection {
         let heartbeat = wire::read_heartbeat(heartbeat);
         check_name("name", &heartbeat.worker)?;
         check_labels("labels", &heartbeat.labels)?;
+        for session in heartbeat.ended_sessions.iter().chain([&heartbeat.session]) {
+            check_name("session", session)?;
+        }
         let master = self.service.master.clone();
         let session = (heartbeat.session.clone(), heartbeat.slots);
         if self.session.as_ref() != Some(&session) {
@@ -105,8 +91,7 @@ impl Connection {
             self.session = Some(session);
         }
         let number = heartbeat.number;
-        let mut reconciliation =
-            master.change(heartbeat, |txn, it| Box::pin(txn.renew(it))).await?;
+        let mut reconciliation = master.renew(heartbeat).await?;
         let missing = reconciliation.as_mut().map(|it| std::mem::take(&mut it.missing));
         self.send(WorkerMessage::Renewed(number, reconciliation)).await;
         for message in WorkerMessage::assignments(missing.unwrap_or_default()) {
@@ -146,14 +131,12 @@ impl WorkerService for Service {
                 connection.service.master.detach(session, number).await;
             }
         });
-        let lease_ms = self.master.lease().as_millis() as u64;
-        let outgoing =
-            ReceiverStream::new(outgoing).map(move |message| write_message(message, lease_ms));
+        let outgoing = ReceiverStream::new(outgoing).map(write_message);
         Ok(Response::new(Box::pin(transmit_each(outgoing, &self.network, Flow::Outgoing))))
     }
 }
 
-fn write_message(message: WorkerMessage, lease_ms: u64) -> Result<pb::WorkResponse, Status> {
+fn write_message(message: WorkerMessage) -> Result<pb::WorkResponse, Status> {
     let mut response = pb::WorkResponse::default();
     let assignment = |(attempt_id, spec)| pb::Assignment {
         attempt_id: Some(wire::write_attempt_id(attempt_id)),
@@ -169,8 +152,8 @@ fn write_message(message: WorkerMessage, lease_ms: u64) -> Result<pb::WorkRespon
         WorkerMessage::Acknowledged(report) => response.acknowledged = report,
         WorkerMessage::Renewed(heartbeat, reconciliation) => {
             response.heartbeat = heartbeat;
-            if let Some(Reconciliation { cancelled, lost, .. }) = reconciliation {
-                response.lease_ms = lease_ms;
+            if let Some(Reconciliation { lease, cancelled, lost, .. }) = reconciliation {
+                response.lease_ms = lease.as_millis() as u64;
                 response.cancelled = cancelled.into_iter().map(wire::write_attempt_id).collect();
                 response.lost = lost.into_iter().map(wire::write_attempt_id).collect();
             }

@@ -1,16 +1,23 @@
 //! Runs one attempt of a task, and reports its output and its result.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{ErrorKind, Read as _};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::platform::shim::{Cause, CommandExit, Launch, Output, clock_ms};
+use chassis::platform::shim::{Cause, CommandExit, Launch, Output};
+use tasks_protocol::Semantics;
 use tokio::sync::{mpsc, watch};
 
-use super::command::{ShimPool, StopMode};
+use super::output::{HeadAndTail, Mask};
 use super::printer;
-use crate::task::{AttemptId, AttemptResult, Chunk, Report, ReportKind, Spec};
+use crate::shims::{ShimPool, StopMode};
+use crate::task::{AttemptId, AttemptResult, Chunk, Report, ReportKind, Spec, is_variable};
 
+/// The maximum size of a secret, in bytes.
+const SECRET_LIMIT: u64 = 64 << 10;
 /// The backoff after a shim has failed, so that a brief shortage of processes or file descriptors
 /// does not use up all attempts of a task.
 const SHIM_BACKOFF: Duration = Duration::from_secs(1);
@@ -20,6 +27,8 @@ const SHIM_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) struct Limits {
     /// The environment variables of every command.
     pub(crate) environment: BTreeMap<String, String>,
+    /// The directory with a file for each secret.
+    pub(crate) secrets: Option<PathBuf>,
     pub(crate) shell: String,
     /// If there are any, only these programs run, and no shell.
     pub(crate) programs: Vec<String>,
@@ -58,33 +67,44 @@ impl Runner {
             ("TASK_ATTEMPT", attempt_id.attempt.to_string()),
             ("TASK_WORKER", self.worker.clone()),
         ];
-        let launch = self.launch(spec, variables.into());
-        let (chunks, mut output) = mpsc::channel(1);
-        let executing = async {
-            match launch {
-                Ok(launch) => self.execute(launch, stop_mode, chunks).await,
-                Err(reason) => AttemptResult { reason, ..AttemptResult::default() },
+        let semantics = spec.semantics();
+        let result = match self.launch(spec, variables.into()) {
+            Ok((launch, secrets)) => {
+                let (chunks, output) = mpsc::channel(1);
+                let executing = self.execute(launch, semantics, stop_mode, chunks);
+                let reporting = self.report_output(attempt_id, &secrets, output);
+                let (result, dropped) = tokio::join!(executing, reporting);
+                AttemptResult { dropped_bytes: dropped as i64, ..result }
             }
+            Err(reason) => AttemptResult { reason, ..AttemptResult::default() },
         };
-        let reporting = async {
-            let (mut kept, mut dropped, mut number) = (0, 0, 0);
-            while let Some(Output { mut data, is_error }) = output.recv().await {
-                let length = data.len();
-                printer::print_head(attempt_id.task, kept + dropped, &data);
-                data.truncate(self.limits.output - kept);
-                kept += data.len();
-                dropped += length - data.len();
-                if !data.is_empty() {
-                    number += 1;
-                    let chunk = Chunk { data, is_error };
-                    self.report(attempt_id, ReportKind::Output(number, chunk)).await;
-                }
-            }
-            dropped
-        };
-        let (result, dropped) = tokio::join!(executing, reporting);
-        let result = AttemptResult { dropped_bytes: dropped as i64, ..result };
         self.report(attempt_id, ReportKind::Finished(result)).await;
+    }
+
+    /// Reports the output until it ends. Returns the number of dropped bytes.
+    async fn report_output(
+        &self,
+        attempt_id: AttemptId,
+        secrets: &[String],
+        mut output: mpsc::Receiver<Output>,
+    ) -> usize {
+        let mut masks = [(); 2].map(|()| Mask::new(secrets));
+        let (mut kept, mut offset, mut number) = (HeadAndTail::new(self.limits.output), 0, 0);
+        let mut ends = [false, true].map(|is_error| Output { data: vec![], is_error }).into_iter();
+        while let Some(Output { data, is_error }) = output.recv().await.or_else(|| ends.next()) {
+            let data = masks[usize::from(is_error)].apply(data);
+            printer::print_head(attempt_id.task, offset, &data);
+            offset += data.len();
+            if let Some(chunk) = kept.add(Chunk { data, is_error }) {
+                number += 1;
+                self.report(attempt_id, ReportKind::Output(number, chunk)).await;
+            }
+        }
+        let (dropped, tail) = kept.finish();
+        for (number, chunk) in (number + 1..).zip(tail) {
+            self.report(attempt_id, ReportKind::Output(number, chunk)).await;
+        }
+        dropped
     }
 
     async fn report(&self, attempt_id: AttemptId, kind: ReportKind) {
@@ -92,12 +112,13 @@ impl Runner {
         let _ = self.reporter.send(Report { attempt_id, kind }).await;
     }
 
-    /// Applies the limits to a command, and adds `variables` to its environment.
+    /// Applies the limits to a command, and adds `variables` to its environment. Also returns
+    /// the values of its secrets.
     pub(super) fn launch(
         &self,
         spec: Spec,
         variables: Vec<(&str, String)>,
-    ) -> Result<Launch, String> {
+    ) -> Result<(Launch, Vec<String>), String> {
         let limits = &self.limits;
         let arguments = match spec.argv.is_empty() {
             true => vec![limits.shell.clone(), "-c".into(), spec.cmd],
@@ -116,37 +137,57 @@ impl Runner {
         let mut environment = limits.environment.clone();
         environment.extend(variables.into_iter().map(|(name, value)| (name.to_owned(), value)));
         environment.extend(spec.env);
-        Ok(Launch {
+        let secrets = spec.secrets.iter().map(|name| self.read_secret(name));
+        let secrets = secrets.collect::<Result<Vec<_>, _>>()?;
+        environment.extend(spec.secrets.into_iter().zip(secrets.clone()));
+        let directory = match &*spec.directory {
+            "" => None,
+            "~" => environment.get("HOME").filter(|home| Path::new(home).is_dir()).cloned(),
+            _ => Some(spec.directory),
+        };
+        let launch = Launch {
             arguments,
             environment,
-            directory: Some(spec.directory).filter(|directory| !directory.is_empty()),
+            directory,
             input: spec.input,
             lease_end: 0,
             time_limit_ms: Some(spec.time_limit_ms).filter(|&it| it > 0).or(limits.time_limit_ms),
             grace_ms: limits.grace_ms,
             memory: limits.memory,
             processes: limits.processes,
-        })
+        };
+        Ok((launch, secrets))
+    }
+
+    /// Reads a secret anew for each attempt, so that it can be replaced while the worker runs.
+    fn read_secret(&self, name: &str) -> Result<String, String> {
+        let missing = |reason: &str| format!("{} has no secret {name}: {reason}", self.worker);
+        let directory = self.limits.secrets.as_ref().filter(|_| is_variable(name));
+        let path = directory.ok_or_else(|| missing("set TASKS_SECRETS_DIRECTORY"))?.join(name);
+        let mut value = String::new();
+        // Opening a pipe would block the worker.
+        let file = if path.is_file() { File::open(&path) } else { Err(ErrorKind::NotFound.into()) };
+        match file.and_then(|file| file.take(SECRET_LIMIT + 1).read_to_string(&mut value)) {
+            Ok(length) if length as u64 <= SECRET_LIMIT && !value.contains('\0') => {
+                Ok(value.trim_end_matches(['\r', '\n']).to_owned())
+            }
+            Ok(_) => Err(missing("its file is no text of at most 64 KiB")),
+            Err(error) => Err(missing(&format!("{}: {error}", path.display()))),
+        }
     }
 
     async fn execute(
         &self,
         launch: Launch,
+        semantics: Semantics,
         stop_mode: watch::Receiver<StopMode>,
         chunks: mpsc::Sender<Output>,
     ) -> AttemptResult {
         let time_limit_ms = launch.time_limit_ms.unwrap_or_default();
         let interrupted =
             |reason: String| AttemptResult { reason, requeue: true, ..AttemptResult::default() };
-        // After a reconnection, a task may arrive before the response that renews the lease.
-        let (mut lease_end, mut stop_requests) = (self.lease_end.clone(), stop_mode.clone());
-        tokio::select! {
-            _ = lease_end.wait_for(|end| clock_ms() < *end) => (),
-            _ = stop_requests.wait_for(|mode| *mode != StopMode::KeepRunning) => {
-                return interrupted("its worker was stopped".into());
-            }
-        }
-        match self.shims.run(launch, lease_end, stop_mode.clone(), chunks).await {
+        let (lease, mut stop_requests) = ((self.lease_end.clone(), semantics), stop_mode.clone());
+        match self.shims.run(launch, lease, stop_mode.clone(), chunks).await {
             Ok(exit) => attempt_result(exit, time_limit_ms, *stop_mode.borrow()),
             Err(error) => {
                 let stopped = stop_requests.wait_for(|mode| *mode != StopMode::KeepRunning);
@@ -158,7 +199,7 @@ impl Runner {
 }
 
 fn attempt_result(exit: CommandExit, time_limit_ms: u64, stop_mode: StopMode) -> AttemptResult {
-    let CommandExit { code, stopped, failure } = exit;
+    let CommandExit { code, stopped, failure, killed } = exit;
     let result = AttemptResult { exit_code: Some(code), ..AttemptResult::default() };
     match stopped {
         Some(Cause::TimeLimit) => {
@@ -175,6 +216,10 @@ fn attempt_result(exit: CommandExit, time_limit_ms: u64, stop_mode: StopMode) ->
         }
         Some(Cause::Lease) => {
             AttemptResult { requeue: true, reason: "its worker lost the master".into(), ..result }
+        }
+        None if killed > 0 => {
+            let reason = format!("processes that had left its process group were killed: {killed}");
+            AttemptResult { reason, ..result }
         }
         None => AttemptResult { reason: failure.unwrap_or_default(), ..result },
     }

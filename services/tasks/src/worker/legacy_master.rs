@@ -2,13 +2,10 @@
 //! accepts no reports.
 
 use chassis::Shutdown;
-use chassis::platform::shim::Output;
 use chassis::telemetry::names::PRIVATE_TARGET;
-use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
 use tracing::{info, warn};
 
-use super::command::StopMode;
 use super::{Worker, printer};
 use crate::task::Spec;
 
@@ -37,21 +34,11 @@ impl Worker {
         info!(target: PRIVATE_TARGET, "received command: {command}");
         let spec = Spec { cmd: command, ..Spec::default() };
         let launch = match self.runner.launch(spec, Vec::new()) {
-            Ok(launch) => launch,
+            Ok((launch, _)) => launch,
             Err(reason) => return warn!(reason, "a command is rejected"),
         };
-        // There is no lease.
-        let (lease_end, stop_mode) =
-            (watch::Sender::new(u64::MAX), watch::Sender::new(StopMode::KeepRunning));
-        let (chunks, mut output) = mpsc::channel(1);
-        let running =
-            self.runner.shims.run(launch, lease_end.subscribe(), stop_mode.subscribe(), chunks);
-        let printing = async {
-            while let Some(Output { data, .. }) = output.recv().await {
-                printer::print(None, &data);
-            }
-        };
-        match tokio::join!(running, printing).0 {
+        match self.runner.shims.run_without_lease(launch, |data| printer::print(None, &data)).await
+        {
             Ok(exit) => info!(exit_code = exit.code, "a command has ended"),
             Err(error) => warn!(%error, "the shim of a command failed"),
         }

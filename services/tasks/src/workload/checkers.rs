@@ -34,6 +34,7 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
         tasks.check_really_ran(),
         tasks.check_no_needless_retry(),
         tasks.check_no_overlap(),
+        tasks.check_at_most_once(),
     ]
 }
 
@@ -47,6 +48,10 @@ fn journal(task: &Value) -> impl Iterator<Item = (&str, u64)> {
         let (event, attempt) = line.as_str()?.split_once(' ')?;
         Some((event, attempt.parse().ok()?))
     })
+}
+
+fn hits(fault: &Fault, worker: &str) -> bool {
+    fault.nodes.iter().any(|node| node.ends_with(worker))
 }
 
 /// Returns how much of `window` is in at least one of these periods.
@@ -91,6 +96,31 @@ impl Tasks<'_> {
         self.history.succeeded("read").any(|(_, _, task)| journal(task).next().is_some())
     }
 
+    fn submission(&self, task: &Value) -> Option<&Operation> {
+        self.submissions.get(name(task)).map(|index| &self.history.operations[*index])
+    }
+
+    /// The client's request counts, in case the master has dropped the option.
+    fn is_at_most_once(&self, task: &Value) -> bool {
+        self.submission(task).is_some_and(|it| it.input["at_most_once"] == true)
+    }
+
+    /// Returns the defect of a task that has ended as lost. A command that has started needs no
+    /// master, so only the end of its worker explains that.
+    fn check_lost(&self, task: &Value) -> Option<String> {
+        let Some(submission) = self.submission(task).filter(|_| self.is_at_most_once(task)) else {
+            return Some("is lost, although it may run again".to_owned());
+        };
+        let worker = task["worker"].as_str().unwrap_or_default();
+        let was_killed = self.history.faults.iter().any(|fault| {
+            let is_later = submission.began_us <= fault.recovered_us;
+            fault.kind.kills_process() && is_later && hits(fault, worker)
+        });
+        let has_started = journal(task).next().is_some();
+        let is_explained = self.was_lost(task, task) && (was_killed || !has_started);
+        (!is_explained).then(|| format!("is lost, although {worker} was not: {}", task["reason"]))
+    }
+
     fn check_ends_once(&self) -> CheckResult {
         let mut last = BTreeMap::<_, Vec<_>>::new();
         for (_, _, task) in self.history.succeeded("read") {
@@ -111,6 +141,7 @@ impl Tasks<'_> {
             match (last[name(task)].len(), state) {
                 (2.., _) => Some("was submitted once, and exists twice".to_owned()),
                 (_, "succeeded") => None,
+                (_, "lost") => self.check_lost(task),
                 (_, "failed" | "cancelled") => Some(format!("has {state}: {reason}")),
                 _ => Some(format!("never finishes: it is still {state}")),
             }
@@ -119,7 +150,9 @@ impl Tasks<'_> {
             let after = last.get(name(before))?[0];
             let is_same =
                 ["state", "attempt", "exit_code"].iter().all(|it| before[it] == after[it]);
-            (!is_same).then(|| "had ended, and ended again".to_owned())
+            // The worker of a lost task may return with it.
+            let has_returned = before["state"] == "lost" && before["attempt"] == after["attempt"];
+            (!is_same && !has_returned).then(|| "had ended, and ended again".to_owned())
         });
         let title = "Every accepted task finishes, and keeps its result";
         CheckResult::new("tasks/end-once", title, accepted.len(), lost.or(unfinished).or(changed))
@@ -177,8 +210,7 @@ impl Tasks<'_> {
     /// Either that worker was killed, or its heartbeats were disturbed for half a lease: by faults
     /// of that worker or a master, or by a busy machine.
     fn was_lost(&self, task: &Value, attempt: &Value) -> bool {
-        let Some(&submission) = self.submissions.get(name(task)) else { return false };
-        let submission = &self.history.operations[submission];
+        let Some(submission) = self.submission(task) else { return false };
         // The attempt has ended between these two times.
         let after_us = 1_000 * attempt["after_ms"].as_u64().unwrap_or(0);
         let (earliest, latest) = (submission.began_us + after_us, submission.ended_us + after_us);
@@ -189,7 +221,7 @@ impl Tasks<'_> {
             period.start <= latest && from <= period.end.saturating_add(RECOVERY_MARGIN_US)
         };
         let worker = attempt["worker"].as_str().unwrap_or_default();
-        let hits_worker = |fault: &Fault| fault.nodes.iter().any(|node| node.ends_with(worker));
+        let hits_worker = |fault: &Fault| hits(fault, worker);
         let hits_master = |fault: &Fault| fault.nodes.iter().any(|node| node.contains("master"));
         let period = |fault: &Fault| fault.began_us..fault.recovered_us;
         let faults = || self.history.faults.iter();
@@ -211,7 +243,23 @@ impl Tasks<'_> {
             Some(format!("still ran as attempt {earlier} after attempt {later} had started"))
         });
         let title = "No two attempts of a task run at the same time";
-        let result = CheckResult::new("tasks/one-attempt", title, checked, violation);
+        self.with_journal(CheckResult::new("tasks/one-attempt", title, checked, violation))
+    }
+
+    fn check_at_most_once(&self) -> CheckResult {
+        let (_, violation) = self.check_each("read", |task| {
+            let starts = journal(task).filter(|(event, _)| *event == "start").count();
+            (self.is_at_most_once(task) && starts > 1)
+                .then(|| format!("runs at most once, and started {starts} times"))
+        });
+        let tasks = self.history.succeeded("read");
+        let checked = tasks.filter(|(_, _, task)| self.is_at_most_once(task)).count();
+        let title = "A task with --at-most-once never starts twice";
+        self.with_journal(CheckResult::new("tasks/at-most-once", title, checked, violation))
+    }
+
+    /// A check of the journal is inconclusive without one.
+    fn with_journal(&self, result: CheckResult) -> CheckResult {
         match self.has_journal() {
             true => result,
             false => result.inconclusive("no command wrote the journal, as in containers"),
@@ -236,7 +284,7 @@ mod tests {
                             "earlier": [lost] });
         b.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         let operations = [
-            ("submit", json!({ "task": "a" }), json!({ "id": 1 })),
+            ("submit", json!({ "task": "a", "at_most_once": true }), json!({ "id": 1 })),
             ("submit", json!({ "task": "b" }), json!({ "id": 2 })),
             ("wait", Value::Null, a.clone()),
             ("list", Value::Null, Value::Null),
@@ -277,6 +325,7 @@ mod tests {
         for (changes, expected) in [
             (json!({ "id": 3 }), "b was accepted, and is gone"),
             (json!({ "state": "queued" }), "b never finishes"),
+            (json!({ "state": "lost" }), "b is lost, although it may run again"),
             (json!({ "journal": null }), "attempt 2 never ran"),
             (json!({ "journal": ["start 2"] }), "attempt 2 never ended"),
             (json!({ "journal": ["start 2", "end 2", "start 2"] }), "ran twice as attempt 2"),
@@ -287,6 +336,30 @@ mod tests {
         ] {
             let reasons = reasons(&history(&changes));
             assert!(reasons.contains(expected), "{changes}: {reasons}");
+        }
+    }
+
+    #[test]
+    fn second_start_of_a_task_that_runs_at_most_once_is_a_violation() {
+        let mut history = history(&json!({}));
+        history.operations[1].input["at_most_once"] = true.into();
+        assert_eq!(reasons(&history), "task b runs at most once, and started 2 times");
+    }
+
+    #[test]
+    fn started_task_is_lost_only_if_its_worker_was_killed() {
+        for (kind, worker, journal, is_explained) in [
+            (FaultKind::Kill, "worker-1", json!(["start 1"]), true),
+            (FaultKind::Kill, "worker-2", json!(["start 1"]), false),
+            (FaultKind::Freeze, "worker-1", json!(["start 1"]), false),
+            (FaultKind::Freeze, "worker-1", Value::Null, true),
+            (FaultKind::Freeze, "worker-2", Value::Null, false),
+        ] {
+            let mut history = history(&json!({ "state": "lost", "attempt": 1, "worker": worker,
+                                               "reason": LOSSES[0], "journal": journal }));
+            history.operations[1].input["at_most_once"] = true.into();
+            history.faults[0].kind = kind;
+            assert_eq!(reasons(&history).is_empty(), is_explained, "{kind:?} {worker} {journal}");
         }
     }
 
@@ -333,9 +406,12 @@ mod tests {
             check(&history).iter().map(CheckResult::verdict).collect::<Vec<_>>()
         };
         let (passed, failed, open) = (Verdict::Passed, Verdict::Failed, Verdict::Inconclusive);
-        assert_eq!(set(4, "journal", Value::Null), [passed, passed, passed, open]);
-        assert_eq!(set(2, "output", json!("")), [passed, failed, passed, open]);
-        assert_eq!(set(2, "output", json!("attempt 1\nattempt 1")), [passed, passed, failed, open]);
+        assert_eq!(set(4, "journal", Value::Null), [passed, passed, passed, open, open]);
+        assert_eq!(set(2, "output", json!("")), [passed, failed, passed, open, open]);
+        assert_eq!(
+            set(2, "output", json!("attempt 1\nattempt 1")),
+            [passed, passed, failed, open, open]
+        );
         assert_eq!(set(2, "attempt", json!(0))[0], failed);
     }
 }

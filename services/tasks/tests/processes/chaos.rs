@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use fault_test::{Fault, FaultKind, Load};
 use tasks::WORKLOAD;
-use tasks::task::Details;
+use tasks::task::{Details, State};
 use testing::commands::frontend;
 use testing::process::free_address;
 use tokio::task::JoinSet;
@@ -87,7 +87,8 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
             let was_lost = attempts.iter().all(|attempt| attempt.reason.starts_with("its worker"));
             assert!(was_lost, "{attempts:?}");
             let output = shell.succeed(&format!("output {id}")).await.text;
-            assert_eq!(output, format!("attempt {}\n", task.attempt));
+            let is_cut_off = task.state == State::Lost && output.is_empty();
+            assert!(is_cut_off || output == format!("attempt {}\n", task.attempt), "{output}");
         });
     }
     checks.join_all().await;

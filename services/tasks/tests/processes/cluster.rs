@@ -16,6 +16,27 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 /// A busy machine may pause for longer, so tests with this lease must allow further attempts.
 pub(crate) const SHORT_LEASE: (&str, &str) = ("TASKS_LEASE_MS", "2000");
 
+const MASTER_SETTINGS: &[&str] = &[
+    "TASKS_DATABASE",
+    "TASKS_LEASE_MS",
+    "TASKS_READ_TOKEN",
+    "TASKS_WORKER_TOKEN",
+    "TASKS_WEBHOOK",
+    "TASKS_WEBHOOK_KEY",
+    "TASKS_NOTIFY_COMMAND",
+];
+const WORKER_SETTINGS: &[&str] = &[
+    "TASKS_SLOTS",
+    "TASKS_OUTPUT_KIB",
+    "TASKS_PROGRAMS",
+    "TASKS_MEMORY_MIB",
+    "TASKS_WORKER_TOKEN",
+    "TASKS_SECRETS_DIRECTORY",
+    "TASKS_VARIABLES",
+    "LISTED",
+    "UNLISTED",
+];
+
 pub(crate) struct Cluster {
     pub(crate) directory: TempDir,
     pub(crate) masters: Vec<Option<Process>>,
@@ -25,7 +46,7 @@ pub(crate) struct Cluster {
     pub(crate) rest_addresses: Vec<String>,
     /// A worker that restarts on the same address finds the session file of its predecessor.
     pub(crate) worker_addresses: Vec<String>,
-    settings: Vec<(&'static str, String)>,
+    pub(crate) settings: Vec<(&'static str, String)>,
 }
 
 impl Cluster {
@@ -63,7 +84,7 @@ impl Cluster {
     }
 
     pub(crate) fn start_master(&mut self, index: usize) {
-        let mut variables = self.settings(&["TASKS_DATABASE", "TASKS_LEASE_MS"]);
+        let mut variables = self.settings(MASTER_SETTINGS);
         let database = self.directory.path().join("tasks.db").display().to_string();
         // First, so that a setting of the test replaces it.
         variables.insert(0, ("TASKS_DATABASE", database));
@@ -76,8 +97,7 @@ impl Cluster {
     }
 
     pub(crate) fn start_worker(&mut self, index: usize) {
-        let names = ["TASKS_SLOTS", "TASKS_OUTPUT_KIB", "TASKS_PROGRAMS", "TASKS_MEMORY_MIB"];
-        let mut variables = self.settings(&names);
+        let mut variables = self.settings(WORKER_SETTINGS);
         variables.push(("PATH", "/usr/local/bin:/usr/bin:/bin".into()));
         variables.push(("TMPDIR", self.directory.path().display().to_string()));
         variables.push(("TASKS_ID", format!("worker-{}", index + 1)));

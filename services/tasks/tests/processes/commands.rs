@@ -1,5 +1,7 @@
 //! `ensemble tasks`, and commands that behave badly.
 
+use std::fs;
+
 use command::Output;
 use tasks::task::{Event, Spec, State};
 use tokio_stream::StreamExt as _;
@@ -50,13 +52,15 @@ async fn binary_and_large_output_arrives_as_it_was_written() {
     assert_eq!(read("cat; printf '\\377\\0' >&2", &text).await, (text.into(), vec![255, 0], 0));
     // Without input, a command reads the end of file instead of waiting forever.
     assert_eq!(read("cat", "").await, (vec![], vec![], 0));
-    // Background processes are killed with the command, instead of keeping its output open.
-    let background = "sleep 1000 & setsid sleep 1000 & echo left";
-    assert_eq!(read(background, "").await, (b"left\n".into(), vec![], 0));
-    let (output, _, dropped) = read("head -c 2000000 /dev/zero", "").await;
-    assert_eq!((output.len(), dropped), (256 << 10, 2_000_000 - (256 << 10)));
-    let last = cluster.execute("output 4", DEADLINE).collect::<Vec<_>>().await.pop();
-    assert!(matches!(last, Some(Output::Progress(text)) if text.contains("dropped")));
+    // A task ends with its process group. A process that has left the group is killed then.
+    let background = "(sleep 0.3; echo child) & setsid sleep 1000 &";
+    assert_eq!(read(background, "").await, (b"child\n".into(), vec![], 0));
+    let (output, _, dropped) =
+        read("printf head; head -c 1999992 /dev/zero; printf tail", "").await;
+    assert_eq!(dropped, 2_000_000 - (256 << 10));
+    assert!(output.starts_with(b"head") && output.ends_with(b"tail"));
+    let incomplete = cluster.shell().fail("run -- seq 100000", 1).await;
+    assert_eq!(incomplete, "task 5 succeeded, but its output is incomplete");
 }
 
 #[tokio::test]
@@ -120,7 +124,31 @@ async fn drained_worker_gets_no_tasks_until_it_is_resumed() {
     shell.succeed("drain worker-1").await;
     let mut run = cluster.execute("run -- true", DEADLINE);
     let first = tokio::time::timeout(DEADLINE, run.next()).await.unwrap();
-    assert!(matches!(first, Some(Output::Progress(text)) if text == "task 2 is queued"));
+    assert!(matches!(first, Some(Output::Progress(text)) if text.contains("drain")));
     shell.succeed("drain worker-1 --resume").await;
     cluster.until(2, |task| task.state == State::Succeeded).await;
+}
+
+#[tokio::test]
+async fn crontab_is_imported_and_a_file_is_applied_without_resuming_a_schedule() {
+    let cluster = Cluster::start(1, &[]);
+    let shell = cluster.shell();
+    let path = cluster.directory.path().join("file").display().to_string();
+    fs::write(&path, "WORD=hello\n0 3 29 2 * echo $WORD; cat%input\n@reboot x\n").unwrap();
+    assert!(shell.fail(&format!("schedule import {path}"), 1).await.contains("line 3: "));
+    let name = cluster.client().schedules().await.unwrap().remove(0).name;
+    shell.succeed(&format!("schedule pause {name}")).await;
+    assert_eq!(shell.succeed(&format!("schedule run {name}")).await.json[0]["task"], 1);
+    assert_eq!(shell.succeed("output 1 --follow").await.text, "hello\ninput\n");
+    let file = shell.succeed("schedule export").await.text;
+    fs::write(&path, file.replace("0 3 29", "0 4 29")).unwrap();
+    shell.succeed("schedule add other @yearly -- true").await;
+    for (options, names) in [("--dry-run", 2), ("", 1)] {
+        let text = shell.succeed(&format!("schedule apply {path} {options}")).await.text;
+        assert!(text.ends_with("- other\n0 to add, 1 to change, 1 to remove\n"), "{text}");
+        assert_eq!(cluster.client().schedules().await.unwrap().len(), names);
+    }
+    let shown = shell.succeed(&format!("schedule show {name}")).await.json.remove(0);
+    assert_eq!((&shown["cron"], &shown["paused"]), (&"0 4 29 2 *".into(), &true.into()));
+    assert_eq!(shown["runs"][0]["state"], "succeeded");
 }

@@ -19,10 +19,12 @@ use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
 use proto::ensemble::tasks::v1::worker_service_client::WorkerServiceClient;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use tasks::task::{Spec, State};
+use testing::process::free_address;
 use testing::wait;
 use tokio_stream::StreamExt as _;
 
 use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE, shell_command, until_logged};
+use crate::postgres::Postgres;
 
 /// Writes the number of its attempt to a file again and again until there is a file `go`. A child
 /// that has left the process group does the same.
@@ -55,9 +57,16 @@ struct LongTask {
 impl LongTask {
     /// Starts the task, and waits until it writes.
     async fn start(cluster: &Cluster) -> Self {
+        Self::start_with(cluster, Spec::default()).await
+    }
+
+    async fn start_with(cluster: &Cluster, options: Spec) -> Self {
         let directory = cluster.directory.path().to_owned();
-        let spec =
-            Spec { directory: directory.display().to_string(), ..shell_command(LONG_COMMAND) };
+        let spec = Spec {
+            directory: directory.display().to_string(),
+            cmd: LONG_COMMAND.into(),
+            ..options
+        };
         let task = Self { id: cluster.client().submit(spec).await.unwrap(), directory };
         task.until_alive(1).await;
         task
@@ -194,6 +203,76 @@ async fn worker_without_a_master_stops_its_task_and_runs_it_again_later() {
 }
 
 #[tokio::test]
+async fn task_that_runs_at_most_once_outlives_its_master_and_its_lease() {
+    let mut cluster = Cluster::start(1, &[SHORT_LEASE]);
+    let task = LongTask::start_with(&cluster, Spec { at_most_once: true, ..Spec::default() }).await;
+    let other = shell_command(&format!("echo $$ > {}/other; sleep 600", task.directory.display()));
+    cluster.client().submit(other).await.unwrap();
+    let other = task.directory.join("other");
+    until("the other task runs", || fs::metadata(&other).is_ok_and(|it| it.len() > 0)).await;
+    let other = task.pid("other");
+    cluster.masters[0] = None;
+    until("the lease has ended", || !is_running(other)).await;
+    assert!(is_running(task.pid("pid")));
+    cluster.start_master(0);
+    cluster.until(2, |other| other.attempt > 1).await;
+    cluster.until(task.id, |task| task.state == State::Running).await;
+    task.finish(&cluster, 1..=1).await;
+}
+
+#[tokio::test]
+async fn task_that_runs_at_most_once_is_lost_with_its_worker() {
+    let mut cluster = Cluster::start(1, &[SHORT_LEASE]);
+    let task = LongTask::start_with(&cluster, Spec { at_most_once: true, ..Spec::default() }).await;
+    cluster.workers[0] = None;
+    cluster.start_worker(0);
+    cluster.until(task.id, |task| task.state == State::Lost).await;
+    assert!(cluster.shell().fail("retry 1", 1).await.contains("runs at most once"));
+    cluster.shell().succeed("run -- true").await;
+    assert_eq!(task.attempts().last(), Some(&1));
+}
+
+#[tokio::test]
+async fn master_with_a_shorter_lease_waits_for_the_one_that_was_granted() {
+    let mut cluster = Cluster::start(1, &[LONG_LEASE]);
+    let task = LongTask::start(&cluster).await;
+    cluster.workers[0].as_ref().unwrap().signal(Signal::STOP);
+    cluster.masters[0] = None;
+    cluster.settings = vec![("TASKS_LEASE_MS", "500".into())];
+    cluster.start_master(0);
+    // A second worker shows when the short lease has run out.
+    cluster.workers.push(None);
+    cluster.worker_addresses.push(free_address());
+    cluster.start_worker(1);
+    let client = cluster.client();
+    wait::until(cluster.masters[0].as_ref().unwrap(), async || {
+        client.workers().await.unwrap().into_iter().nth(1)
+    })
+    .await;
+    cluster.workers[1] = None;
+    let master = cluster.masters[0].as_ref().unwrap();
+    wait::until(master, async || (client.workers().await.unwrap().len() < 2).then_some(())).await;
+    assert_eq!(client.show(task.id).await.unwrap().task.state, State::Running);
+    cluster.workers[0].as_ref().unwrap().signal(Signal::CONT);
+    task.finish(&cluster, 1..=1).await;
+}
+
+#[tokio::test]
+async fn task_keeps_running_while_either_of_two_masters_is_frozen() {
+    let Some(database) = Postgres::start(&free_address()).await else { return };
+    let settings = [("TASKS_LEASE_MS", "20000"), ("TASKS_DATABASE", &database.url())];
+    let cluster = Cluster::start_all(2, 1, &settings);
+    let task = LongTask::start(&cluster).await;
+    for master in cluster.masters.iter().flatten() {
+        master.signal(Signal::STOP);
+        let id = cluster.client().submit(shell_command("true")).await.unwrap();
+        cluster.until(id, |task| task.state == State::Succeeded).await;
+        master.signal(Signal::CONT);
+    }
+    task.finish(&cluster, 1..=1).await;
+}
+
+#[tokio::test]
 async fn worker_that_cannot_start_a_shim_backs_off_between_attempts() {
     let cluster = Cluster::start(1, &[LONG_LEASE]);
     let (client, worker) = (cluster.client(), cluster.workers[0].as_ref().unwrap());
@@ -232,6 +311,22 @@ async fn stopped_worker_drains_and_returns_what_takes_too_long() {
     cluster.start_worker(0);
     task.until_alive(2).await;
     task.finish(&cluster, 2..=2).await;
+}
+
+#[tokio::test]
+async fn stopped_worker_without_a_master_ends_its_commands_with_sigterm() {
+    let mut cluster = Cluster::start(1, &[("ENSEMBLE_GRACE_MS", "6000"), LONG_LEASE]);
+    let directory = cluster.directory.path().to_owned();
+    let line = "trap 'touch stopped; exit' TERM; touch started; sleep 600 & wait";
+    let spec = Spec { directory: directory.display().to_string(), ..shell_command(line) };
+    cluster.client().submit(spec).await.unwrap();
+    until("the command runs", || directory.join("started").exists()).await;
+    cluster.masters[0] = None;
+    let worker = cluster.workers[0].as_mut().unwrap();
+    until_logged(worker, "disconnected").await;
+    worker.signal(Signal::TERM);
+    worker.wait_for_exit(DEADLINE).await;
+    assert!(directory.join("stopped").exists(), "{}", worker.log());
 }
 
 #[tokio::test]

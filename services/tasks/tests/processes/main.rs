@@ -10,5 +10,7 @@ mod compat;
 // These tests need prlimit, /proc and the program setsid.
 #[cfg(target_os = "linux")]
 mod failures;
+mod operation;
 mod postgres;
+mod proxy;
 mod rest;

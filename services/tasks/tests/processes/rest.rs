@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use serde_json::{Value, json};
+use tasks::task::Labels;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 
@@ -61,10 +62,10 @@ async fn request_of_the_course_document_runs_a_command() {
     assert!(output.contains("hello world\n"), "{output}");
     let list = send(&cluster, "GET /tasks?state=succeeded&command=hello", "", "").await.json();
     assert_eq!((&list[0]["exit_code"], &list[1]), (&json!(0), &Value::Null));
-    let retried = send(&cluster, "POST /tasks/retry", JSON, r#"{"ids":[1]}"#).await.json();
+    let retried = send(&cluster, "POST /tasks/retry", JSON, r#"{"ids":[1.0]}"#).await.json();
     assert_eq!(retried, json!({ "count": 1 }));
     let described = send(&cluster, "GET /openapi.json", "", "").await.json();
-    assert_eq!(described["paths"].as_object().unwrap().len(), 12, "{described}");
+    assert_eq!(described["paths"].as_object().unwrap().len(), 16, "{described}");
     assert_eq!(described["components"]["securitySchemes"]["token"]["scheme"], "bearer");
 }
 
@@ -75,6 +76,8 @@ async fn invalid_requests_get_problem_details() {
     let cross_site = format!("{JSON}Sec-Fetch-Site: cross-site\r\n");
     let other_origin = format!("{JSON}Origin: http://example.org\r\n");
     let other_name = r#"{"name":"b","cron":"* * * * *","spec":{"cmd":"x"}}"#;
+    let labels = (0..20).map(|name| (name.to_string(), "x".repeat(200))).collect::<Labels>();
+    let long_target = json!({ "cmd": "x", "target": { "labels": labels } }).to_string();
     for (request, headers, body, status, expected) in [
         ("POST /tasks/1/retry", &*other_origin, "", 403, "cross-site requests"),
         ("POST http://rebound.example/tasks", JSON, r#"{"cmd":"x"}"#, 403, "as localhost"),
@@ -84,7 +87,10 @@ async fn invalid_requests_get_problem_details() {
         ("PUT /schedules/a", JSON, other_name, 400, "the path names `a`"),
         ("POST /tasks", JSON, "cmd=true", 400, "the body: expected value"),
         ("POST /tasks", JSON, r#"{"comand":"x"}"#, 400, "unknown field `comand`"),
-        ("POST /tasks", JSON, r#"{"cmd":"x","after":[7]}"#, 400, "after: there is no task 7"),
+        ("POST /tasks", JSON, r#"{"cmd":"x","after":[7]}"#, 409, "after: there is no task 7"),
+        ("POST /tasks", JSON, r#"["x"]"#, 400, "expected an object"),
+        ("POST /tasks", JSON, r#"{"cmd":"x","priority":1.5}"#, 400, "expected i32"),
+        ("POST /tasks", JSON, &long_target, 400, "bytes: at most 2000"),
         ("POST /tasks", "", r#"{"cmd":"x"}"#, 415, "the body must be JSON"),
         ("POST /tasks", &cross_site, r#"{"cmd":"x"}"#, 403, "cross-site requests"),
         ("POST /tasks/cancel", JSON, "{}", 400, "filter: it is empty"),
@@ -93,6 +99,9 @@ async fn invalid_requests_get_problem_details() {
         ("GET /tasks/7", "", "", 404, "there is no task 7"),
         ("GET /tasks?sate=failed", "", "", 400, "unknown field `sate`"),
         ("PUT /schedules/a", JSON, r#"{"cron":"0 0 30 2 *","spec":{"cmd":"x"}}"#, 400, "never"),
+        ("GET /schedules/a", "", "", 404, "there is no schedule a"),
+        ("GET /schedules/output?attempt=1", "", "", 400, "no query parameters"),
+        ("POST /schedules/%00/run", "", "", 404, "there is no schedule"),
         ("DELETE /tasks", "", "", 405, "see /openapi.json"),
         ("GET /", "", "", 404, "see /openapi.json"),
     ] {
@@ -125,6 +134,49 @@ async fn requests_without_the_token_are_rejected() {
     let variables = [("TASKS_ADDRESS", address), ("TASKS_MASTERS", master)];
     let worker = Process::start(env!("CARGO_BIN_EXE_task-worker"), variables);
     until_logged(&worker, "this master requires the header").await;
+}
+
+#[tokio::test]
+async fn schedule_is_paused_run_and_resumed() {
+    let cluster = Cluster::start(0, &[]);
+    cluster.client().workers().await.unwrap();
+    let call = async |request| send(&cluster, request, "", "").await;
+    let schedule = r#"{"cron":"@yearly","spec":{"cmd":"true"}}"#;
+    assert_eq!(send(&cluster, "PUT /schedules/a", JSON, schedule).await.status, 200);
+    assert_eq!(call("POST /schedules/a/pause").await.json()["paused"], true);
+    assert_eq!(call("GET /schedules/a").await.json()["next_at"], Value::Null);
+    for _ in 0..2 {
+        let run = call("POST /schedules/a/run?key=first").await;
+        assert_eq!((run.status, &run.json()["id"]), (202, &json!(1)), "{}", run.body);
+    }
+    assert_eq!(call("POST /schedules/a/run").await.status, 409, "task 1 has not finished");
+    let runs = call("GET /schedules/a/runs?limit=5").await.json();
+    assert_eq!((&runs[0]["state"], &runs[1]), (&json!("unfinished"), &Value::Null));
+    assert!(call("POST /schedules/a/resume").await.json()["next_at"].is_string());
+}
+
+#[tokio::test]
+async fn read_token_changes_nothing_and_sees_no_values() {
+    let tokens = [("TASKS_TOKEN", "s"), ("TASKS_READ_TOKEN", "r"), ("TASKS_WORKER_TOKEN", "w")];
+    let cluster = Cluster::start(0, &tokens);
+    until_logged(cluster.masters[0].as_ref().unwrap(), "serving").await;
+    let call = async |token, request, body| {
+        send(&cluster, request, &format!("{JSON}Authorization: Bearer {token}\r\n"), body).await
+    };
+    let schedule = r#"{"cron":"@yearly","spec":{"cmd":"true","env":{"A":"private"}}}"#;
+    assert_eq!(call("s", "PUT /schedules/a", schedule).await.status, 200);
+    assert_eq!(call("s", "POST /schedules/a/run", "").await.status, 202);
+    assert!(call("s", "GET /schedules/a", "").await.body.contains("private"));
+    for request in ["GET /schedules", "GET /schedules/a", "GET /tasks", "GET /tasks/1"] {
+        let body = call("r", request, "").await.body;
+        assert!(body.contains(r#""env":{"A":"***"}"#), "{request}: {body}");
+        assert_eq!(call("w", request, "").await.status, 403, "{request}");
+    }
+    for request in ["POST /tasks", "PUT /schedules/a", "DELETE /schedules/a"] {
+        for (token, status) in [("r", 403), ("w", 403), ("x", 401)] {
+            assert_eq!(call(token, request, "").await.status, status, "{token}: {request}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -119,7 +119,8 @@ impl Terminal {
         let running = state.as_ref().and_then(|state| state.client_certs.as_deref());
         let tls = options.certs.as_deref().or(running).map(Tls::read).transpose()?;
         let units = planned_units(context.topology().ok().as_ref(), system, context);
-        let planned_settings = units.iter().flat_map(|unit| unit.environment.clone());
+        // The first service wins: a master has the token of clients, and a worker may not.
+        let planned_settings = units.iter().rev().flat_map(|unit| unit.environment.clone());
         let user_settings = context.environment.iter();
         let user_settings = user_settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let settings = planned_settings.chain(user_settings).collect();

@@ -197,6 +197,28 @@ fn settings_reach_only_the_roles_that_have_them() {
 }
 
 #[test]
+fn listed_variables_reach_only_the_workers() {
+    let variables = [("TASKS_VARIABLES", "REGION, STAGE"), ("REGION", "eu"), ("STAGE", "test")];
+    let (plan, _) = configured("tasks", &variables).expect("a plan");
+    for Unit { role, environment, .. } in &plan.units {
+        let expected = (role.name == "task-worker").then_some("test");
+        assert_eq!(environment.get("STAGE").map(String::as_str), expected);
+    }
+    let error = configured("tasks", &variables[..2]).err().expect("an error").to_string();
+    assert_eq!(error, "TASKS_VARIABLES lists STAGE, which is not set");
+}
+
+#[test]
+fn worker_with_its_own_token_does_not_get_that_of_clients() {
+    let variables = [("TASKS_TOKEN", "of clients"), ("TASKS_WORKER_TOKEN", "of workers")];
+    let (plan, _) = configured("tasks", &variables).expect("a plan");
+    for Unit { role, environment, .. } in &plan.units {
+        let has_token = environment.values().any(|value| value == "of clients");
+        assert_eq!(has_token, role.name != "task-worker", "{}", role.name);
+    }
+}
+
+#[test]
 fn setting_that_cannot_take_effect_is_an_error() {
     for (name, expected) in [
         ("RAFT_HEARTBEAT", "did you mean RAFT_HEARTBEAT_MS?"),

@@ -5,6 +5,9 @@
 //! longer renews the lease. The lease covers the case that this process is paused. If the shim is
 //! killed too, its watchdog kills the command. If it is paused too, an alarm resumes it on Linux.
 //!
+//! A command of a [`Shim`] gets SIGTERM shortly before its lease ends, and lasts as long as its
+//! process group does.
+//!
 //! It is the same program, started with the argument `shim`. Requests and results are one JSON
 //! object per line. Its standard output and error are those of the command. A
 //! [`TerminalShim`] runs one command that also shares the standard input and the terminal.
@@ -86,6 +89,9 @@ pub struct CommandExit {
     pub stopped: Option<Cause>,
     /// Why it could not be started, if it was not.
     pub failure: Option<String>,
+    /// How many processes had left its process group, and were killed after it. Only Linux knows.
+    #[serde(default)]
+    pub killed: usize,
 }
 
 /// Why a command was stopped.
@@ -149,7 +155,7 @@ impl Launch {
     /// The result of the command, from its exit code or the reason why it did not start.
     fn exit(&self, code: io::Result<i32>, stopped: Option<Cause>) -> CommandExit {
         let error = match code {
-            Ok(code) => return CommandExit { code, stopped, failure: None },
+            Ok(code) => return CommandExit { code, stopped, failure: None, killed: 0 },
             Err(error) => error,
         };
         let program = self.arguments.first().map_or("", |program| program);
@@ -161,7 +167,7 @@ impl Launch {
             _ => format!("cannot run {program}: {error}"),
         };
         let code = if error.kind() == ErrorKind::NotFound { 127 } else { 126 };
-        CommandExit { code, stopped, failure: Some(failure) }
+        CommandExit { code, stopped, failure: Some(failure), killed: 0 }
     }
 }
 

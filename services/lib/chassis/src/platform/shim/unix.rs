@@ -21,7 +21,7 @@ use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, getrlimit,
-    kill_process, kill_process_group, setrlimit, setsid, waitid, waitpgid,
+    kill_process, kill_process_group, setrlimit, setsid, test_kill_process_group, waitid, waitpgid,
 };
 use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
@@ -30,7 +30,9 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 use self::terminal::Terminal;
 pub use self::terminal::{TerminalShim, run_if_terminal_shim};
 use self::watchdog::Watchdog;
-use super::{CHECK_INTERVAL, Cause, Event, Launch, Output, PIPE_BYTES, ShimRequest, json_line};
+use super::{
+    CHECK_INTERVAL, Cause, CommandExit, Event, Launch, Output, PIPE_BYTES, ShimRequest, json_line,
+};
 
 /// The shell for command lines.
 pub const SHELL: &str = "/bin/sh";
@@ -151,15 +153,17 @@ pub fn clock_ms() -> u64 {
 }
 
 /// Kills all children of this process that are not listed, and their descendants. Only Linux makes
-/// a process the parent of the orphans among its descendants.
-fn kill_orphans(except: &[Pid]) -> io::Result<()> {
+/// a process the parent of the orphans among its descendants. Returns how many still ran.
+fn kill_orphans(except: &[Pid]) -> io::Result<usize> {
     let orphan_pid = |stat: &str| {
         // The name of a program may contain anything, but no field after it contains a parenthesis.
         let fields: Vec<_> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
         let pid = Pid::from_raw(stat.split(' ').next()?.parse().ok()?)?;
         let parent: i32 = fields.get(1)?.parse().ok()?;
-        (parent == getpid().as_raw_pid() && !except.contains(&pid)).then_some(pid)
+        (parent == getpid().as_raw_pid() && !except.contains(&pid))
+            .then_some((pid, fields[0] != "Z"))
     };
+    let mut killed = 0;
     loop {
         let mut orphans = Vec::new();
         for process in fs::read_dir("/proc")? {
@@ -167,9 +171,10 @@ fn kill_orphans(except: &[Pid]) -> io::Result<()> {
             orphans.extend(stat.ok().and_then(|stat| orphan_pid(&stat)));
         }
         if orphans.is_empty() {
-            return Ok(());
+            return Ok(killed);
         }
-        for orphan in orphans {
+        for (orphan, is_running) in orphans {
+            killed += usize::from(is_running);
             // It may be gone already. Its children become orphans in turn.
             let _ = kill_process(orphan, Signal::KILL);
             let _ = rustix::process::waitpid(Some(orphan), WaitOptions::empty());
@@ -243,6 +248,8 @@ struct State {
     /// The process group of the command.
     group: Option<Pid>,
     lease_end: u64,
+    /// When the command gets SIGTERM unless its lease is renewed.
+    warn_at: Option<u64>,
     time_limit_end: Option<u64>,
     grace_ms: u64,
     stopped: Option<Cause>,
@@ -271,6 +278,8 @@ impl State {
         if self.lease_end <= now && self.stopped != Some(Cause::Lease) {
             // Another worker may get the task soon, so there is no grace period.
             (self.stopped, self.kill_at) = (Some(Cause::Lease), Some(now));
+        } else if self.warn_at.is_some_and(|at| at <= now) && self.stopped.is_none() {
+            self.stop(Cause::Lease, self.lease_end - now);
         } else if self.time_limit_end.is_some_and(|end| end <= now) && self.stopped.is_none() {
             self.stop(Cause::TimeLimit, self.grace_ms);
         }
@@ -282,9 +291,15 @@ impl State {
     /// The time until the next [`Self::check`], if a command runs.
     fn check_delay(&self) -> Option<Duration> {
         let left = Duration::from_millis(self.lease_end.saturating_sub(clock_ms()).max(1));
-        let has_lease = self.stopped != Some(Cause::Lease);
-        let delay = if has_lease { left.min(CHECK_INTERVAL) } else { CHECK_INTERVAL };
+        let is_killed = self.stopped == Some(Cause::Lease) && self.lease_end <= clock_ms();
+        let delay = if is_killed { CHECK_INTERVAL } else { left.min(CHECK_INTERVAL) };
         (self.lease_end > 0).then_some(delay)
+    }
+
+    /// Sets the end of the lease. With `warns`, the grace period is its last part, at most a fifth.
+    fn set_lease(&mut self, end: u64, warns: bool) {
+        let grace_ms = self.grace_ms.min(end.saturating_sub(clock_ms()) / 5);
+        (self.lease_end, self.warn_at) = (end, warns.then_some(end - grace_ms));
     }
 
     fn signal(&self, signal: Signal) {
@@ -370,8 +385,8 @@ impl Current {
                 watchdog.take_if(|watchdog| watchdog.watch(group).is_err());
                 drop(watchdog);
                 let Launch { lease_end, grace_ms, .. } = launch;
-                *state =
-                    State { group, lease_end, grace_ms, time_limit_end, stopped, kill_at: None };
+                *state = State { group, grace_ms, time_limit_end, stopped, ..State::default() };
+                state.set_lease(lease_end, self.terminal.is_none());
                 drop(state);
                 // The other thread receives until this one ends.
                 let _ = commands.send((launch, child));
@@ -382,7 +397,7 @@ impl Current {
                 state.check();
                 if state.lease_end > 0 && state.stopped != Some(Cause::Lease) {
                     // 0 means that no command runs, so an expired lease is stored as 1.
-                    state.lease_end = lease_end.max(1);
+                    state.set_lease(lease_end.max(1), self.terminal.is_none());
                 }
             }
             ShimRequest::Stop => {
@@ -397,19 +412,21 @@ impl Current {
     /// Waits for one command after the other.
     fn serve(&self, mut results: UnixStream, commands: &Receiver<Started>) -> io::Result<()> {
         for (launch, child) in commands {
-            let status = child.and_then(|child| self.finish(child));
+            let finished = child.and_then(|child| self.finish(child));
             let State { stopped, .. } = std::mem::take(&mut *self.state());
             if self.terminal.is_some() {
                 // The caller kills this process next, and would be left with a zombie.
                 *self.watchdog() = None;
             }
-            results.write_all(&json_line(&launch.exit(status.map(exit_code), stopped))?)?;
+            let killed = finished.as_ref().map_or(0, |(_, killed)| *killed);
+            let exit = launch.exit(finished.map(|(status, _)| exit_code(status)), stopped);
+            results.write_all(&json_line(&CommandExit { killed, ..exit })?)?;
         }
         Ok(())
     }
 
-    /// Waits until no process of a command is left.
-    fn finish(&self, mut child: Child) -> io::Result<ExitStatus> {
+    /// Waits until no process of a command is left. Also returns [`CommandExit::killed`].
+    fn finish(&self, mut child: Child) -> io::Result<(ExitStatus, usize)> {
         let group = Pid::from_child(&child);
         // The command remains a zombie until `wait`, so its group is certainly still its own.
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -417,25 +434,38 @@ impl Current {
         let state = self.state();
         if let Some(terminal) = &self.terminal {
             terminal.release(group);
-        }
-        if state.stopped.is_none() {
-            let _ = kill_process_group(group, Signal::KILL);
+            // After SIGTERM the rest of the group has the same grace period as the command.
+            if state.stopped.is_none() {
+                let _ = kill_process_group(group, Signal::KILL);
+            }
         }
         drop(state);
         let status = child.wait()?;
-        // After SIGTERM the rest of the group has the same grace period as the command.
-        while matches!(waitpgid(group, WaitOptions::empty()), Ok(_) | Err(Errno::INTR)) {}
-        if cfg!(not(target_os = "linux")) {
-            // Only Linux lets a process adopt orphans and wait for them.
-            let _ = kill_process_group(group, Signal::KILL);
-        }
+        wait_for_group(group);
         self.state().group = None;
         let mut watchdog = self.watchdog();
         watchdog.take_if(|watchdog| watchdog.watch(None).is_err());
-        if has_orphans() {
-            kill_orphans(watchdog.as_ref().map(Watchdog::pid).as_slice())?;
+        if !has_orphans() {
+            return Ok((status, 0));
         }
-        Ok(status)
+        Ok((status, kill_orphans(watchdog.as_ref().map(Watchdog::pid).as_slice())?))
+    }
+}
+
+/// Waits until a process group is empty. It polls, because a process that leaves the group does not
+/// end a blocking wait.
+fn wait_for_group(group: Pid) {
+    let mut delay = Duration::from_millis(1);
+    loop {
+        match waitpgid(group, WaitOptions::NOHANG) {
+            Ok(Some(_)) | Err(Errno::INTR) => continue,
+            // Only Linux lets a process adopt orphans and wait for them.
+            Err(_) if cfg!(target_os = "linux") || test_kill_process_group(group).is_err() => {
+                return;
+            }
+            Ok(None) | Err(_) => thread::park_timeout(delay),
+        }
+        delay = CHECK_INTERVAL.min(2 * delay);
     }
 }
 

@@ -150,7 +150,7 @@ impl TerminalShim {
             }
             if let Ok(status) = tokio::time::timeout(CHECK_INTERVAL, self.child.wait()).await {
                 let code = status?.code().unwrap_or(KILLED);
-                return Ok(CommandExit { code, stopped: self.stopped, failure: None });
+                return Ok(CommandExit { code, stopped: self.stopped, failure: None, killed: 0 });
             }
         }
     }

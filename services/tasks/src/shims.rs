@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use chassis::platform::shim::{CommandExit, Event, Launch, Output, PIPE_BYTES, Shim, ShimRequest};
+use tasks_protocol::Semantics;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -13,7 +14,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// Whether and how a running command is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StopMode {
+pub(crate) enum StopMode {
     KeepRunning,
     /// The task is cancelled: SIGTERM, and SIGKILL after a grace period.
     Cancel,
@@ -25,21 +26,39 @@ pub(super) enum StopMode {
 
 /// A pool of idle shims.
 #[derive(Debug, Default)]
-pub(super) struct ShimPool(Mutex<Vec<Shim>>);
+pub(crate) struct ShimPool(Mutex<Vec<Shim>>);
 
 impl ShimPool {
-    /// Runs a command until none of its processes is left. `lease_end` and `stop_mode` may change
-    /// meanwhile. An error means that its shim did not start, or has died.
-    pub(super) async fn run(
+    /// Runs a command that needs no lease, and passes each chunk of its output to a function.
+    pub(crate) async fn run_without_lease(
         &self,
         launch: Launch,
-        lease_end: watch::Receiver<u64>,
+        mut on_output: impl FnMut(Vec<u8>),
+    ) -> io::Result<CommandExit> {
+        let (lease, stop) =
+            (watch::Sender::new(u64::MAX), watch::Sender::new(StopMode::KeepRunning));
+        let (chunks, mut output) = mpsc::channel(1);
+        let lease = (lease.subscribe(), Semantics::AtLeastOnce);
+        let reading = async {
+            while let Some(Output { data, .. }) = output.recv().await {
+                on_output(data);
+            }
+        };
+        tokio::join!(self.run(launch, lease, stop.subscribe(), chunks), reading).0
+    }
+
+    /// Runs a command until none of its processes is left. The end of its lease and `stop_mode` may
+    /// change meanwhile. An error means that its shim did not start, or has died.
+    pub(crate) async fn run(
+        &self,
+        launch: Launch,
+        lease: (watch::Receiver<u64>, Semantics),
         stop_mode: watch::Receiver<StopMode>,
         chunks: mpsc::Sender<Output>,
     ) -> io::Result<CommandExit> {
         let idle = self.0.lock().expect("no holder panics").pop();
         let mut shim = idle.map_or_else(Shim::start, Ok)?;
-        let exit = run_under(&mut shim, launch, lease_end, stop_mode, chunks).await;
+        let exit = run_under(&mut shim, launch, lease, stop_mode, chunks).await;
         if exit.is_ok() && Shim::IS_REUSABLE {
             self.0.lock().expect("no holder panics").push(shim);
         } else {
@@ -52,12 +71,17 @@ impl ShimPool {
 async fn run_under(
     shim: &mut Shim,
     launch: Launch,
-    mut lease_end: watch::Receiver<u64>,
+    (mut lease_end, semantics): (watch::Receiver<u64>, Semantics),
     mut stop_mode: watch::Receiver<StopMode>,
     chunks: mpsc::Sender<Output>,
 ) -> io::Result<CommandExit> {
     let launch = Launch { lease_end: *lease_end.borrow_and_update(), ..launch };
     shim.send(&ShimRequest::Run(launch)).await?;
+    // Every command starts only under a lease, but not every one needs it afterwards.
+    let needs_lease = semantics.deadline(Duration::ZERO).is_some();
+    if !needs_lease {
+        shim.send(&ShimRequest::Renew(u64::MAX)).await?;
+    }
     let mut chunk: Option<Output> = None;
     let mut next_read = Instant::now();
     let exit = loop {
@@ -67,7 +91,7 @@ async fn run_under(
                 Event::Output(output) => chunk = Some(output),
                 Event::CommandExit(exit) => break exit,
             },
-            Ok(()) = lease_end.changed() => {
+            Ok(()) = lease_end.changed(), if needs_lease => {
                 let end = *lease_end.borrow_and_update();
                 shim.send(&ShimRequest::Renew(end)).await?;
             }

@@ -1,0 +1,84 @@
+//! Many schedules that are due in the same second, while a client submits and a worker runs.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use jiff::{SignedDuration, Timestamp};
+use proto::ensemble::tasks::v1 as pb;
+use testing::bench::figures::{Figure, Goal, Section};
+use testing::process::free_address;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use crate::cluster::{Cluster, shell_command};
+use crate::postgres::Postgres;
+use crate::proxy;
+
+const DATABASE_DELAY: Duration = Duration::from_millis(10);
+const DEADLINE: Duration = Duration::from_secs(120);
+
+pub(super) async fn measure(quick: bool) -> anyhow::Result<Section> {
+    let (count, mut section) = (if quick { 300 } else { 10_000 }, Section::new("schedules", ""));
+    let mut add = |name: &str, goal, [all, slowest]: [f64; 2]| {
+        let figure = Figure::new(format!("{count} schedules have their task, {name}"), "s", all);
+        section.add(figure.goal(Goal::AtMost(goal)));
+        section.add(Figure::new(format!("slowest submission meanwhile, {name}"), "s", slowest));
+    };
+    let cluster = Cluster::start(Cluster::directory()?, 1).await?;
+    add("SQLite", 10.0, burst(cluster, count, Duration::from_millis(1)).await?);
+    let address = free_address();
+    if let Some(database) = Postgres::start(&address).await {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let url = database.url().replace(&address, &listener.local_addr()?.to_string());
+        let mut proxy = JoinSet::new();
+        proxy.spawn(proxy::serve(listener, address, DATABASE_DELAY, |_| false));
+        let cluster = Cluster::start_on(url.as_ref(), Cluster::directory()?, 1).await?;
+        add("PostgreSQL 10 ms away", 30.0, burst(cluster, count, 3 * DATABASE_DELAY).await?);
+    }
+    Ok(section)
+}
+
+/// Returns the seconds from the planned time until the last task exists, and those of the slowest
+/// submission. Adding a schedule may take `time_to_add`.
+async fn burst(cluster: Cluster, count: u32, time_to_add: Duration) -> anyhow::Result<[f64; 2]> {
+    let due = Timestamp::now() + SignedDuration::from_secs(5) + count * time_to_add;
+    let due = Timestamp::from_second(due.as_second())?;
+    add_schedules(&cluster, count, &due.strftime("%S %M %H * * *").to_string()).await?;
+    let left = Duration::try_from(due.duration_since(Timestamp::now()));
+    tokio::time::sleep(left.context("adding the schedules has taken too long")?).await;
+    let (mut client, started, mut slowest) =
+        (cluster.client.clone(), Instant::now(), Duration::ZERO);
+    // Ids have no gaps here, so they count the tasks.
+    for submitted in 1.. {
+        let sent = Instant::now();
+        let id = client.submit(shell_command("true")).await?.into_inner().id;
+        slowest = slowest.max(sent.elapsed());
+        if submitted + i64::from(count) <= id {
+            break;
+        }
+        ensure!(started.elapsed() < DEADLINE, "only {} schedules have a task", id - submitted);
+    }
+    let all = started.elapsed();
+    let schedules =
+        client.list_schedules(pb::ListSchedulesRequest {}).await?.into_inner().schedules;
+    ensure!(schedules.iter().all(|it| it.results.len() == 1), "not every schedule has one run");
+    let workers = client.list_workers(pb::ListWorkersRequest {}).await?.into_inner().workers;
+    ensure!(matches!(&workers[..], [worker] if !worker.silent), "the worker has missed heartbeats");
+    Ok([all, slowest].map(|time| time.as_secs_f64()))
+}
+
+async fn add_schedules(cluster: &Cluster, count: u32, cron: &str) -> anyhow::Result<()> {
+    let mut requests = JoinSet::new();
+    for number in 0..count {
+        if requests.len() == 64 {
+            requests.join_next().await.context("the set is not empty")???;
+        }
+        let (name, cron, spec) = (number.to_string(), cron.to_owned(), shell_command("true").spec);
+        let schedule = Some(pb::Schedule { name, cron, spec, ..pb::Schedule::default() });
+        let (mut client, keep_paused) = (cluster.client.clone(), false);
+        requests.spawn(async move {
+            client.put_schedule(pb::PutScheduleRequest { schedule, keep_paused }).await.map(drop)
+        });
+    }
+    Ok(requests.join_all().await.into_iter().collect::<Result<(), _>>()?)
+}

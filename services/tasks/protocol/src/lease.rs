@@ -1,0 +1,173 @@
+//! The worker's side of its lease: heartbeats, the end of the lease, and the change of masters.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use crate::AttemptId;
+
+/// The longest time between two heartbeats, so that a master soon notices a silent worker.
+const MAX_INTERVAL: Duration = Duration::from_secs(2);
+/// With this many unanswered heartbeats, the next one waits. Otherwise they would queue up at a
+/// slow master, and each would be answered after the lease that it renews has ended.
+const PENDING_LIMIT: usize = 2;
+/// The longest wait for a master that does not respond. A worker may find a master that has
+/// returned this much later.
+const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How many attempts are remembered, to recognise an assignment that arrives again.
+const ACCEPTED_LIMIT: usize = 4_096;
+
+/// The time between two heartbeats for a lease of this length.
+pub fn heartbeat_interval(lease: Duration) -> Duration {
+    MAX_INTERVAL.min(lease / 5)
+}
+
+/// The lease of one session of a worker. All times are of the worker's clock.
+#[derive(Debug)]
+pub struct Lease {
+    /// The number of the last heartbeat of the session.
+    heartbeats: u64,
+    /// When each unanswered heartbeat of this connection was sent.
+    pending: BTreeMap<u64, Duration>,
+    end: Duration,
+    interval: Duration,
+    last_heard: Duration,
+    response_timeout: Duration,
+    accepted: BTreeSet<AttemptId>,
+    /// The same, the oldest first.
+    accepted_order: VecDeque<AttemptId>,
+}
+
+impl Default for Lease {
+    fn default() -> Self {
+        Self::new(Duration::MAX)
+    }
+}
+
+impl Lease {
+    /// A lease that has not begun. `expected` is its length until a master has named one.
+    pub fn new(expected: Duration) -> Self {
+        let interval = heartbeat_interval(expected);
+        Self {
+            heartbeats: 0,
+            pending: BTreeMap::new(),
+            end: Duration::ZERO,
+            interval,
+            last_heard: Duration::ZERO,
+            response_timeout: 2 * interval,
+            accepted: BTreeSet::new(),
+            accepted_order: VecDeque::new(),
+        }
+    }
+
+    /// When the lease ends. Attempts start only before that.
+    pub fn end(&self) -> Duration {
+        self.end
+    }
+
+    /// The time between two heartbeats.
+    pub fn interval(&self) -> Duration {
+        self.interval
+    }
+
+    /// Whether another heartbeat may be sent before the master has answered the earlier ones.
+    pub fn has_room(&self) -> bool {
+        self.pending.len() < PENDING_LIMIT
+    }
+
+    /// Records a heartbeat that is sent now, and returns its number.
+    pub fn send_heartbeat(&mut self, now: Duration) -> u64 {
+        self.heartbeats += 1;
+        self.pending.insert(self.heartbeats, now);
+        self.heartbeats
+    }
+
+    /// Records any message of the master.
+    pub fn on_message(&mut self, now: Duration) {
+        self.last_heard = now;
+    }
+
+    /// Renews the lease from the time when a heartbeat was sent, because the master may have begun
+    /// to count at any moment since. Returns false for an outdated response.
+    pub fn renew(&mut self, now: Duration, heartbeat: u64, length: Duration) -> bool {
+        let Some(sent) = self.pending.remove(&heartbeat) else { return false };
+        self.pending.retain(|&other, _| heartbeat < other);
+        (self.end, self.interval) = (sent + length, heartbeat_interval(length));
+        self.response_timeout = 2 * self.interval.max(now - sent);
+        true
+    }
+
+    /// When the worker gives up on a silent master. It is early enough for another one to renew the
+    /// lease.
+    pub fn failover_time(&self) -> Option<Duration> {
+        let (_, sent) = self.pending.first_key_value()?;
+        Some(self.last_heard.max(*sent) + self.response_timeout)
+    }
+
+    /// Gives up on a silent master. The next one gets twice the time, because all may be slow.
+    pub fn fail_over(&mut self) {
+        let limit = MAX_RESPONSE_TIMEOUT.min(30 * self.interval);
+        self.response_timeout = limit.min(2 * self.response_timeout);
+        self.on_new_connection();
+    }
+
+    /// Forgets the heartbeats of the last connection.
+    pub fn on_new_connection(&mut self) {
+        self.pending.clear();
+    }
+
+    /// Begins a new session, after a master has said that the lease has expired. The master may
+    /// have a new database, whose ids begin again.
+    pub fn start_session(&mut self) {
+        (self.heartbeats, self.end) = (0, Duration::ZERO);
+        self.pending.clear();
+        self.accepted.clear();
+        self.accepted_order.clear();
+    }
+
+    /// Accepts an assignment, unless it has arrived before. A master repeats one that may be lost.
+    pub fn accept(&mut self, attempt: AttemptId) -> bool {
+        if !self.accepted.insert(attempt) {
+            return false;
+        }
+        self.accepted_order.push_back(attempt);
+        if ACCEPTED_LIMIT < self.accepted_order.len() {
+            self.accepted.remove(&self.accepted_order.pop_front().expect("it is not empty"));
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn worker_leaves_a_silent_master_while_its_lease_can_still_be_renewed() {
+        for length in [500, 2_000, 10_000, 300_000].map(Duration::from_millis) {
+            let mut lease = Lease::default();
+            let first = lease.send_heartbeat(Duration::ZERO);
+            assert!(lease.renew(Duration::from_millis(1), first, length));
+            assert_eq!(lease.failover_time(), None);
+            lease.send_heartbeat(lease.interval());
+            assert!(lease.failover_time().unwrap() <= lease.end() * 3 / 5, "{length:?}");
+        }
+    }
+
+    #[test]
+    fn slow_master_renews_the_lease_after_a_few_connections() {
+        let (mut lease, mut now) = (Lease::default(), Duration::ZERO);
+        let (delay, length) = (Duration::from_secs(9), Duration::from_secs(300));
+        for _ in 0..2 {
+            lease.send_heartbeat(now);
+            now = lease.failover_time().unwrap();
+            lease.fail_over();
+        }
+        for _ in 0..2 {
+            let heartbeat = lease.send_heartbeat(now);
+            assert!(now + delay < lease.failover_time().unwrap());
+            assert!(lease.renew(now + delay, heartbeat, length));
+            assert_eq!(lease.end(), now + length);
+            now += delay;
+        }
+    }
+}

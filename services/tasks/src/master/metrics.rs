@@ -1,0 +1,103 @@
+//! The metrics of the queue and of each schedule. `alerts.yaml` has rules for them.
+
+use std::convert::Infallible;
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::Duration;
+
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
+use prometheus::{CounterVec, GaugeVec, Opts};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{DEADLINE, Master};
+use crate::queue::{Counts, ScheduleStatistics};
+use crate::task::now_ms;
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The name, the description and the value of a metric. A name that ends in `_total` is a counter.
+type Metric<T> = (&'static str, &'static str, fn(&T) -> f64);
+
+const QUEUE: [Metric<Counts>; 5] = [
+    ("queue_length", "Tasks that wait for a worker, up to 100,000.", |it| it.ready as f64),
+    ("queue_age_seconds", "How long the oldest of them has been due.", |it| match it.oldest_ms {
+        0 => 0.0,
+        since => seconds((now_ms() - since).max(0)),
+    }),
+    ("waiting", "Tasks that wait for their time, other tasks or a limit.", |it| it.waiting as f64),
+    ("running", "Tasks that run.", |it| it.running as f64),
+    ("notifications_pending", "Notifications to deliver.", |it| it.notifications as f64),
+];
+
+const SCHEDULE: [Metric<ScheduleStatistics>; 6] = [
+    (
+        "schedule_last_success_timestamp_seconds",
+        "When a run last succeeded; 0 if none has.",
+        |it| seconds(it.succeeded_at),
+    ),
+    ("schedule_last_duration_seconds", "How long the last run took.", |it| seconds(it.duration_ms)),
+    ("schedule_failures_total", "Runs that have failed or are lost.", |it| it.failures as f64),
+    ("schedule_skips_total", "Runs that were skipped.", |it| it.skips as f64),
+    ("schedule_failing", "1 if the last run has failed or is lost.", |it| it.is_failing as f64),
+    ("schedule_late", "1 if it has not succeeded by its deadline.", |it| it.is_late as f64),
+];
+
+fn seconds(ms: i64) -> f64 {
+    ms as f64 / 1e3
+}
+
+/// What a master has last read from the database. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Metrics(Arc<Mutex<(Counts, Vec<ScheduleStatistics>)>>);
+
+/// One metric with these labels, and a series for each item and its values of the labels.
+fn family<'a, T: 'a>(
+    (name, help, value): Metric<T>,
+    labels: &[&str],
+    series: impl Iterator<Item = (&'a T, Vec<&'a str>)>,
+) -> Vec<MetricFamily> {
+    let options = Opts::new(name, help).namespace("ensemble_tasks");
+    if name.ends_with("_total") {
+        let counter = CounterVec::new(options, labels).expect("the names are valid");
+        series.for_each(|(item, labels)| counter.with_label_values(&labels).inc_by(value(item)));
+        return counter.collect();
+    }
+    let gauge = GaugeVec::new(options, labels).expect("the names are valid");
+    series.for_each(|(item, labels)| gauge.with_label_values(&labels).set(value(item)));
+    gauge.collect()
+}
+
+impl Collector for Metrics {
+    fn desc(&self) -> Vec<&Desc> {
+        // The registry tells collectors apart by this, and another one has none.
+        static NAME: LazyLock<Desc> = LazyLock::new(|| {
+            let (name, help) = ("ensemble_tasks".to_owned(), "The job runner.".to_owned());
+            Desc::new(name, help, Vec::new(), Default::default()).expect("the name is valid")
+        });
+        vec![&NAME]
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let (counts, schedules) = &*self.0.lock().expect("no holder panics");
+        let queue = QUEUE.map(|metric| family(metric, &[], [(counts, Vec::new())].into_iter()));
+        let series = || schedules.iter().map(|it| (it, vec![&*it.name]));
+        let schedules = SCHEDULE.map(|metric| family(metric, &["schedule"], series()));
+        queue.into_iter().chain(schedules).flatten().collect()
+    }
+}
+
+impl Master {
+    /// Keeps the metrics and the counts in the view current, until the future is dropped.
+    pub(crate) async fn monitor(self, metrics: Metrics) -> Infallible {
+        loop {
+            let (started, reader) = (Instant::now(), self.reader());
+            let reading = async { tokio::try_join!(reader.counts(), reader.statistics()) };
+            if let Ok(Ok((counts, schedules))) = timeout(DEADLINE, reading).await {
+                self.0.view.lock().expect("no holder panics").queue = counts;
+                *metrics.0.lock().expect("no holder panics") = (counts, schedules);
+            }
+            // With many schedules, this takes at most a tenth of the time.
+            sleep((10 * started.elapsed()).clamp(REFRESH_INTERVAL, DEADLINE)).await;
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! The results of runs, and the notifications about them.
+//!
+//! A notification is stored in the same transaction as its cause, and deleted after its delivery
+//! (a transactional outbox). So none is lost, and one may arrive twice.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Serialize;
+use sqlx::Row as _;
+
+use super::{
+    BULK_LIMIT, FinishedTask, NAMES, Result, Transaction, format_sql, list, parse_spec, rows, sql,
+    table,
+};
+use crate::task::{State, timestamp};
+
+/// The maximum number of characters of a command in a notification.
+const COMMAND_WIDTH: usize = 200;
+
+/// The body of a notification. Slack shows `text`, and ignores the other fields.
+#[derive(Debug, Default, Serialize)]
+struct Notification {
+    text: String,
+    /// `task.failed`, `task.lost`, `schedule.late` or `schedule.recovered`.
+    event: &'static str,
+    /// The same in each delivery.
+    id: String,
+    time: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    schedule: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exit_code: Option<i64>,
+}
+
+/// A stored notification that one master is delivering.
+#[derive(Clone, Debug)]
+pub(crate) struct PendingNotification {
+    pub(crate) id: i64,
+    /// JSON.
+    pub(crate) body: String,
+    /// How often its delivery has begun.
+    pub(crate) attempts: i64,
+}
+
+/// What the finished runs of a transaction change in their schedule.
+#[derive(Default)]
+struct Tally {
+    /// The task that has completed a successful run.
+    succeeded: Option<i64>,
+    failures: i64,
+    is_failing: bool,
+    duration_ms: i64,
+}
+
+impl FinishedTask {
+    /// Such as `failed on worker-1: exit code 3`.
+    fn outcome(&self) -> String {
+        let verb = match self.state {
+            State::Lost => "is lost".to_owned(),
+            State::Cancelled => "was cancelled".to_owned(),
+            State::Queued | State::Running | State::Succeeded | State::Failed => {
+                self.state.to_string()
+            }
+        };
+        let place =
+            if self.worker.is_empty() { String::new() } else { format!(" on {}", self.worker) };
+        match (&*self.reason, self.exit_code) {
+            ("", Some(code)) => format!("{verb}{place}: exit code {code}"),
+            ("" | "cancelled", _) => format!("{verb}{place}"),
+            (reason, _) => format!("{verb}{place}: {reason}"),
+        }
+    }
+
+    fn notification(&self) -> Result<Notification> {
+        let Self { id, schedule, step, exit_code, .. } = self;
+        let origin = match (&**schedule, &**step) {
+            ("", _) => String::new(),
+            (_, "") => format!(" of schedule {schedule}"),
+            _ => format!(", step {step} of schedule {schedule},"),
+        };
+        let command = parse_spec(&self.spec)?.short_command(COMMAND_WIDTH);
+        Ok(Notification {
+            text: format!("Task {id}{origin} {}. Command: {command}", self.outcome()),
+            event: if self.state == State::Lost { "task.lost" } else { "task.failed" },
+            schedule: schedule.clone(),
+            task: Some(*id),
+            exit_code: *exit_code,
+            ..Notification::default()
+        })
+    }
+}
+
+impl Transaction<'_> {
+    /// Reports the failures among finished tasks, and finishes their runs.
+    pub(super) async fn record_results(&mut self, finished: &[FinishedTask]) -> Result<()> {
+        let failed = finished.iter().filter(|it| matches!(it.state, State::Failed | State::Lost));
+        let failed = failed.filter(|it| self.notifies && it.parent == 0);
+        self.notify(failed.map(FinishedTask::notification).collect::<Result<_>>()?).await?;
+        let mut last_tasks = BTreeMap::new();
+        for task in finished.iter().filter(|it| it.run > 0) {
+            if task.steps_left == 0 || task.state != State::Succeeded {
+                last_tasks.entry((task.schedule.clone(), task.run)).or_insert(task);
+            }
+        }
+        if last_tasks.is_empty() {
+            return Ok(());
+        }
+        let result = |task: &&FinishedTask| {
+            let reason = match task.state == State::Succeeded {
+                true => task.reason.clone(),
+                false => format!("task {} {}", task.id, task.outcome()),
+            };
+            (task.schedule.clone(), task.run, task.state as i64, reason)
+        };
+        let new = table("name TEXT, run BIGINT, result BIGINT, why TEXT");
+        let finish = format_sql!(
+            "UPDATE runs SET state = result, reason = why, duration_ms = coalesce(
+                (SELECT $2 - started_at FROM tasks WHERE id = runs.task AND started_at > 0), 0)
+             FROM {new} WHERE schedule = name AND number = run AND state = 2
+             RETURNING schedule, number, duration_ms",
+            rows(last_tasks.values().map(result)),
+            self.now
+        );
+        let mut tallies = BTreeMap::<String, Tally>::new();
+        for row in self.fetch(finish).await? {
+            let task = last_tasks[&(row.get(0), row.get(1))];
+            if task.state != State::Cancelled {
+                let tally = tallies.entry(row.get(0)).or_default();
+                (tally.is_failing, tally.duration_ms) =
+                    (task.state != State::Succeeded, row.get(2));
+                tally.failures += i64::from(tally.is_failing);
+                tally.succeeded = tally.succeeded.or((!tally.is_failing).then_some(task.id));
+            }
+        }
+        if tallies.is_empty() { Ok(()) } else { self.update_health(&tallies).await }
+    }
+
+    /// Updates the statistics of schedules, and reports those that have recovered.
+    async fn update_health(&mut self, tallies: &BTreeMap<String, Tally>) -> Result<()> {
+        let locked = self.for_update();
+        let select = format_sql!(
+            "SELECT name FROM schedules WHERE name IN {NAMES} AND is_failing + is_late > 0{locked}",
+            list(tallies.iter().filter(|(_, it)| !it.is_failing).map(|(name, _)| name))
+        );
+        let recovered = if self.notifies { self.fetch(select).await? } else { Vec::new() };
+        let notification = |schedule: String| Notification {
+            text: format!("Schedule {schedule} has succeeded again."),
+            event: "schedule.recovered",
+            task: tallies[&schedule].succeeded,
+            schedule,
+            ..Notification::default()
+        };
+        self.notify(recovered.iter().map(|row| notification(row.get(0))).collect()).await?;
+        let row = |(name, it): (_, &Tally)| {
+            (
+                name,
+                u8::from(it.succeeded.is_some()),
+                it.failures,
+                u8::from(it.is_failing),
+                it.duration_ms,
+            )
+        };
+        let new = table("own TEXT, success BIGINT, failed BIGINT, failing BIGINT, took BIGINT");
+        let update = format_sql!(
+            "UPDATE schedules SET failures = failures + failed, is_failing = failing,
+                duration_ms = took, is_late = is_late * (1 - success),
+                late_at = late_at * (1 - success),
+                succeeded_at = CASE WHEN success = 1 THEN $2 ELSE succeeded_at END
+             FROM {new} WHERE name = own",
+            rows(tallies.iter().map(row)),
+            self.now
+        );
+        self.execute(update).await.map(drop)
+    }
+
+    /// Marks and reports some schedules that have not succeeded by their deadline.
+    pub(crate) async fn report_late_schedules(&mut self) -> Result<()> {
+        let locked = self.skip_locked();
+        let mark = format_sql!(
+            "WITH late AS MATERIALIZED (
+                SELECT name FROM schedules WHERE late_at > 0 AND late_at <= +$1
+                LIMIT {BULK_LIMIT}{locked}
+            )
+            UPDATE schedules SET late_at = 0, is_late = 1 WHERE name IN (SELECT name FROM late)
+            RETURNING name, succeeded_at",
+            self.now
+        );
+        let late = self.fetch(mark).await?;
+        self.note_backlog(late.len());
+        let notification = |(schedule, succeeded_at): (String, i64)| {
+            let last = timestamp(succeeded_at).map_or("none".to_owned(), |it| format!("{it:.0}"));
+            Notification {
+                text: format!(
+                    "Schedule {schedule} has not succeeded in time. Last success: {last}"
+                ),
+                event: "schedule.late",
+                schedule,
+                ..Notification::default()
+            }
+        };
+        self.notify(late.iter().map(|row| notification((row.get(0), row.get(1)))).collect()).await
+    }
+
+    async fn notify(&mut self, notifications: Vec<Notification>) -> Result<()> {
+        if !self.notifies || notifications.is_empty() {
+            return Ok(());
+        }
+        let time = format!("{:.3}", timestamp(self.now).unwrap_or_default());
+        let row = |it: Notification| {
+            let it =
+                Notification { id: format!("msg_{}", chassis::secret()), time: time.clone(), ..it };
+            (serde_json::to_string(&it).expect("texts and numbers serialize"), it.schedule)
+        };
+        let new = table("body TEXT, schedule TEXT");
+        let insert = format_sql!(
+            "INSERT INTO notifications (body, schedule, attempts, next_at)
+             SELECT body, schedule, 0, 0 FROM {new}",
+            rows(notifications.into_iter().map(row))
+        );
+        self.execute(insert).await.map(drop)
+    }
+
+    /// Takes the next notification that is due, for this long. Those of one schedule keep their
+    /// order.
+    pub(crate) async fn claim_notification(
+        &mut self,
+        time: Duration,
+    ) -> Result<Option<PendingNotification>> {
+        let locked = self.skip_locked();
+        // A time beyond the longest delay is from a clock that was ahead.
+        let claim = format_sql!(
+            "UPDATE notifications SET attempts = attempts + 1, next_at = $1 + $2 WHERE id = (
+                SELECT id FROM notifications AS own WHERE (next_at <= $1 OR next_at > $1 + 600000)
+                    AND (schedule = '' OR NOT EXISTS (SELECT 1 FROM notifications AS other
+                        WHERE other.schedule = own.schedule AND other.id < own.id))
+                ORDER BY id LIMIT 1{locked})
+             RETURNING id, body, attempts",
+            self.now,
+            time.as_millis() as i64
+        );
+        let claimed = self.fetch_first(claim).await?;
+        Ok(claimed.map(|it| PendingNotification {
+            id: it.get(0),
+            body: it.get(1),
+            attempts: it.get(2),
+        }))
+    }
+
+    /// Deletes a notification that was delivered, or sets the delay until the next attempt.
+    pub(crate) async fn release_notification(
+        &mut self,
+        id: i64,
+        retry: Option<Duration>,
+    ) -> Result<()> {
+        let release = match retry.map(|delay| self.now + delay.as_millis() as i64) {
+            Some(time) => sql!("UPDATE notifications SET next_at = $2 WHERE id = $1", id, time),
+            None => sql!("DELETE FROM notifications WHERE id = $1", id),
+        };
+        self.execute(release).await.map(drop)
+    }
+}

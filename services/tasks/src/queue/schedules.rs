@@ -1,0 +1,339 @@
+//! Changes schedules, and creates their runs.
+
+use std::collections::BTreeSet;
+
+use sqlx::Row as _;
+use sqlx::any::AnyRow;
+
+use super::reader::{no_schedule, schedule};
+use super::submission::Origin;
+use super::{
+    BULK_LIMIT, Error, NAMES, NewTask, Result, Transaction, format_sql, list, rows, sql, table,
+};
+use crate::schedule::{Decision, Overlap, RunState, Schedule};
+use crate::task::{Spec, check_name};
+
+/// The `next_at` of a schedule that is paused or has no further time.
+const NEVER: i64 = i64::MAX;
+/// How many runs of a schedule are recorded.
+const RUNS_LIMIT: i64 = 1_000;
+/// A smaller step back of the clock changes nothing.
+const CLOCK_TOLERANCE_MS: i64 = 5_000;
+/// After a smaller step back of the clock, fixed times do not run again, as in Debian's cron.
+const CORRECTION_MS: i64 = 3 * 60 * 60 * 1_000;
+/// The columns that [`LockedSchedule::new`] reads.
+const LOCKED: &str = "definition, next_at, last, runs, coalesce((SELECT id FROM tasks
+    WHERE schedule = name AND schedule <> '' AND state < 3 ORDER BY id LIMIT 1), 0),
+    rewound_from";
+
+/// A schedule whose row this transaction has locked.
+struct LockedSchedule {
+    schedule: Schedule,
+    next_at: i64,
+    /// The number of its last run.
+    runs: i64,
+    /// Its oldest unfinished task.
+    unfinished: Option<i64>,
+    /// The new runs: the planned time, and the reason if it is skipped.
+    new_runs: Vec<(i64, Option<String>)>,
+    late_at: i64,
+}
+
+impl LockedSchedule {
+    fn new(row: &AnyRow) -> Result<Self> {
+        let (next_at, runs) = (row.get(1), row.get(3));
+        let unfinished = Some(row.get(4)).filter(|&id| id != 0);
+        Ok(Self {
+            schedule: schedule(row)?,
+            next_at,
+            runs,
+            unfinished,
+            new_runs: vec![],
+            late_at: 0,
+        })
+    }
+
+    /// The task because of which a new run is skipped.
+    fn blocked_by(&self) -> Option<i64> {
+        self.unfinished.filter(|_| self.schedule.overlap == Overlap::Skip)
+    }
+
+    /// Decides on the times that have come, and finds the next one.
+    fn plan(&mut self, now: i64, awake_since: i64) {
+        let first = std::mem::replace(&mut self.next_at, NEVER);
+        // A time zone may have vanished since the schedule was checked.
+        let Some(timetable) = self.schedule.timetable().ok().filter(|_| !self.schedule.paused)
+        else {
+            return;
+        };
+        for (time, decision) in self.schedule.decide(&timetable, [first, now, awake_since]) {
+            let skipped = match decision {
+                Decision::Run => self.blocked_by().map(|id| format!("task {id} had not finished")),
+                Decision::CatchUp => None,
+                Decision::Skip(reason) => Some(reason.to_owned()),
+            };
+            self.new_runs.push((time, skipped));
+        }
+        self.late_at = self.schedule.late_at(&timetable, first);
+        self.next_at = timetable.next_after(now).unwrap_or(NEVER);
+    }
+
+    /// Whether its unfinished tasks must make way for a new run.
+    fn replaces(&self) -> bool {
+        self.schedule.overlap == Overlap::Replace
+            && self.unfinished.is_some()
+            && self.new_runs.iter().any(|(_, skipped)| skipped.is_none())
+    }
+
+    fn new_tasks(&self, key: &str) -> Vec<NewTask> {
+        let (mut tasks, count) = (Vec::new(), self.schedule.tasks().count());
+        for (run, (planned_at, skipped)) in (self.runs + 1..).zip(&self.new_runs) {
+            for (index, (step, spec)) in
+                self.schedule.tasks().enumerate().filter(|_| skipped.is_none())
+            {
+                let (schedule, step) = (self.schedule.name.clone(), step.to_owned());
+                let (planned_at, steps_left) = (*planned_at, count - 1 - index);
+                let origin = Origin { parent: 0, schedule, run, planned_at, step, steps_left };
+                let key = if tasks.is_empty() { key } else { "" }.to_owned();
+                tasks.push(NewTask::from_validated(Spec { key, ..spec.clone() }, origin));
+            }
+        }
+        tasks
+    }
+}
+
+impl Transaction<'_> {
+    async fn lock_schedule(&mut self, name: &str) -> Result<Option<LockedSchedule>> {
+        if check_name("name", name).is_err() {
+            return Ok(None);
+        }
+        let locked = self.for_update();
+        let select = format_sql!("SELECT {LOCKED} FROM schedules WHERE name = $1{locked}", name);
+        self.fetch_first(select).await?.as_ref().map(LockedSchedule::new).transpose()
+    }
+
+    /// Adds or replaces a schedule. If its times stay the same, so does the next one, even if that
+    /// has just come. Returns it with `next_at`.
+    pub(crate) async fn put_schedule(
+        &mut self,
+        new: &Schedule,
+        keep_paused: bool,
+    ) -> Result<Schedule> {
+        let first = new.check(self.now)?;
+        new.tasks().try_for_each(|(_, spec)| NewTask::new(spec.clone()).map(drop))?;
+        let old = self.lock_schedule(&new.name).await?;
+        let was_paused = old.as_ref().is_some_and(|old| old.schedule.paused);
+        let new = Schedule { paused: new.paused || (keep_paused && was_paused), ..new.clone() };
+        let is_same = |old: &LockedSchedule| {
+            (&old.schedule.cron, &old.schedule.time_zone) == (&new.cron, &new.time_zone)
+        };
+        let next_at = match old.filter(is_same) {
+            _ if new.paused => NEVER,
+            Some(old) if !was_paused => old.next_at,
+            Some(_) | None => first,
+        };
+        // The numbers of its runs go on after those of a removed schedule of this name.
+        let put = "INSERT INTO schedules (name, definition, next_at, checked_at, last, runs)
+                   VALUES ($1, $2, $3, $4, 0, coalesce((SELECT run FROM tasks
+                       WHERE schedule = $1 AND schedule <> '' ORDER BY id DESC LIMIT 1), 0))
+                   ON CONFLICT (name) DO UPDATE SET definition = $2, next_at = $3, checked_at = $4,
+                       late_at = schedules.late_at * $5
+                   RETURNING definition, next_at, last";
+        let put =
+            sql!(put, &*new.name, new.definition(), next_at, self.now, i64::from(!new.paused));
+        schedule(&self.fetch(put).await?[0])
+    }
+
+    /// Pauses or resumes a schedule.
+    pub(crate) async fn pause_schedule(&mut self, name: &str, paused: bool) -> Result<Schedule> {
+        let locked = self.lock_schedule(name).await?.ok_or_else(|| no_schedule(name))?;
+        self.put_schedule(&Schedule { paused, ..locked.schedule }, false).await
+    }
+
+    /// Removes a schedule and its runs. Its tasks stay.
+    pub(crate) async fn remove_schedule(&mut self, name: &str) -> Result<()> {
+        self.lock_schedule(name).await?.ok_or_else(|| no_schedule(name))?;
+        for remove in [
+            "DELETE FROM schedules WHERE name = $1",
+            "DELETE FROM runs WHERE schedule = $1",
+            "UPDATE tasks SET is_kept = 0 WHERE is_kept = 1 AND schedule = $1",
+        ] {
+            self.execute(sql!(remove, name)).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts a run now, or finds the one with the same key. Returns its first task.
+    pub(crate) async fn run_schedule(&mut self, name: &str, key: &str) -> Result<i64> {
+        let mut locked = self.lock_schedule(name).await?.ok_or_else(|| no_schedule(name))?;
+        if !key.is_empty() {
+            check_name("key", key)?;
+            let existing = sql!("SELECT id FROM tasks WHERE key = $1 AND key <> ''", key);
+            if let Some(row) = self.fetch_first(existing).await? {
+                return Ok(row.get(0));
+            }
+        }
+        if let Some(id) = locked.blocked_by() {
+            return Err(Error::Conflict(format!(
+                "task {id} of {name} has not finished, and its overlap is `skip`; \
+                 wait, or cancel it"
+            )));
+        }
+        locked.new_runs.push((self.now, None));
+        Ok(self.create_runs(&[locked], key).await?[0])
+    }
+
+    /// Creates the runs of some schedules that are due. A master has run since `awake_since`.
+    pub(crate) async fn run_schedules(&mut self, awake_since: i64) -> Result<()> {
+        let locked = self.skip_locked();
+        let select = format_sql!(
+            "SELECT {LOCKED} FROM schedules WHERE next_at <= +$1
+             ORDER BY next_at LIMIT {BULK_LIMIT}{locked}",
+            self.now
+        );
+        let (mut due, mut runs, mut rewound) = (Vec::new(), 0, Vec::new());
+        for row in self.fetch(select).await? {
+            let mut schedule = LockedSchedule::new(&row)?;
+            if schedule.next_at <= row.get(5) {
+                rewound.push((schedule.schedule.name.clone(), schedule.next_at));
+            }
+            schedule.plan(self.now, awake_since);
+            runs += schedule.new_runs.len();
+            due.push(schedule);
+            if 4 * BULK_LIMIT <= runs {
+                break;
+            }
+        }
+        self.note_backlog(runs.max(due.len()));
+        if !rewound.is_empty() {
+            self.skip_repeated_times(&mut due, rows(rewound)).await?;
+        }
+        if !due.is_empty() {
+            self.create_runs(&due, "").await?;
+        }
+        Ok(())
+    }
+
+    /// Skips the times that have run before the clock was set back. `rewound` has rows of a
+    /// schedule and its first new time.
+    async fn skip_repeated_times(
+        &mut self,
+        due: &mut [LockedSchedule],
+        rewound: String,
+    ) -> Result<()> {
+        let new = table("own TEXT, since BIGINT");
+        let select = format_sql!(
+            "SELECT schedule, planned_at FROM {new} CROSS JOIN runs
+             WHERE schedule = own AND planned_at BETWEEN since AND $2 AND task <> 0",
+            rewound,
+            self.now
+        );
+        let found = self.fetch(select).await?;
+        let found: BTreeSet<(String, i64)> =
+            found.iter().map(|it| (it.get(0), it.get(1))).collect();
+        for LockedSchedule { schedule, new_runs, late_at, .. } in due {
+            for (time, skipped) in new_runs {
+                if found.contains(&(schedule.name.clone(), *time)) {
+                    *skipped = Some("it has run before the clock was set back".to_owned());
+                    *late_at = 0;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the new runs and the next time of schedules. Returns the ids of the new tasks.
+    async fn create_runs(&mut self, due: &[LockedSchedule], key: &str) -> Result<Vec<i64>> {
+        if due.iter().any(LockedSchedule::replaces) {
+            let select = format_sql!(
+                "SELECT id FROM tasks WHERE schedule IN {NAMES} AND schedule <> '' AND state < 3",
+                list(due.iter().filter(|it| it.replaces()).map(|it| &it.schedule.name))
+            );
+            let ids: Vec<_> = self.fetch(select).await?.iter().map(|row| row.get(0)).collect();
+            self.cancel(&ids, "a later run has replaced it").await?;
+        }
+        let tasks: Vec<_> = due.iter().flat_map(|it| it.new_tasks(key)).collect();
+        let ids = self.insert(&tasks.iter().collect::<Vec<_>>()).await?;
+        let (mut unused, mut runs, mut schedules) = (&ids[..], Vec::new(), Vec::new());
+        for LockedSchedule { schedule, next_at, runs: number, new_runs, late_at, .. } in due {
+            let (name, mut number, mut last, mut skips) = (&schedule.name, *number, 0, 0);
+            for (planned_at, skipped) in new_runs {
+                number += 1;
+                let (state, task) = if skipped.is_some() {
+                    skips += 1;
+                    (RunState::Skipped, 0)
+                } else {
+                    let own = unused.split_off(..schedule.tasks().count()).expect("one id a task");
+                    last = own[own.len() - 1];
+                    (RunState::Unfinished, own[0])
+                };
+                let reason = skipped.as_deref().unwrap_or_default();
+                runs.push((name, number, planned_at, state as i64, task, reason));
+            }
+            schedules.push((name, next_at, number, last, skips, late_at));
+        }
+        let new = table("a TEXT, b BIGINT, c BIGINT, d BIGINT, e BIGINT, f TEXT");
+        self.execute(format_sql!("INSERT INTO runs SELECT *, 0 FROM {new}", rows(runs))).await?;
+        self.advance_schedules(rows(schedules)).await?;
+        Ok(ids)
+    }
+
+    /// Stores the rows that [`Self::create_runs`] has made, and lets the oldest runs go.
+    async fn advance_schedules(&mut self, schedules: String) -> Result<()> {
+        let new =
+            table("own TEXT, due BIGINT, count BIGINT, newest BIGINT, skipped BIGINT, late BIGINT");
+        let advance = format_sql!(
+            "UPDATE schedules SET next_at = due, checked_at = $2, runs = count,
+                last = CASE WHEN newest = 0 THEN last ELSE newest END, skips = skips + skipped,
+                late_at = CASE WHEN late_at = 0 AND is_late = 0 THEN late ELSE late_at END
+             FROM {new} WHERE name = own",
+            &*schedules,
+            self.now
+        );
+        self.execute(advance).await?;
+        let forget = format_sql!(
+            "DELETE FROM runs WHERE (schedule, number) IN (SELECT schedule, number
+                FROM {new} CROSS JOIN runs
+                WHERE schedule = own AND number <= count - {RUNS_LIMIT})",
+            &*schedules
+        );
+        self.execute(forget).await?;
+        let release = format_sql!(
+            "UPDATE tasks SET is_kept = 0 WHERE is_kept = 1 AND schedule IN {NAMES}",
+            schedules
+        );
+        self.execute(release).await.map(drop)
+    }
+
+    /// Finds the next time again for some schedules that were planned when the clock was ahead.
+    pub(crate) async fn rewind_schedules(&mut self) -> Result<()> {
+        let locked = self.skip_locked();
+        let select = format_sql!(
+            "SELECT definition, next_at, last, checked_at FROM schedules WHERE checked_at > +$1
+             ORDER BY checked_at LIMIT {BULK_LIMIT}{locked}",
+            self.now + CLOCK_TOLERANCE_MS
+        );
+        let mut changes = Vec::new();
+        for row in self.fetch(select).await? {
+            let (schedule, step_back) = (schedule(&row)?, row.get::<i64, _>(3) - self.now);
+            let timetable = schedule.timetable().ok().filter(|timetable| {
+                !schedule.paused && (CORRECTION_MS <= step_back || !timetable.has_fixed_times())
+            });
+            let next_at = timetable.and_then(|timetable| timetable.next_after(self.now));
+            changes.push((schedule.name, next_at.unwrap_or(row.get(1))));
+        }
+        self.note_backlog(changes.len());
+        if !changes.is_empty() {
+            let new = table("own TEXT, due BIGINT");
+            let rewind = format_sql!(
+                "UPDATE schedules SET next_at = due, checked_at = $2, late_at = 0, rewound_from =
+                    CASE WHEN rewound_from < checked_at THEN checked_at ELSE rewound_from END
+                 FROM {new} WHERE name = own",
+                rows(changes),
+                self.now
+            );
+            self.execute(rewind).await?;
+        }
+        Ok(())
+    }
+}

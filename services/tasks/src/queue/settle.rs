@@ -1,0 +1,295 @@
+//! What follows when tasks are added or finish. Changes only note it, and [`Transaction::settle`]
+//! does it for all of them together.
+//!
+//! A queued task passes three gates in this order: its time and the tasks that it waits for
+//! (state 0), its turn in its schedule (-2), and its concurrency limit (-1).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sqlx::Row as _;
+use sqlx::any::AnyRow;
+
+use super::{BULK_LIMIT, Effect, IDS, Result, Transaction, format_sql, list, rows, sql, table};
+use crate::task::State;
+
+/// The columns that [`FinishedTask::new`] reads. Only a failure needs the command.
+pub(super) const FINISHED: &str = "id, state, is_awaited, parent, schedule, run, step, steps_left, \
+    concurrency_key, worker, exit_code, reason, \
+    CASE WHEN started_at = 0 THEN 0 ELSE finished_at - started_at END, \
+    CASE WHEN state = 4 OR state = 6 THEN spec ELSE '' END";
+/// How many levels of dependents one transaction cancels.
+const LEVELS_LIMIT: usize = 3;
+
+/// A task that has just finished.
+#[derive(Debug)]
+pub(crate) struct FinishedTask {
+    pub(crate) id: i64,
+    pub(crate) state: State,
+    is_awaited: bool,
+    pub(super) parent: i64,
+    pub(crate) schedule: String,
+    pub(super) run: i64,
+    pub(super) step: String,
+    pub(super) steps_left: i64,
+    concurrency_key: String,
+    pub(crate) worker: String,
+    pub(crate) exit_code: Option<i64>,
+    pub(crate) reason: String,
+    pub(crate) duration_ms: i64,
+    /// As JSON, if it has failed or is lost.
+    pub(super) spec: String,
+}
+
+impl FinishedTask {
+    /// From a row of the columns [`FINISHED`].
+    pub(super) fn new(row: &AnyRow) -> Self {
+        Self {
+            id: row.get(0),
+            state: State::of(row.get(1)).expect("the statement has set a final state"),
+            is_awaited: row.get::<i64, _>(2) != 0,
+            parent: row.get(3),
+            schedule: row.get(4),
+            run: row.get(5),
+            step: row.get(6),
+            steps_left: row.get(7),
+            concurrency_key: row.get(8),
+            worker: row.get(9),
+            exit_code: Some(row.get(10)).filter(|code| *code != -1),
+            reason: row.get(11),
+            duration_ms: row.get(12),
+            spec: row.get(13),
+        }
+    }
+}
+
+/// What the changes of a transaction have left to do.
+#[derive(Debug, Default)]
+pub(super) struct Unsettled {
+    pub(super) finished: Vec<FinishedTask>,
+    /// Whether a task in state 0 may no longer wait.
+    pub(super) may_be_due: bool,
+    /// The schedules and the concurrency keys in which a task may go on.
+    schedules: BTreeSet<String>,
+    keys: BTreeSet<String>,
+}
+
+impl Unsettled {
+    /// Notes that a task with this schedule and this concurrency key has come or gone.
+    pub(super) fn check_gates(&mut self, schedule: &str, key: &str) {
+        self.schedules.extend((!schedule.is_empty()).then(|| schedule.to_owned()));
+        self.keys.extend((!key.is_empty()).then(|| key.to_owned()));
+    }
+}
+
+impl Transaction<'_> {
+    /// Makes [`Self::settle`] look for tasks whose time has come.
+    pub(crate) fn check_due(&mut self) {
+        self.unsettled.may_be_due = true;
+    }
+
+    /// Finishes the changes so far. Every transaction must end with this.
+    pub(crate) async fn settle(&mut self) -> Result<()> {
+        for level in 0.. {
+            while !self.unsettled.finished.is_empty() {
+                self.propagate().await?;
+            }
+            if !std::mem::take(&mut self.unsettled.may_be_due) {
+                break;
+            }
+            if level == LEVELS_LIMIT {
+                self.effects.push(Effect::Backlog);
+                break;
+            }
+            self.start_due().await?;
+        }
+        if self.unsettled.schedules.is_empty() && self.unsettled.keys.is_empty() {
+            return Ok(());
+        }
+        if self.is_shared {
+            // One master at a time admits tasks, and sees what the one before has committed.
+            self.execute(sql!("SELECT 1 FROM pg_advisory_xact_lock(1)")).await?;
+        }
+        self.admit_scheduled().await?;
+        self.admit_limited().await
+    }
+
+    /// Gives a running task its final state.
+    pub(super) async fn finish(&mut self, id: i64, state: State, reason: &str) -> Result<()> {
+        let finish = format_sql!(
+            "UPDATE tasks SET state = $2, finished_at = $3, reason = $4 WHERE id = $1
+             RETURNING {FINISHED}",
+            id,
+            state as i64,
+            self.now,
+            reason
+        );
+        let finished = self.fetch(finish).await?;
+        self.unsettled.finished.extend(finished.iter().map(FinishedTask::new));
+        Ok(())
+    }
+
+    /// Moves the tasks that no longer wait to the next gate, and ends those marked as cancelled.
+    async fn start_due(&mut self) -> Result<()> {
+        let locked = self.skip_locked();
+        let start = format_sql!(
+            "WITH due AS MATERIALIZED (
+                SELECT id FROM tasks WHERE state = 0 AND pending = 0 AND run_at <= +$1
+                ORDER BY run_at LIMIT {BULK_LIMIT}{locked}
+            )
+            UPDATE tasks SET finished_at = $1 * is_cancelled, state = CASE
+                WHEN is_cancelled = 1 THEN 5 WHEN schedule <> '' THEN -2
+                WHEN concurrency_key <> '' THEN -1 ELSE 1 END
+            WHERE id IN (SELECT id FROM due) RETURNING {FINISHED}",
+            self.now
+        );
+        let started = self.fetch(start).await?;
+        self.note_backlog(started.len());
+        self.effects.extend((!started.is_empty()).then_some(Effect::Ready));
+        for row in &started {
+            match row.get::<i64, _>(1) {
+                5 => self.unsettled.finished.push(FinishedTask::new(row)),
+                _ => self.unsettled.check_gates(&row.get::<String, _>(4), &row.get::<String, _>(8)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the final states on to dependents, later steps, schedules and parents.
+    async fn propagate(&mut self) -> Result<()> {
+        let finished = std::mem::take(&mut self.unsettled.finished);
+        self.release_dependents(&finished).await?;
+        self.cancel_later_steps(&finished).await?;
+        self.record_results(&finished).await?;
+        let mut parents = BTreeMap::new();
+        for task in finished {
+            self.unsettled.check_gates(&task.schedule, &task.concurrency_key);
+            if task.parent != 0 {
+                *parents.entry(task.parent).or_default() += 1;
+            }
+            self.effects.extend([Effect::TaskChanged(task.id), Effect::Finished(task.into())]);
+        }
+        for (parent, count) in parents {
+            self.finish_subtasks(parent, count).await?;
+        }
+        Ok(())
+    }
+
+    /// Unblocks the tasks that wait for these, or marks them as cancelled.
+    async fn release_dependents(&mut self, finished: &[FinishedTask]) -> Result<()> {
+        let select = |wanted: fn(&FinishedTask) -> bool| {
+            let ids: Vec<_> = finished.iter().filter(|it| wanted(it)).map(|it| it.id).collect();
+            (!ids.is_empty()).then(|| list(ids))
+        };
+        let own = format!("FROM awaits WHERE task = tasks.id AND +awaited IN {IDS}");
+        let dependents = format!(
+            "id IN (SELECT task FROM awaits WHERE awaited IN {IDS}) AND +state = 0
+             AND is_cancelled = 0"
+        );
+        if let Some(ids) = select(|it| it.is_awaited && it.state == State::Succeeded) {
+            let count = format_sql!(
+                "UPDATE tasks SET pending = pending - (SELECT count(*) {own}) WHERE {dependents}",
+                ids
+            );
+            self.execute(count).await?;
+        }
+        if let Some(ids) = select(|it| it.is_awaited && it.state != State::Succeeded) {
+            let cancel = format_sql!(
+                "UPDATE tasks SET is_cancelled = 1, pending = 0, run_at = 0, reason =
+                    'it waited for task ' || (SELECT min(awaited) {own})
+                    || ', which did not succeed'
+                 WHERE {dependents}",
+                ids
+            );
+            self.execute(cancel).await?;
+        }
+        if let Some(ids) = select(|it| it.is_awaited) {
+            self.execute(format_sql!("DELETE FROM awaits WHERE awaited IN {IDS}", ids)).await?;
+            self.check_due();
+        }
+        if let Some(ids) = select(|it| it.state == State::Cancelled) {
+            self.execute(format_sql!("DELETE FROM awaits WHERE task IN {IDS}", ids)).await?;
+        }
+        Ok(())
+    }
+
+    /// Marks the rest of a chain as cancelled after a step that has not succeeded.
+    async fn cancel_later_steps(&mut self, finished: &[FinishedTask]) -> Result<()> {
+        let broken = finished.iter().filter(|it| it.steps_left > 0 && it.state != State::Succeeded);
+        let reason =
+            |it: &FinishedTask| format!("it waited for task {}, which did not succeed", it.id);
+        let broken: Vec<_> = broken.map(|it| (&it.schedule, it.run, it.id, reason(it))).collect();
+        if broken.is_empty() {
+            return Ok(());
+        }
+        let new = table("name TEXT, number BIGINT, task BIGINT, why TEXT");
+        let cancel = format_sql!(
+            "UPDATE tasks SET state = 0, is_cancelled = 1, run_at = 0, reason = why FROM {new}
+             WHERE schedule = name AND schedule <> '' AND state < 3 AND id > task AND run = number
+                AND is_cancelled = 0",
+            rows(broken)
+        );
+        self.unsettled.may_be_due |= self.execute(cancel).await? > 0;
+        Ok(())
+    }
+
+    /// Counts finished subtasks, and finishes their parent after the last one.
+    async fn finish_subtasks(&mut self, parent: i64, count: i64) -> Result<()> {
+        let update = "UPDATE tasks SET pending = pending - $2 WHERE id = $1 AND state = 2
+                      RETURNING pending, is_cancelled";
+        let row = self.fetch_first(sql!(update, parent, count)).await?;
+        let Some(row) = row.filter(|row| row.get::<i64, _>(0) == 0) else { return Ok(()) };
+        let failed = "SELECT count(*) FROM tasks WHERE parent = $1 AND parent <> 0 AND state <> 3";
+        let (state, reason) = match self.fetch(sql!(failed, parent)).await?[0].get::<i64, _>(0) {
+            0 => (State::Succeeded, String::new()),
+            _ if row.get::<i64, _>(1) != 0 => (State::Cancelled, "cancelled".to_owned()),
+            1 => (State::Failed, "it did not succeed on 1 worker".to_owned()),
+            failed => (State::Failed, format!("it did not succeed on {failed} workers")),
+        };
+        self.finish(parent, state, &reason).await
+    }
+
+    /// Lets the oldest unfinished task of each schedule go on, unless another one has.
+    async fn admit_scheduled(&mut self) -> Result<()> {
+        let (schedules, new) = (std::mem::take(&mut self.unsettled.schedules), table("name TEXT"));
+        if schedules.is_empty() {
+            return Ok(());
+        }
+        let admit = format_sql!(
+            "UPDATE tasks SET state = CASE WHEN concurrency_key = '' THEN 1 ELSE -1 END
+             WHERE id IN (SELECT (SELECT id FROM tasks AS own
+                    WHERE own.schedule = name AND own.schedule <> '' AND own.state < 3
+                    ORDER BY id LIMIT 1) FROM {new})
+                AND +state = -2 AND NOT EXISTS (SELECT 1 FROM tasks AS other
+                    WHERE other.schedule = tasks.schedule AND other.schedule <> ''
+                    AND other.state < 3 AND +other.state IN (-1, 1, 2))
+             RETURNING concurrency_key",
+            list(schedules)
+        );
+        for row in self.fetch(admit).await? {
+            self.unsettled.check_gates("", &row.get::<String, _>(0));
+        }
+        self.effects.push(Effect::Ready);
+        Ok(())
+    }
+
+    /// Lets tasks go on while their concurrency limit allows: in each round, one of each key.
+    async fn admit_limited(&mut self) -> Result<()> {
+        let (mut keys, new) = (std::mem::take(&mut self.unsettled.keys), table("name TEXT"));
+        while !keys.is_empty() {
+            let admit = format_sql!(
+                "UPDATE tasks SET state = 1
+                 WHERE id IN (SELECT (SELECT id FROM tasks AS own
+                        WHERE own.state = -1 AND own.concurrency_key = name
+                        ORDER BY priority DESC, id LIMIT 1) FROM {new})
+                    AND +state = -1 AND concurrency > (SELECT count(*) FROM tasks AS other
+                        WHERE other.concurrency_key = tasks.concurrency_key
+                        AND other.concurrency_key <> '' AND other.state > 0 AND other.state < 3)
+                 RETURNING concurrency_key",
+                list(&keys)
+            );
+            keys = self.fetch(admit).await?.iter().map(|row| row.get(0)).collect();
+            self.effects.push(Effect::Ready);
+        }
+        Ok(())
+    }
+}

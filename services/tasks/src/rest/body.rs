@@ -1,0 +1,44 @@
+//! Parses the body of a request by the rules of JSON Schema, where those of serde differ.
+
+use axum::http::{HeaderMap, StatusCode, header};
+use serde::de::{DeserializeOwned, Error as _};
+use serde_json::{Error, Value};
+
+use super::problem::Problem;
+
+/// Parses a JSON body. The content type is required because the forms of web sites cannot send it.
+pub(super) fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Result<T, Problem> {
+    let content_type = headers.get(header::CONTENT_TYPE).map(|it| it.as_bytes());
+    if !content_type.is_some_and(|it| it.starts_with(b"application/json")) {
+        let reason = "the body must be JSON: send the header `Content-Type: application/json`";
+        return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
+    }
+    from_json(body)
+        .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, format!("the body: {error}")))
+}
+
+fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+    let mut value: Value = serde_json::from_slice(body)?;
+    // serde would take the items of an array as the fields of a struct.
+    let steps = value["steps"].as_array().into_iter().flatten();
+    if steps.chain([&value]).any(|it| it.is_array() || it["spec"].is_array()) {
+        return Err(Error::custom("invalid type: array, expected an object"));
+    }
+    convert_whole_numbers(&mut value);
+    serde_json::from_value(value)
+}
+
+/// Turns `5.0` into `5`, because both are integers in JSON Schema.
+fn convert_whole_numbers(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(convert_whole_numbers),
+        Value::Object(members) => members.values_mut().for_each(convert_whole_numbers),
+        Value::Number(number) if number.is_f64() => {
+            let whole = number.as_f64().filter(|it| it.fract() == 0.0 && it.abs() < 2_f64.powi(63));
+            if let Some(whole) = whole {
+                *number = (whole as i64).into();
+            }
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => (),
+    }
+}
