@@ -54,13 +54,13 @@ chassis::settings! {
         /// How long finished tasks and their output are kept, in hours. The last 20 runs of each
         /// schedule stay.
         retention_hours: u64 = "168",
-        /// The URL that gets a POST when a task fails, and when a schedule is late or recovers, such
-        /// as an incoming webhook of Slack.
+        /// The URL that gets a POST when a task fails, and when a schedule is late or recovers,
+        /// such as an incoming webhook of Slack.
         webhook: Option<String> = "",
         /// The key that signs these requests, as Standard Webhooks specifies: `whsec_BASE64`.
         webhook_key: Option<String> = "",
-        /// A line for the shell that runs instead, until it exits with 0 within 10 s. It gets the JSON on its
-        /// standard input, and the text in NOTIFICATION_TEXT.
+        /// A line for the shell that runs instead, until it exits with 0 within 10 s. It gets the
+        /// JSON on its standard input, and the text in NOTIFICATION_TEXT.
         notify_command: Option<String> = "",
     }
 }

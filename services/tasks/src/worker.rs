@@ -493,8 +493,8 @@ impl Worker {
         self.fill_slots();
     }
 
-    /// Runs waiting tasks while there are free slots. After a reconnection, a task may arrive before
-    /// the response that renews the lease.
+    /// Runs waiting tasks while there are free slots. After a reconnection, a task may arrive
+    /// before the response that renews the lease.
     fn fill_slots(&mut self) {
         if self.lease.end() <= now() {
             return;

@@ -1,5 +1,6 @@
 //! Many schedules that are due in the same second, while a client submits and a worker runs.
 
+use std::ffi::OsStr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -15,6 +16,8 @@ use crate::postgres::Postgres;
 use crate::proxy;
 
 const DATABASE_DELAY: Duration = Duration::from_millis(10);
+/// How long it may take to add one schedule.
+const TIME_TO_ADD: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_secs(120);
 
 pub(super) async fn measure(quick: bool) -> anyhow::Result<Section> {
@@ -24,26 +27,30 @@ pub(super) async fn measure(quick: bool) -> anyhow::Result<Section> {
         section.add(figure.goal(Goal::AtMost(goal)));
         section.add(Figure::new(format!("slowest submission meanwhile, {name}"), "s", slowest));
     };
-    let cluster = Cluster::start(Cluster::directory()?, 1).await?;
-    add("SQLite", 10.0, burst(cluster, count, Duration::from_millis(1)).await?);
+    let directory = Cluster::directory()?;
+    let file = directory.path().join("tasks.db");
+    add("SQLite", 10.0, burst(count, file.as_ref(), file.as_ref()).await?);
     let address = free_address();
     if let Some(database) = Postgres::start(&address).await {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = database.url().replace(&address, &listener.local_addr()?.to_string());
         let mut proxy = JoinSet::new();
         proxy.spawn(proxy::serve(listener, address, DATABASE_DELAY, |_| false));
-        let cluster = Cluster::start_on(url.as_ref(), Cluster::directory()?, 1).await?;
-        add("PostgreSQL 10 ms away", 30.0, burst(cluster, count, 3 * DATABASE_DELAY).await?);
+        let times = burst(count, database.url().as_ref(), url.as_ref()).await?;
+        add("PostgreSQL 10 ms away", 30.0, times);
     }
     Ok(section)
 }
 
 /// Returns the seconds from the planned time until the last task exists, and those of the slowest
-/// submission. Adding a schedule may take `time_to_add`.
-async fn burst(cluster: Cluster, count: u32, time_to_add: Duration) -> anyhow::Result<[f64; 2]> {
-    let due = Timestamp::now() + SignedDuration::from_secs(5) + count * time_to_add;
+/// submission. The schedules are added through the `direct` address of the database.
+async fn burst(count: u32, direct: &OsStr, database: &OsStr) -> anyhow::Result<[f64; 2]> {
+    let cluster = Cluster::start_on(direct, Cluster::directory()?, 0).await?;
+    let due = Timestamp::now() + SignedDuration::from_secs(6) + count * TIME_TO_ADD;
     let due = Timestamp::from_second(due.as_second())?;
     add_schedules(&cluster, count, &due.strftime("%S %M %H * * *").to_string()).await?;
+    drop(cluster);
+    let cluster = Cluster::start_on(database, Cluster::directory()?, 1).await?;
     let left = Duration::try_from(due.duration_since(Timestamp::now()));
     tokio::time::sleep(left.context("adding the schedules has taken too long")?).await;
     let (mut client, started, mut slowest) =

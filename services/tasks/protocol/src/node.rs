@@ -1,13 +1,16 @@
 //! A master or a worker in the simulator, and what they tell each other.
 
+pub(crate) mod master;
+pub(crate) mod worker;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 use serde::Serialize;
 
-use crate::master::{Change, Master, MasterView};
-use crate::worker::{Worker, WorkerView};
+use self::master::{Change, Master, MasterView};
+use self::worker::{Worker, WorkerView};
 use crate::{AttemptId, Semantics};
 
 /// The master. All other nodes are workers.

@@ -113,7 +113,8 @@ impl Reader {
                       AND other.schedule <> '' AND other.state < 3 AND other.id";
         let select = format_sql!(
             "SELECT id, state, run_at, CASE
-                WHEN state = 0 THEN coalesce((SELECT min(awaited) FROM awaits WHERE task = tasks.id), 0)
+                WHEN state = 0
+                    THEN coalesce((SELECT min(awaited) FROM awaits WHERE task = tasks.id), 0)
                 WHEN state = -2 THEN coalesce(({others} < tasks.id ORDER BY id DESC LIMIT 1),
                     ({others} > tasks.id ORDER BY id LIMIT 1), 0)
                 ELSE 0 END

@@ -6,7 +6,7 @@ use std::time::Duration;
 use protocol::{Input, NodeId, Outbox};
 use serde::Serialize;
 
-use crate::node::{
+use super::{
     Config, Event, Heartbeat, MASTER, Message, Node, Notification, Outcome, Record, Request,
     Session, Task, Timer,
 };
