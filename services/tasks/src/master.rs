@@ -303,6 +303,7 @@ impl Writer {
             tokio::select! {
                 // The tick goes first, because jobs may arrive continuously.
                 biased;
+                () = std::future::ready(()), if self.has_backlog => self.tick().await,
                 _ = ticks.tick() => self.tick().await,
                 () = std::future::ready(()), if !batch.is_empty() => (),
                 Some(job) = self.jobs.recv() => batch.push(job),
@@ -314,9 +315,6 @@ impl Writer {
                 batch.push(job);
             }
             self.commit(&mut batch).await;
-            if self.has_backlog {
-                ticks.reset_immediately();
-            }
         }
     }
 

@@ -15,6 +15,7 @@ use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
 use ring::hmac;
 use serde_json::Value;
 use tasks::client::Client;
+use tasks::schedule::Schedule;
 use tasks::task::{Filter, Spec, State};
 use testing::process::free_address;
 use testing::{http, wait};
@@ -155,4 +156,26 @@ async fn commit_without_a_response_adds_no_task_twice() {
     let commands: BTreeSet<_> = tasks.iter().map(|task| &task.spec.cmd).collect();
     assert_eq!(commands.len(), tasks.len());
     assert!(errors.iter().any(|it| it.message().ends_with("may have been made")), "{errors:?}");
+}
+
+#[tokio::test]
+async fn schedules_beyond_one_transaction_run_while_clients_keep_submitting() {
+    let cluster = Cluster::start(0, &[]);
+    let (client, mut requests) = (cluster.client(), JoinSet::new());
+    let mut submitters = JoinSet::new();
+    for client in vec![client.clone(); 64] {
+        submitters
+            .spawn(async move { while client.submit(shell_command("true")).await.is_ok() {} });
+    }
+    for number in 0..501 {
+        let (name, spec) = (number.to_string(), Some(shell_command("true")));
+        let schedule = Schedule { name, cron: "@every 2s".into(), spec, ..Schedule::default() };
+        let client = client.clone();
+        requests.spawn(async move { client.put_schedule(schedule).await.unwrap() });
+    }
+    requests.join_all().await;
+    // By then they were all due together.
+    let has_run = |schedule: &Schedule| schedule.results.len() >= 3;
+    let all = async || client.schedules().await.unwrap().iter().all(has_run).then_some(());
+    wait::until(cluster.masters[0].as_ref().unwrap(), all).await;
 }
