@@ -189,8 +189,8 @@ pub(crate) struct Database {
     pub(crate) reader: AnyPool,
     /// Whether other masters may use it too.
     pub(crate) is_shared: bool,
-    /// How long a transaction on a shared database may wait for its master. One that is frozen
-    /// would otherwise keep its locks, and so the other masters from renewing leases.
+    /// A shared database aborts a transaction that is idle for this long. Otherwise the locks of a
+    /// frozen master would stop the other masters from renewing leases.
     pub(crate) idle_timeout: Duration,
     /// Locks other masters out of an SQLite database.
     _lock: Option<File>,

@@ -43,7 +43,7 @@ use sqlx::{Any, AnyConnection, Row as _};
 pub(crate) use self::attempts::{Heartbeat, Reconciliation};
 pub(crate) use self::cancel::Action;
 pub(crate) use self::filter::IDS_LIMIT;
-pub(crate) use self::reader::{Counts, Reader, ScheduleStatistics};
+pub(crate) use self::reader::{Counts, Reader, ScheduleStatistics, no_schedule};
 pub(crate) use self::results::PendingNotification;
 pub(crate) use self::settle::FinishedTask;
 use self::settle::Unsettled;
@@ -352,9 +352,14 @@ impl<'c> Transaction<'c> {
     }
 }
 
+/// From a row that begins with `id, attempt`.
+fn read_attempt_id(row: &AnyRow) -> AttemptId {
+    AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 }
+}
+
 /// From a row of the columns [`ASSIGNMENT`].
 fn assignment(row: &AnyRow) -> Result<(AttemptId, Spec)> {
-    let attempt_id = AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 };
+    let attempt_id = read_attempt_id(row);
     let mut spec = parse_spec(&row.get::<String, _>(2))?;
     let planned_at = timestamp(row.get(5)).map(|time| format!("{time:.0}"));
     let values = [row.get(3), row.get(4), planned_at.unwrap_or_default()];

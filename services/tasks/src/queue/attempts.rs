@@ -9,7 +9,7 @@ use tasks_protocol::Semantics;
 use super::settle::FINISHED;
 use super::{
     ASSIGNMENT, Effect, Error, FinishedTask, IDS, Result, SHORT_TASK_MS, Transaction, assignment,
-    format_sql, list, parse_spec, rows, sql, table,
+    format_sql, list, parse_spec, read_attempt_id, rows, sql, table,
 };
 use crate::task::{AttemptId, AttemptResult, Chunk, Labels, Report, ReportKind, Spec, State};
 
@@ -100,7 +100,7 @@ impl Transaction<'_> {
         let select = "SELECT id, attempt, is_cancelled FROM tasks WHERE session = $1 AND state = 2";
         let assigned = self.fetch(sql!(select, &*heartbeat.session)).await?;
         for row in &assigned {
-            let attempt_id = AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 };
+            let attempt_id = read_attempt_id(row);
             if !unknown.remove(&attempt_id) {
                 missing.push(attempt_id.task);
             }
@@ -170,7 +170,7 @@ impl Transaction<'_> {
         let select = "SELECT id, attempt FROM tasks WHERE session = $1 AND state = 2";
         let result = AttemptResult { reason: reason.to_owned(), ..AttemptResult::default() };
         for row in self.fetch(sql!(select, session)).await? {
-            let attempt_id = AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 };
+            let attempt_id = read_attempt_id(&row);
             self.interrupt(session, attempt_id, &result).await?;
         }
         match worker {

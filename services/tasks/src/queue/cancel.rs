@@ -5,9 +5,10 @@ use sqlx::any::AnyRow;
 
 use super::filter::Selection;
 use super::{
-    BULK_LIMIT, Effect, Error, IDS, Result, Transaction, format_sql, list, parse_spec, sql,
+    BULK_LIMIT, Effect, Error, IDS, Result, Transaction, format_sql, list, parse_spec,
+    read_attempt_id, sql,
 };
-use crate::task::{AttemptId, Filter, State};
+use crate::task::{Filter, State};
 
 /// A change of all tasks that match a filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +80,7 @@ impl Transaction<'_> {
                 reason
             );
             for row in self.fetch(cancel).await? {
-                let attempt_id =
-                    AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 };
+                let attempt_id = read_attempt_id(&row);
                 match (row.get::<i64, _>(3), row.get::<String, _>(2)) {
                     (0, _) => self.check_due(),
                     (_, session) if session.is_empty() => selection = Some("parent"),

@@ -273,7 +273,7 @@ impl Reader {
     }
 }
 
-pub(super) fn no_schedule(name: &str) -> Error {
+pub(crate) fn no_schedule(name: &str) -> Error {
     Error::NotFound(format!("there is no schedule {name}"))
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct NewTask {
     origin: Origin,
 }
 
-/// What has created a task, unless a client has.
+/// The parent or the schedule that created a task. Empty for a task from a client.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Origin {
     pub(super) parent: i64,

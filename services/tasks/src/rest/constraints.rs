@@ -16,7 +16,7 @@ const WITHOUT_NUL: &str = r"^[^\x00]*$";
 /// Some character that is not white space in Unicode, which differs from `\S`.
 const NOT_BLANK: &str = r"[^\t-\r \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]";
 
-/// Adds the rules to the schemas of the document.
+/// Adds the constraints to the schemas of `/openapi.json`.
 pub(super) fn add(schemas: &mut Value) {
     let labels = json!({ "propertyNames": name(1), "additionalProperties": name(1) });
     let variants = schemas["Target"]["oneOf"].as_array_mut().expect("a target has variants");

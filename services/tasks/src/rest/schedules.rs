@@ -13,7 +13,7 @@ use super::body::parse;
 use super::handlers::{Accepted, HandlerResult, accepted};
 use super::{Api, json_response};
 use crate::access::Right;
-use crate::queue::Error;
+use crate::queue::{Error, no_schedule};
 use crate::schedule::{Run, Schedule};
 
 /// The path parameter that selects a schedule.
@@ -72,8 +72,7 @@ pub(super) async fn show(
 ) -> HandlerResult {
     let schedules = api.master.schedules(api.authorize(&headers, Right::Submit).is_ok()).await?;
     let schedule = schedules.iter().find(|schedule| schedule.name == name);
-    let missing = || Error::NotFound(format!("there is no schedule {name}"));
-    Ok(json_response(schedule.ok_or_else(missing)?))
+    Ok(json_response(schedule.ok_or_else(|| no_schedule(&name))?))
 }
 
 /// Add a schedule, or replace the one of this name

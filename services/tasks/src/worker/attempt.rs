@@ -159,7 +159,7 @@ impl Runner {
         Ok((launch, secrets))
     }
 
-    /// Reads a secret anew for each attempt, so that it can be replaced while the worker runs.
+    /// Reads a secret again for each attempt, so that it can be replaced while the worker runs.
     fn read_secret(&self, name: &str) -> Result<String, String> {
         let missing = |reason: &str| format!("{} has no secret {name}: {reason}", self.worker);
         let directory = self.limits.secrets.as_ref().filter(|_| is_variable(name));
