@@ -9,7 +9,7 @@ import pytest
 from support import cli, topology
 from support.wait import TIMEOUT, wait_until
 
-EXAMPLES = sorted(topology.ROOT.glob("services/*/examples/*.rs"))
+EXAMPLES = sorted(topology.ROOT.glob("services/*/examples/*_client.rs"))
 
 
 @pytest.fixture(scope="module")

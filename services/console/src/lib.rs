@@ -25,4 +25,5 @@ mod traces;
 mod web;
 
 pub use self::role::{CONSOLE, ROLES, warnings};
+pub use self::web::local::serve_page;
 pub use self::web::simulator::{link as simulator_link, serve as serve_simulator};

@@ -1,5 +1,6 @@
 //! The HTTP interface of the page: its files, the event stream, the history, commands and faults.
 
+pub(crate) mod local;
 mod page;
 mod run;
 mod session;

@@ -7,6 +7,7 @@ mod fault;
 mod fault_test;
 mod health;
 mod logs;
+mod maelstrom;
 mod ps;
 mod role;
 mod services;
@@ -53,6 +54,7 @@ const EXAMPLES: &str = "Examples:
   ensemble kill raft-1         see how the other nodes continue
   ensemble test raft           check its guarantees under faults
   ensemble simulate raft       step through its algorithm in a web page
+  ensemble maelstrom --help    test a distributed system that you have written
   ensemble down                stop everything";
 
 const TEST_EXAMPLES: &str = "Examples:
@@ -100,6 +102,7 @@ enum Command {
     #[command(after_help = TEST_EXAMPLES)]
     Test(fault_test::Arguments),
     Simulate(simulate::Arguments),
+    Maelstrom(maelstrom::Arguments),
     Certs(certs::Arguments),
     Role(role::Arguments),
     Completions(completions::Arguments),
@@ -189,6 +192,7 @@ impl Cli {
                 Some(Command::Certs(arguments)) => certs::run(&arguments, &context),
                 Some(Command::Test(arguments)) => fault_test::run(arguments, &context).await,
                 Some(Command::Simulate(arguments)) => simulate::run(&arguments).await,
+                Some(Command::Maelstrom(arguments)) => maelstrom::run(arguments, &context).await,
                 Some(Command::Role(arguments)) => role::run(arguments),
                 Some(Command::Completions(arguments)) => completions::run(&arguments),
                 Some(Command::System(system)) => system.run(&context).await,

@@ -16,7 +16,9 @@ PROJECT = "ensemble-e2e"
 os.environ["COMPOSE_PROJECT_NAME"] = PROJECT
 PROCESSES = ["A", "B", "C", "D", "E", "F"]
 # Every system with end-to-end tests. Its profile in compose.yaml has the same name.
-SYSTEMS = sorted({path.parts[-3] for path in ROOT.glob("services/*/tests/e2e")} - {"console"})
+SYSTEMS = sorted(
+    {path.parts[-3] for path in ROOT.glob("services/*/tests/e2e")} - {"console", "maelstrom"}
+)
 # The options of `docker compose` for all systems.
 ALL_PROFILES = tuple(word for system in SYSTEMS for word in ("--profile", system))
 # The label of containers that are not in compose.yaml.

@@ -108,8 +108,9 @@ fn file(files: &[(&str, &'static str)], name: &str) -> Response {
 
 pub(super) async fn add_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
+    // A report has inline scripts, so it brings its own policy.
+    headers.entry(header::CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(POLICY));
     for (name, value) in [
-        (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         // Another version of the console may have another page.

@@ -6,31 +6,27 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
 use axum::response::{Redirect, Response};
 use axum::routing::{get, post};
-use axum::{Router, middleware};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
-use hyper_util::service::TowerToHyperService;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stepper::Simulation;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::{Json, json_response, page, reject, session};
+use super::local::serve_page;
+use super::{Json, json_response, reject};
 
 /// How many scripts run at once. Each occupies a core.
 const SIMULATIONS_LIMIT: usize = 2;
 /// How long a script waits for others to finish.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_LIMIT: usize = 256 << 10;
-/// The time between two attempts to accept a connection, for example without file descriptors.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
@@ -42,21 +38,7 @@ pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
 /// Serves the simulator alone, without a login, on a listener on loopback. `/` leads to `system`.
 pub async fn serve(listener: TcpListener, system: &'static str) -> Infallible {
     let start = get(async move || Redirect::temporary(&format!("/simulate/{system}")));
-    let router = Router::new()
-        .route("/", start)
-        .fallback_service(page::files().merge(routes()))
-        .layer(middleware::from_fn_with_state(false, session::reject_cross_site))
-        .layer(middleware::map_response(page::add_security_headers));
-    loop {
-        let Ok((stream, _)) = listener.accept().await else {
-            sleep(ACCEPT_BACKOFF).await;
-            continue;
-        };
-        let service = TowerToHyperService::new(router.clone());
-        tokio::spawn(async move {
-            Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
-        });
-    }
+    serve_page(listener, routes().route("/", start)).await
 }
 
 /// The address of the simulator's page. `choice` is `("lesson", NAME)` or `("run", SCRIPT)`.

@@ -3,8 +3,8 @@
 mod bug;
 mod cluster;
 mod history;
-mod output;
-mod show;
+pub(super) mod output;
+pub(super) mod show;
 
 use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -201,7 +201,7 @@ async fn test(
     let panel = catalog::PANELS.iter().find(|panel| panel.system == workload.system);
     let panel = panel.context("the system has no panel")?;
     processes.check_faults_are_enabled(&plan.kinds, workload.nemesis.role).await?;
-    let display = ProgressDisplay::new(plan);
+    let display = ProgressDisplay::new(plan.seed, plan.length, plan.clients);
     let interrupted = async move {
         signals.next().await;
         eprintln!("\nensemble: healing all faults and checking the history; Ctrl-C exits at once");

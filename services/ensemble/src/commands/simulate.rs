@@ -159,7 +159,8 @@ fn read_file(path: &Path) -> Result<String> {
     Ok(text)
 }
 
-async fn listen(port: Option<u16>) -> Result<TcpListener> {
+/// Listens on loopback: on this port, or else on that of the console or a free one.
+pub(super) async fn listen(port: Option<u16>) -> Result<TcpListener> {
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let wanted = port.unwrap_or(DEFAULT_PORT);
     let listener = match bind(wanted).await {

@@ -6,6 +6,7 @@ mod faults;
 // Tests start in the order of their names, and these take longest.
 mod guarantees;
 mod histories;
+mod maelstrom;
 mod overlay;
 mod processes;
 mod raft;

@@ -1,6 +1,8 @@
 // Draws a report. The data comes from the process that ran the test. It contains texts of the
 // tested system, so all of it becomes text nodes.
 
+/* global spaceTimeDiagram */
+
 const data = JSON.parse(document.querySelector("#data").textContent);
 const operations = data.operations.map((operation, index) => {
   const [client, name, began, ended, outcome, input, response] = operation;
@@ -158,6 +160,38 @@ function guarantee(result) {
 function counterexample() {
   const lines = data.counterexample.map(([at, text]) => `${timestamp(at)}  ${text}`);
   return element("section.card", element("h2", "Counterexample"), element("pre", lines.join("\n")));
+}
+
+function measurements() {
+  if (data.figures.length === 0) return null;
+  const rows = data.figures.map(({ name, value, unit }) => {
+    // JSON has null for a value that is not finite.
+    const text = value === null ? "–" : `${count(Number(value.toFixed(2)))} ${unit}`;
+    return element("tr", element("th", { scope: "row" }, name), element("td", text));
+  });
+  return element("section.card", element("h2", "Measurements"), element("table", rows));
+}
+
+function nodeLog({ node, file, lines }) {
+  // A report that a server shows at another address has no files beside it.
+  const hasFiles = location.protocol === "file:" || location.pathname.endsWith(".html");
+  const href = `./${file.split("/").map(encodeURIComponent).join("/")}`;
+  const text = lines.map(([at, line]) => `${timestamp(at)}  ${line}`).join("\n");
+  return element(
+    "details",
+    element("summary", element("b", node), element("span.soft", plural(lines.length, "line"))),
+    lines.length === 0 ? null : element("pre", { tabindex: "0" }, text),
+    element("p.soft", "The whole log: ", hasFiles ? element("a", { href }, file) : file),
+  );
+}
+
+function logs() {
+  if (data.logs.length === 0) return null;
+  return element(
+    "section.card",
+    element("h2", "Logs"),
+    element("div.logs", data.logs.map(nodeLog)),
+  );
 }
 
 function outages() {
@@ -470,14 +504,13 @@ function textAt(event) {
   ].join("\n");
 }
 
-function showTip(event) {
-  const text = textAt(event);
+/** Shows a text beside a point of the window, or hides the tip if the text is empty. */
+function placeTip(text, x, y) {
   tip.hidden = text === "";
   tip.textContent = text;
-  const left = Math.min(event.clientX + 14, window.innerWidth - tip.offsetWidth - 8);
-  const below = event.clientY + 18;
-  const top =
-    below + tip.offsetHeight > window.innerHeight ? event.clientY - tip.offsetHeight - 12 : below;
+  const left = Math.min(x + 14, window.innerWidth - tip.offsetWidth - 8);
+  const below = y + 18;
+  const top = below + tip.offsetHeight > window.innerHeight ? y - tip.offsetHeight - 12 : below;
   Object.assign(tip.style, { left: `${left}px`, top: `${top}px` });
 }
 
@@ -500,7 +533,7 @@ function listen() {
     dragStart = event.clientX;
   });
   lanes.addEventListener("pointermove", (event) => {
-    if (dragStart === null) return showTip(event);
+    if (dragStart === null) return placeTip(textAt(event), event.clientX, event.clientY);
     tip.hidden = true;
     view.move(((dragStart - event.clientX) / (lanes.clientWidth - GUTTER)) * (view.to - view.from));
     dragStart = event.clientX;
@@ -615,15 +648,17 @@ const results = element(
   element("h2", "Guarantees"),
   element("ul.guarantees", data.results.map(guarantee)),
 );
-const outageCard = outages();
+const sideCards = [outages(), measurements()].filter(Boolean);
 document
   .querySelector("#main")
   .replaceChildren(
     header(),
     figures(),
-    outageCard === null ? results : element("div.columns", results, outageCard),
+    sideCards.length === 0
+      ? results
+      : element("div.columns", results, element("div.stack", sideCards)),
     ...(data.counterexample.length === 0 ? [] : [counterexample()]),
-    timeline(),
+    ...[spaceTimeDiagram(), timeline(), logs()].filter(Boolean),
     element(
       "footer",
       element("span", "Repeat it: ", element("code", data.command)),

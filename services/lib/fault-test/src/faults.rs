@@ -32,6 +32,8 @@ pub enum FaultKind {
     Delay,
     /// Drops 30 % of the messages of some nodes
     Loss,
+    /// Delivers 30 % of the messages of some nodes twice
+    Duplication,
 }
 
 /// The faults that a system tolerates, and how the nemesis injects them.
@@ -149,7 +151,12 @@ impl FaultKind {
     pub fn is_network_fault(self) -> bool {
         matches!(
             self,
-            Self::Partition | Self::OneWayPartition | Self::Bridge | Self::Delay | Self::Loss
+            Self::Partition
+                | Self::OneWayPartition
+                | Self::Bridge
+                | Self::Delay
+                | Self::Loss
+                | Self::Duplication
         )
     }
 

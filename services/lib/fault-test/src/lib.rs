@@ -53,7 +53,7 @@ pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::report::{html, is_report};
 pub use self::run::{Options, Progress, run};
 pub use self::simulation::{Model, Run, Steppable, prepare, simulate};
-pub use self::test_run::{Outage, TestRun};
+pub use self::test_run::{Figure, Message, NodeLog, Outage, TestRun};
 
 /// The work of one client, which ends when [`Client::next`] returns false.
 pub type Work = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;

@@ -129,7 +129,9 @@ impl Nemesis<'_> {
                 self.schedule.group_size(count / 2)
             }
             FaultKind::Bridge => (count - 1) / 2,
-            FaultKind::Delay | FaultKind::Loss => self.schedule.group_size(count),
+            FaultKind::Delay | FaultKind::Loss | FaultKind::Duplication => {
+                self.schedule.group_size(count)
+            }
         };
         let mut others = hit.split_off(size.min(count));
         let bridge = others.pop_if(|_| kind == FaultKind::Bridge);
@@ -212,6 +214,7 @@ impl Nemesis<'_> {
             }
             FaultKind::Delay => self.request(hit, DELAY).await,
             FaultKind::Loss => self.request(hit, LOSS).await,
+            FaultKind::Duplication => Err("a connection delivers no message twice".to_owned()),
         }
     }
 

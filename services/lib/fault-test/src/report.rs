@@ -9,11 +9,12 @@ use crate::check_result::Verdict;
 use crate::faults::Fault;
 use crate::history::{Operation, Outcome};
 use crate::observer::{NodeEvent, NodeTimeline};
-use crate::test_run::{Outage, TestRun};
+use crate::test_run::{Figure, Message, NodeLog, Outage, TestRun};
 
 const PAGE: &str = include_str!("../page/report.html");
 const STYLE: &str = include_str!("../page/report.css");
-const SCRIPT: &str = include_str!("../page/report.js");
+const SCRIPT: &str =
+    concat!(include_str!("../page/messages.js"), include_str!("../page/report.js"));
 /// The maximum number of operations that the page draws. Beyond that, the successful ones are
 /// sampled.
 const OPERATIONS_LIMIT: usize = 100_000;
@@ -35,6 +36,9 @@ struct Data<'a> {
     nodes: &'a [NodeTimeline],
     events: &'a [NodeEvent],
     counterexample: &'a [(u64, String)],
+    figures: &'a [Figure],
+    messages: &'a [Message],
+    logs: &'a [NodeLog],
     /// The numbers of successful, failed and unknown operations.
     counts: [usize; 3],
     /// The page shows one in every `step` successful operations.
@@ -107,6 +111,9 @@ pub fn html(system: &str, about: &str, command: String, test_run: &TestRun) -> S
         nodes: &test_run.nodes,
         events: &test_run.events,
         counterexample: &test_run.counterexample,
+        figures: &test_run.figures,
+        messages: &test_run.messages,
+        logs: &test_run.logs,
         counts,
         step,
         operations: rows.collect(),

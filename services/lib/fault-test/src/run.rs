@@ -124,7 +124,7 @@ pub async fn run(
     results.push(recovery);
     let mut problems = kinds_without_effect(&options.kinds, &history.faults);
     problems.extend(problem.map(|failure| format!("the final operations failed: {failure}")));
-    Ok(TestRun { history, results, problems, nodes, events, counterexample: Vec::new(), ended_us })
+    Ok(TestRun { history, results, problems, nodes, events, ended_us, ..TestRun::default() })
 }
 
 /// Reports the number of operations until the history is full.

@@ -16,7 +16,7 @@ const HISTORY: &str = "history.jsonl";
 const RESULTS: &str = "results.json";
 
 /// The output directory of a test.
-pub(super) struct Output {
+pub(crate) struct Output {
     directory: PathBuf,
     /// The directory of the test within a state directory.
     own: PathBuf,
@@ -28,7 +28,7 @@ impl Output {
     /// # Errors
     ///
     /// The report would replace a file that is not from an earlier run.
-    pub(super) fn new(name: &str, chosen: Option<&Path>, context: &Context) -> Result<Self> {
+    pub(crate) fn new(name: &str, chosen: Option<&Path>, context: &Context) -> Result<Self> {
         let chosen = chosen.map(absolute).transpose()?;
         // The processes run in a state directory, because nothing outside of one may be deleted.
         let state = chosen
@@ -49,24 +49,29 @@ impl Output {
     }
 
     /// Fails if [`Self::write_history`] would replace a file that is not from an earlier run.
-    pub(super) fn check_history_is_replaceable(&self) -> Result<()> {
+    pub(crate) fn check_history_is_replaceable(&self) -> Result<()> {
         if self.directory == self.own {
             return Ok(());
         }
         check_replaceable(&self.directory.join(HISTORY), fault_test::is_history)
     }
 
+    /// The file of the report.
+    pub(crate) fn report(&self) -> PathBuf {
+        self.directory.join(REPORT)
+    }
+
     /// The directory for the processes under test.
-    pub(super) fn cluster(&self) -> PathBuf {
+    pub(crate) fn cluster(&self) -> PathBuf {
         self.own.join("cluster")
     }
 
-    pub(super) fn write_history(&self, history: &History) -> Result<()> {
+    pub(crate) fn write_history(&self, history: &History) -> Result<()> {
         self.write_file(HISTORY, fault_test::json_lines(history)).map(drop)
     }
 
     /// Writes the results and the report, and returns the path of the report.
-    pub(super) fn write_report(
+    pub(crate) fn write_report(
         &self,
         tested: &str,
         about: &str,

@@ -7,13 +7,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use command::{Cell as TableCell, Colour, INCONCLUSIVE, Table, VIOLATED, paint};
-use fault_test::{Fault, Options, Progress, TestRun, Verdict};
+use fault_test::{Fault, Figure, Progress, TestRun, Verdict};
 use tokio::time::Instant;
 
 use crate::terminal::time::short;
 
 /// Shows the progress on standard error.
-pub(super) struct ProgressDisplay {
+pub(crate) struct ProgressDisplay {
     started: Instant,
     length: Option<Duration>,
     is_terminal: bool,
@@ -22,18 +22,18 @@ pub(super) struct ProgressDisplay {
 }
 
 impl ProgressDisplay {
-    pub(super) fn new(options: &Options) -> Self {
-        let Options { seed, length, clients, .. } = *options;
+    pub(crate) fn new(seed: u64, length: Option<Duration>, clients: u64) -> Self {
         let until = match length {
             Some(length) => format!("for {}", short(length)),
             None => "until every guarantee is checked".to_owned(),
         };
-        eprintln!("ensemble: {clients} clients run {until}; seed {seed}");
+        let subject = if clients == 1 { "client runs" } else { "clients run" };
+        eprintln!("ensemble: {clients} {subject} {until}; seed {seed}");
         let is_terminal = io::stderr().is_terminal();
         Self { started: Instant::now(), length, is_terminal, has_status: Cell::new(false) }
     }
 
-    pub(super) fn show(&self, progress: Progress) {
+    pub(crate) fn show(&self, progress: Progress) {
         let now = self.started.elapsed();
         let text = match progress {
             Progress::Operations(operations) => {
@@ -54,12 +54,17 @@ impl ProgressDisplay {
             }
             Progress::Waiting(title) => format!("waiting until this can be checked: {title}"),
         };
+        self.print(&text);
+    }
+
+    /// Prints a line with the time.
+    pub(crate) fn print(&self, text: &str) {
         self.clear();
-        eprintln!("{:7.1} s  {text}", now.as_secs_f64());
+        eprintln!("{:7.1} s  {text}", self.started.elapsed().as_secs_f64());
     }
 
     /// Erases the status line with the number of operations.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         if self.has_status.replace(false) {
             eprint!("\r\x1b[K");
         }
@@ -67,7 +72,7 @@ impl ProgressDisplay {
 }
 
 /// The overall result, the result of each check, and the longest outage after each kind of fault.
-pub(super) fn summary(
+pub(crate) fn summary(
     tested: &str,
     seed: Option<u64>,
     test_run: &TestRun,
@@ -76,7 +81,8 @@ pub(super) fn summary(
     let verdict = test_run.verdict();
     let verb = if verdict == Verdict::Inconclusive { "is " } else { "" };
     let mut text = paint(colour(verdict), format!("{tested} {verb}{verdict}"));
-    text = format!("{text}: {} operations", test_run.history.operations.len());
+    let count = test_run.history.operations.len();
+    text = format!("{text}: {count} operation{}", if count == 1 { "" } else { "s" });
     if let Some(seed) = seed {
         let faults = match test_run.faults().count() {
             0 => "without faults".to_owned(),
@@ -114,6 +120,14 @@ pub(super) fn summary(
             text = format!("{text}\n{at:8.3} s  {operation}");
         }
     }
+    if !test_run.figures.is_empty() {
+        let mut figures = Table::new(["FIGURE", "VALUE"]);
+        for Figure { name, value, unit } in &test_run.figures {
+            let value = format!("{} {unit}", (value * 100.0).round() / 100.0);
+            figures.row([(*name).into(), value.trim_end().into()]);
+        }
+        text = format!("{text}\n\n{figures}");
+    }
     if test_run.faults().next().is_some() {
         let mut outages = Table::new(["FAULT", "COUNT", "LONGEST OUTAGE"]);
         for outage in test_run.outages() {
@@ -133,7 +147,7 @@ fn colour(verdict: Verdict) -> Colour {
     }
 }
 
-pub(super) fn exit_code(verdict: Verdict) -> ExitCode {
+pub(crate) fn exit_code(verdict: Verdict) -> ExitCode {
     match verdict {
         Verdict::Passed => ExitCode::SUCCESS,
         Verdict::Failed => ExitCode::from(VIOLATED),

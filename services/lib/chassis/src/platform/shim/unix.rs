@@ -3,6 +3,7 @@
 
 #[cfg(target_os = "linux")]
 mod alarm;
+mod group;
 mod terminal;
 mod watchdog;
 
@@ -27,6 +28,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 
+pub use self::group::{ProcessGroup, RUNS_SCRIPTS, kill_descendants};
 use self::terminal::Terminal;
 pub use self::terminal::{TerminalShim, run_if_terminal_shim};
 use self::watchdog::Watchdog;

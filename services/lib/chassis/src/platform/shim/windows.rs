@@ -156,6 +156,38 @@ impl TerminalShim {
     }
 }
 
+/// Whether the operating system runs a file that begins with `#!`.
+pub const RUNS_SCRIPTS: bool = false;
+
+/// The processes of a command. They are killed when this is dropped, and after [`adopt_orphans`]
+/// also when this process dies.
+pub struct ProcessGroup(u32);
+
+impl ProcessGroup {
+    /// Starts a command that the signals of the terminal do not reach.
+    pub fn spawn(mut command: Command) -> io::Result<(Child, Self)> {
+        detach_from_terminal(&mut command);
+        let child = tokio::process::Command::from(command).spawn()?;
+        let id = child.id().expect("a new child has an id");
+        Ok((child, Self(id)))
+    }
+
+    /// Always fails, because Windows has no signal for it.
+    pub fn set_paused(&self, _is_paused: bool) -> io::Result<()> {
+        Err(io::Error::new(ErrorKind::Unsupported, "Windows cannot pause a process"))
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // The command may have exited already.
+        let _ = send_signal(self.0, Signal::Terminate);
+    }
+}
+
+/// Does nothing: after [`adopt_orphans`], all descendants end with this process.
+pub fn kill_descendants() {}
+
 /// Returns `None`, because a [`TerminalShim`] needs no process on Windows.
 pub fn run_if_terminal_shim() -> Option<ExitCode> {
     None

@@ -1,0 +1,239 @@
+//! `ensemble maelstrom`: tests a program that the user has written.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, ensure};
+use chassis::platform::{StopSignal, StopSignals};
+use clap::{Args, Subcommand, ValueEnum as _, value_parser};
+use fault_test::{TestRun, Verdict};
+use maelstrom::live::{self, Live};
+use maelstrom::scaffold::{self, Language};
+use maelstrom::{Options, Progress, watch};
+use tokio::sync::{mpsc, oneshot};
+
+use super::Context;
+use super::fault_test::output::Output;
+use super::fault_test::show::{self, ProgressDisplay};
+use super::simulate::listen;
+use crate::supervisor::stop_signals;
+
+const NAME: &str = "maelstrom";
+/// The directory with the logs and the messages, beside the report.
+const LOGS: &str = "maelstrom-logs";
+/// The exit code after Ctrl-C.
+const INTERRUPTED: u8 = 130;
+
+/// The state that the page of `--watch` shows, and the commands that it sends.
+type Viewers = (Live, mpsc::Receiver<live::Command>);
+
+const EXAMPLES: &str = "Examples:
+  ensemble maelstrom new echo --language python
+  ensemble maelstrom test -w echo --bin echo/node.py --node-count 1 --time-limit 10
+  ensemble maelstrom test -w broadcast --bin ./node.py --time-limit 20 --nemesis partition
+  ensemble maelstrom test -w broadcast --bin ./node.py --watch --latency 500
+
+Exit codes: 0 passed; 1 the test could not run; 2 wrong usage; 3 failed; 4 inconclusive";
+
+/// Test your own program, in any language, over Maelstrom's protocol
+///
+/// Each node is a process that reads and writes lines of JSON. With
+/// `alias maelstrom='ensemble maelstrom'`, the commands of the Gossip Glomers challenges work
+/// unchanged.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run the nodes under a workload and faults, and check the history
+    #[command(after_help = EXAMPLES)]
+    Test(Box<Test>),
+    /// Write a small node that passes the echo workload
+    New {
+        /// The directory for its files
+        directory: PathBuf,
+        /// Its programming language
+        #[arg(long, short, default_value = "python")]
+        language: Language,
+    },
+    /// Serve the report of the last test
+    Serve {
+        /// The --output of that test
+        #[arg(long, value_name = "DIRECTORY")]
+        output: Option<PathBuf>,
+        /// The port on 127.0.0.1 [default: 8080, or a free one if that is in use]
+        #[arg(long, short)]
+        port: Option<u16>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Test {
+    #[command(flatten)]
+    options: Options,
+    /// Repeat the test this many times, until one does not pass
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, conflicts_with = "watch",
+        value_parser = value_parser!(u64).range(1..))]
+    test_count: u64,
+    /// Show the nodes and their messages in a web page, where you can partition them
+    #[arg(long)]
+    watch: bool,
+    /// The port of that page on 127.0.0.1 [default: 8080, or a free one if that is in use]
+    #[arg(long, requires = "watch")]
+    port: Option<u16>,
+    /// The directory for the report, the history and the logs [default: .ensemble/test/maelstrom]
+    #[arg(long, value_name = "DIRECTORY")]
+    output: Option<PathBuf>,
+}
+
+pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
+    match arguments.command {
+        Command::Test(test) => test.run(context).await,
+        Command::New { directory, language } => {
+            writeln!(io::stdout(), "{}", scaffold::create(&directory, language)?.trim_end())?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Serve { output, port } => {
+            let path = Output::new(NAME, output.as_deref(), context)?.report();
+            let missing = || format!("cannot read {}; run a test first", path.display());
+            ensure!(path.exists(), missing());
+            let listener = listen(port).await?;
+            writeln!(io::stdout(), "http://{}/", listener.local_addr()?)?;
+            eprintln!("ensemble: open this address in a browser; Ctrl-C stops the server");
+            let html = fs::read_to_string(&path).with_context(missing)?;
+            match console::serve_page(listener, watch::report_routes(html)).await {}
+        }
+    }
+}
+
+impl Test {
+    async fn run(&self, context: &Context) -> Result<ExitCode> {
+        let output = Output::new(NAME, self.output.as_deref(), context)?;
+        output.check_history_is_replaceable()?;
+        let _lock = claim(&output)?;
+        let mut signals = stop_signals()?;
+        // A short number is easier to share.
+        let first = self.options.seed.unwrap_or_else(|| chassis::seed() % 1_000_000);
+        let mut verdict = Verdict::Passed;
+        for seed in (0..self.test_count).map(|number| first.wrapping_add(number)) {
+            let live = if self.watch { Some(self.serve().await?) } else { None };
+            let viewer = live.as_ref().map(|(live, _)| live.clone());
+            let Some(test_run) = self.run_once(seed, &output, live, &mut signals).await? else {
+                return Ok(ExitCode::from(INTERRUPTED));
+            };
+            self.report(seed, &test_run, &output, context)?;
+            verdict = test_run.verdict();
+            if let Some(viewer) = viewer {
+                viewer.state().result = Some((verdict, fs::read_to_string(output.report())?));
+                eprintln!("ensemble: the page shows the result until Ctrl-C");
+                signals.next().await;
+            }
+            if verdict != Verdict::Passed {
+                break;
+            }
+        }
+        Ok(show::exit_code(verdict))
+    }
+
+    async fn serve(&self) -> Result<Viewers> {
+        let (live, commands) = Live::new();
+        live.state().workload = self.workload().0;
+        let listener = listen(self.port).await?;
+        writeln!(io::stdout(), "http://{}/", listener.local_addr()?)?;
+        eprintln!("ensemble: open this address in a browser");
+        tokio::spawn(console::serve_page(listener, watch::routes(live.clone())));
+        Ok((live, commands))
+    }
+
+    /// Returns `None` if the user has aborted the test.
+    async fn run_once(
+        &self,
+        seed: u64,
+        output: &Output,
+        live: Option<Viewers>,
+        signals: &mut StopSignals,
+    ) -> Result<Option<TestRun>> {
+        let (options, directory) = (&self.options, output.report().with_file_name(LOGS));
+        let clients = options.client_count() as u64;
+        let display = ProgressDisplay::new(seed, Some(options.time_limit), clients);
+        let on_progress = |progress| match progress {
+            Progress::Operations(count) => display.show(fault_test::Progress::Operations(count)),
+            Progress::Event(text) => display.print(&text),
+        };
+        let (interrupt, interrupted) = oneshot::channel();
+        let interrupted = async { _ = interrupted.await };
+        let aborted = async {
+            if signals.next().await == StopSignal::Interrupt {
+                display.print("healing all faults and checking the history; Ctrl-C exits at once");
+                // The test may have just ended.
+                let _ = interrupt.send(());
+                signals.next().await;
+            }
+        };
+        let test = maelstrom::run(options, seed, &directory, live, on_progress, interrupted);
+        let test_run = tokio::select! {
+            test_run = test => test_run.map(Some),
+            () = aborted => Ok(None),
+        };
+        display.clear();
+        test_run
+    }
+
+    fn report(
+        &self,
+        seed: u64,
+        test_run: &TestRun,
+        output: &Output,
+        context: &Context,
+    ) -> Result<()> {
+        let (workload, about) = self.workload();
+        let about = format!("{about}. The nodes run {}.", self.options.bin.display());
+        output.write_history(&test_run.history)?;
+        let report = output.write_report(&workload, &about, command_line(seed), test_run)?;
+        let summary = show::summary(&workload, Some(seed), test_run, &report);
+        Ok(writeln!(io::stdout(), "{}", context.palette.apply(summary))?)
+    }
+
+    /// The name of the workload, and its description.
+    fn workload(&self) -> (String, String) {
+        let value = self.options.workload.to_possible_value().expect("no workload is hidden");
+        (value.get_name().to_owned(), value.get_help().map(ToString::to_string).unwrap_or_default())
+    }
+}
+
+/// Keeps a second test from writing to the same directory, and removes the logs of an earlier one.
+fn claim(output: &Output) -> Result<File> {
+    let directory = output.report().with_file_name(LOGS);
+    let cannot_write = || format!("cannot write to {}", directory.display());
+    fs::create_dir_all(&directory).with_context(cannot_write)?;
+    let lock = File::create(directory.join("lock")).with_context(cannot_write)?;
+    ensure!(
+        !matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)),
+        "another test is writing to {}; wait for it, or choose another --output",
+        directory.display()
+    );
+    for entry in fs::read_dir(&directory)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            fs::remove_file(path).with_context(cannot_write)?;
+        }
+    }
+    Ok(lock)
+}
+
+/// The command that repeats this run.
+fn command_line(seed: u64) -> String {
+    let words = std::env::args_os().skip(1).map(|word| word.display().to_string());
+    let mut words: Vec<_> = words.collect();
+    // A later --seed replaces an earlier one.
+    let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
+    words.splice(end..end, ["--seed".to_owned(), seed.to_string()]);
+    let line = shlex::try_join(words.iter().map(String::as_str));
+    format!("ensemble {}", line.expect("an argument has no null byte"))
+}

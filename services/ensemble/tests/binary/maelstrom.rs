@@ -1,0 +1,197 @@
+//! `ensemble maelstrom` with real processes: the mistakes of a beginner, and hostile nodes. The
+//! nodes are shell scripts.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+
+use rustix::process::Signal;
+
+use crate::sandbox::{Sandbox, eventually, is_alive, send};
+
+/// The beginning of every node. `receive` reads a request, and `reply` responds to it.
+const LIBRARY: &str = r#"#!/bin/sh
+field() { value=${line#*\"$1\":}; value=${value%%[,\}]*}; }
+receive() {
+  read -r line || return
+  field src; src=$value; field dest; me=$value; field msg_id; id=$value
+  field type; type=${value#\"}; type=${type%\"}
+}
+message() { printf '{"src":%s,"dest":%s,"body":{%s}}' "$me" "$1" "$2"; }
+response() { message "$src" "\"type\":\"${type}_ok\",\"in_reply_to\":$id$1"; }
+reply() { response "$1"; echo; }
+echo_all() { while receive; do field echo; reply ",\"echo\":$value"; done; }
+"#;
+/// Starts two children, one of which leaves the process group where `setsid` exists.
+const CHILDREN: &str = r#"sleep 600 & echo $! >>pids
+if command -v setsid >/dev/null; then setsid sleep 600 & else sleep 600 & fi
+echo $! >>pids; echo $$ >>pids
+"#;
+const FAILED: i32 = 3;
+
+fn sandbox(script: &str) -> Sandbox {
+    let sandbox = Sandbox::empty();
+    sandbox.write("node.sh", &format!("{LIBRARY}{script}\n"));
+    sandbox
+}
+
+/// The shell is the program, because a file that was just written may still be open in a child
+/// that another test starts, and cannot be executed then.
+fn arguments(options: &str) -> Vec<&str> {
+    let common = "maelstrom test --bin /bin/sh node.sh -w echo --node-count 1 --time-limit 1";
+    common.split(' ').chain(options.split_whitespace()).collect()
+}
+
+fn run(sandbox: &Sandbox, options: &str, code: i32) -> String {
+    let output = sandbox.run(&arguments(options));
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    text
+}
+
+#[track_caller]
+fn assert_explains(script: &str, options: &str, sentences: &[&str]) {
+    let text = run(&sandbox(script), options, FAILED);
+    assert!(sentences.iter().all(|it| text.contains(it)), "{sentences:?} are not in:\n{text}");
+}
+
+fn pids(sandbox: &Sandbox) -> Vec<u32> {
+    let pids = fs::read_to_string(sandbox.path().join("pids")).unwrap_or_default();
+    pids.lines().filter_map(|pid| pid.parse().ok()).collect()
+}
+
+#[test]
+fn correct_node_passes_and_leaves_a_report_and_its_log() {
+    let sandbox = sandbox("echo started >&2; receive; reply; echo_all");
+    let text = run(&sandbox, "--output out --rate 50 --nodes n7 --log-stderr", 0);
+    assert!(text.contains("echo passed") && text.contains("n0: started"), "{text}");
+    let read = |path| fs::read_to_string(sandbox.path().join("out").join(path)).unwrap();
+    assert!(read("report.html").contains("started"));
+    assert!(read("maelstrom-logs/n0.log").ends_with(" started\n"));
+    assert!(read("maelstrom-logs/messages.jsonl").contains("echo_ok"));
+}
+
+#[test]
+fn program_that_cannot_start_is_explained() {
+    for (text, mode, remedy) in [
+        ("#!/bin/sh\n", 0o644, "Run `chmod +x ./node.py`"),
+        ("import sys\n", 0o755, "import sys\nMake `#!/usr/bin/env python3` its first line"),
+        ("#!/bin/sh\r\n", 0o755, "Unix line endings"),
+    ] {
+        let sandbox = Sandbox::empty();
+        sandbox.write("node.py", text);
+        fs::set_permissions(sandbox.path().join("node.py"), Permissions::from_mode(mode)).unwrap();
+        let text = run(&sandbox, "--bin ./node.py", 1);
+        assert!(text.contains(remedy), "{text}");
+    }
+    assert!(run(&Sandbox::empty(), "--bin ./missing", 1).contains("no program ./missing"));
+}
+
+#[test]
+fn wrong_line_is_shown_with_its_node_and_a_remedy() {
+    for (script, sentences) in [
+        ("echo got here", ["n0 printed text", "    got here\n", "standard error instead"]),
+        ("echo '{'", ["n0 printed a line that ends", "    {\n", "without pretty-printing"]),
+        ("response; reply", ["n0 printed a line that continues", "}}{", "a line feed"]),
+        ("id=7; reply", ["n0 responded to init", "\"in_reply_to\":7", "request, here 1"]),
+        ("type=hi; reply", ["n0 responded to init", "hi_ok", "to \"init_ok\""]),
+        ("src='\"n9\"'; reply", ["n0 sent a message to \"n9\"", "init_ok", "a node (n0)"]),
+        ("me=null; reply", ["n0 sent a message without", "\"src\":null", "Set \"src\""]),
+        ("reply; receive; reply", ["n0 sent echo_ok without", "echo_ok\"", "Set \"echo\""]),
+        ("echo boom >&2; exit 9", ["n0 ended", "exit status: 9", "    boom\n"]),
+    ] {
+        assert_explains(&format!("receive; {script}; cat >/dev/null"), "", &sentences);
+    }
+}
+
+#[test]
+fn silent_node_is_told_to_respond() {
+    assert_explains("sleep 600", "", &["n0 did not respond to init within 10 s", "\"node_ids\""]);
+}
+
+#[test]
+fn node_that_does_not_flush_is_told_to_flush() {
+    let script = "receive; cat >/dev/null; reply";
+    assert_explains(script, "", &["n0 responded to init only when", "Flush standard output"]);
+}
+
+#[test]
+fn node_without_a_line_feed_is_told_to_write_one() {
+    assert_explains("receive; response; sleep 600", "", &["n0 did not end", "init_ok"]);
+}
+
+#[test]
+fn constant_in_reply_to_is_noticed_at_the_second_request() {
+    let script =
+        r#"receive; reply; while receive; do id=1; field echo; reply ",\"echo\":$value"; done"#;
+    assert_explains(script, "--time-limit 60", &["n0 responded to echo with a wrong", "here 2"]);
+}
+
+#[test]
+fn lost_value_is_followed_to_the_message_that_the_partition_dropped() {
+    let script = r#"while receive; do
+      case $type in
+        broadcast) field message; seen=$seen,$value; reply
+          [ "$me" = '"n0"' ] && peer='"n1"' || peer='"n0"'
+          message $peer "\"type\":\"gossip\",\"message\":$value"; echo ;;
+        gossip) field message; seen=$seen,$value ;;
+        read) reply ",\"messages\":[${seen#,}]" ;;
+        *) reply ;;
+      esac
+    done"#;
+    let options = "-w broadcast --node-count 2 --time-limit 8 --rate 100 --nemesis partition";
+    let sentence = ["the only message that carried it to n", "was dropped by the partition at"];
+    assert_explains(script, options, &sentence);
+}
+
+#[test]
+fn endless_line_ends_the_test() {
+    let script = "receive; reply; tr '\\0' x </dev/zero";
+    assert_explains(script, "--time-limit 600", &["n0 printed a line of more than 16 MiB"]);
+}
+
+#[test]
+fn flood_to_a_node_that_never_reads_ends_the_test() {
+    let flood = r#"receive; reply; yes "$(message "$me" "\"type\":\"$(printf %04000d 0)\"")""#;
+    assert_explains(flood, "--time-limit 600", &["n0 does not keep up with its standard input"]);
+    let options = "--time-limit 600 --latency 60000";
+    assert_explains(flood, options, &["n0 sent more than the 64 MiB"]);
+}
+
+#[test]
+fn flood_on_standard_error_is_cut_off() {
+    let script = "yes $(printf %01000d 0) | head -n 50000 >&2; receive; reply; echo_all";
+    let sandbox = sandbox(script);
+    run(&sandbox, "--output out --rate 50", 0);
+    let log = fs::read_to_string(sandbox.path().join("out/maelstrom-logs/n0.log")).unwrap();
+    assert!(log.len() < 33 << 20 && log.ends_with("(the log ends here, at 32 MiB)\n"));
+}
+
+#[test]
+fn killed_and_paused_nodes_continue_and_no_process_outlives_the_test() {
+    let sandbox = sandbox(&format!("{CHILDREN}receive; reply; echo_all"));
+    let output = sandbox.run(&arguments("--time-limit 8 --rate 50 --nemesis kill,pause"));
+    let text = String::from_utf8_lossy(&output.stdout);
+    // On a busy machine the restart may take so long that the second fault does not fit.
+    assert!(output.status.success() || text.contains("took effect; raise"), "{text}");
+    let pids = pids(&sandbox);
+    assert!(6 <= pids.len() || text.contains("no kill took effect"), "{pids:?}\n{text}");
+    eventually("all processes end", || pids.iter().all(|pid| !is_alive(*pid)).then_some(()));
+}
+
+#[test]
+fn no_process_outlives_a_signal() {
+    for (signal, code) in [(Signal::INT, Some(4)), (Signal::TERM, Some(130)), (Signal::KILL, None)]
+    {
+        let mut sandbox = sandbox(&format!("{CHILDREN}receive; reply; echo_all"));
+        let host = sandbox.spawn(sandbox.command(&arguments("--time-limit 600")));
+        sandbox.wait_for_output("all nodes are ready");
+        send(host, signal);
+        assert_eq!(sandbox.wait_for_exit(), code);
+        let pids = pids(&sandbox);
+        if signal == Signal::KILL && is_alive(pids[1]) {
+            // Nothing is left that could find a process outside the group.
+            let _ = std::process::Command::new("kill").arg(pids[1].to_string()).status();
+        }
+        eventually("all processes end", || pids.iter().all(|pid| !is_alive(*pid)).then_some(()));
+    }
+}

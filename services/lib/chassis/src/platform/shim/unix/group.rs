@@ -1,0 +1,52 @@
+//! A child process together with its own children, without a shim between it and its parent.
+
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::process::Child;
+
+use super::watchdog::Watchdog;
+
+/// Whether the operating system runs a file that begins with `#!`.
+pub const RUNS_SCRIPTS: bool = true;
+
+/// The processes of a command. They are killed when this is dropped, or when this process dies.
+pub struct ProcessGroup {
+    id: Pid,
+    /// Missing on a machine without a shell.
+    _watchdog: Option<Watchdog>,
+}
+
+impl ProcessGroup {
+    /// Starts a command that the signals of the terminal do not reach.
+    pub fn spawn(mut command: Command) -> io::Result<(Child, Self)> {
+        let mut watchdog = Watchdog::start().ok();
+        command.process_group(0);
+        let child = tokio::process::Command::from(command).spawn()?;
+        let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        let id = id.expect("a new child has an id");
+        watchdog.take_if(|watchdog| watchdog.watch(Some(id)).is_err());
+        Ok((child, Self { id, _watchdog: watchdog }))
+    }
+
+    /// Pauses or resumes all processes.
+    pub fn set_paused(&self, is_paused: bool) -> io::Result<()> {
+        Ok(kill_process_group(self.id, if is_paused { Signal::STOP } else { Signal::CONT })?)
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // All processes may have exited already.
+        let _ = kill_process_group(self.id, Signal::KILL);
+    }
+}
+
+/// Kills all children of this process. After [`adopt_orphans`](super::adopt_orphans), on Linux
+/// these include the processes that have left their group.
+pub fn kill_descendants() {
+    // Fails without /proc, where this process adopts nothing.
+    let _ = super::kill_orphans(&[]);
+}

@@ -1,0 +1,200 @@
+//! Explains a violation with the messages in the journal: follows a lost value from node to node,
+//! or collects the messages during the operations that contradict each other.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+
+use fault_test::{FaultKind, Message, Operation, TestRun};
+use serde_json::Value;
+
+use crate::journal::{Entry, Journal};
+use crate::workload::LostValue;
+
+/// The maximum number of messages in the space-time diagram.
+const MESSAGES_LIMIT: usize = 120;
+/// The maximum number of operations whose messages it shows.
+const OPERATIONS_LIMIT: usize = 6;
+/// How many dropped messages the counterexample lists.
+const DROPS_LIMIT: usize = 5;
+/// How many of the last messages explain a violation without operations.
+const LAST_MESSAGES: usize = 30;
+
+/// Adds the counterexample and its messages to a failed run.
+pub(crate) fn explain(
+    test_run: &mut TestRun,
+    lost: Option<&LostValue>,
+    journal: &Journal,
+) -> io::Result<()> {
+    let mut violations = test_run.results.iter_mut().filter_map(|it| it.violation.as_mut());
+    let is_wanted = |operations: &[usize]| lost.is_none_or(|it| operations.contains(&it.operation));
+    let Some(violation) = violations.find(|it| is_wanted(&it.operations)) else { return Ok(()) };
+    let history = &test_run.history;
+    let operations = violation.operations.iter().rev().take(OPERATIONS_LIMIT);
+    let operations: Vec<_> = operations.map(|index| &history.operations[*index]).collect();
+    let mut messages = match lost {
+        Some(lost) => {
+            let added = &history.operations[lost.operation];
+            let trail = Trail::follow(lost, added, journal)?;
+            let mut kills = history.faults.iter().filter(|it| it.kind == FaultKind::Kill);
+            let kill =
+                kills.find(|it| added.began_us < it.ended_us && it.nodes.contains(&lost.node));
+            if !journal.is_full() {
+                violation.reason += &format!("; {}", trail.conclusion(&lost.node));
+            }
+            if let Some(kill) = kill {
+                let (node, at) = (&lost.node, seconds(kill.began_us));
+                violation.reason += &format!("; {node} was killed at {at} and lost its memory");
+            }
+            trail.messages
+        }
+        None => messages_during(&operations, journal)?,
+    };
+    messages.sort_by_key(|message| message.sent_us);
+    let mut steps: Vec<_> = operations.iter().map(|it| (it.began_us, it.to_string())).collect();
+    let drops = messages.iter().filter(|it| it.is_evidence).filter_map(|message| {
+        let Message { from, to, label, .. } = message;
+        let cause = message.dropped_by.as_ref()?;
+        Some((message.ended_us, format!("{label} from {from} to {to} is dropped by {cause}")))
+    });
+    steps.extend(drops.take(DROPS_LIMIT));
+    let faults = history.faults.iter().filter(|fault| {
+        steps.iter().any(|(at_us, _)| (fault.began_us..=fault.ended_us).contains(at_us))
+    });
+    let faults = faults.map(|fault| {
+        let (kind, until) = (fault.kind.name(), seconds(fault.ended_us));
+        (fault.began_us, format!("fault: {kind} {}, until {until}", fault.description))
+    });
+    steps.extend(faults.collect::<Vec<_>>());
+    steps.sort();
+    (test_run.counterexample, test_run.messages) = (steps, messages);
+    Ok(())
+}
+
+/// The way of a value through the nodes.
+#[derive(Default)]
+struct Trail {
+    /// The nodes and services that have received it.
+    holders: BTreeSet<String>,
+    /// The messages that carried it to others than these.
+    messages: Vec<Message>,
+    /// When it first reached the node that lacks it.
+    arrived_us: Option<u64>,
+    /// The number of dropped messages to that node, and the last one.
+    drops: (usize, Option<Message>),
+}
+
+impl Trail {
+    fn follow(lost: &LostValue, added: &Operation, journal: &Journal) -> io::Result<Self> {
+        let (client, digits) = (format!("c{}", added.client), lost.value.to_string());
+        let mut trail = Self { holders: BTreeSet::from([client]), ..Self::default() };
+        journal.scan(|entry| {
+            let Entry { from, to, body, .. } = entry;
+            let is_news = trail.holders.contains(from) && !trail.holders.contains(to);
+            if is_news
+                && added.began_us <= entry.sent_us
+                && !is_client(to)
+                && body.get().contains(&digits)
+                && serde_json::from_str(body.get()).is_ok_and(|body| contains(&body, &digits))
+            {
+                trail.add(&entry, to == lost.node);
+            }
+            true
+        })?;
+        Ok(trail)
+    }
+
+    fn add(&mut self, entry: &Entry<'_>, is_to_target: bool) {
+        let message = entry.to_message(is_to_target || entry.dropped_by.is_some());
+        if entry.dropped_by.is_none() {
+            self.holders.insert(entry.to.to_owned());
+            self.arrived_us = self.arrived_us.or(is_to_target.then_some(entry.ended_us));
+        } else if is_to_target {
+            self.drops = (self.drops.0 + 1, Some(message.clone()));
+        }
+        if self.messages.len() < MESSAGES_LIMIT {
+            self.messages.push(message);
+        }
+    }
+
+    fn conclusion(&self, node: &str) -> String {
+        let dropped = |message: &Message| {
+            let cause = message.dropped_by.as_deref().unwrap_or_default();
+            format!("was dropped by {cause} at {}", seconds(message.ended_us))
+        };
+        let on_the_way = self.messages.iter().rfind(|it| !self.holders.contains(&it.to));
+        match (self.arrived_us.map(seconds), &self.drops, on_the_way) {
+            (Some(at), ..) => {
+                format!("a message with this number was delivered to {node} at {at}")
+            }
+            (_, (1, Some(only)), _) => {
+                format!("the only message that carried it to {node} {}", dropped(only))
+            }
+            (_, (count, Some(last)), _) => {
+                format!("{count} messages carried it to {node}, and the last one {}", dropped(last))
+            }
+            (_, _, Some(other)) => format!(
+                "no message to {node} contained it, and the one from {} to {} {}",
+                other.from,
+                other.to,
+                dropped(other)
+            ),
+            _ => format!("no message to {node} contained it"),
+        }
+    }
+}
+
+/// Whether the number occurs in a body, apart from its ids, as a value or as a key.
+fn contains(value: &Value, digits: &str) -> bool {
+    match value {
+        Value::Object(fields) => fields.iter().any(|(name, value)| {
+            name == digits
+                || (!matches!(name.as_str(), "msg_id" | "in_reply_to") && contains(value, digits))
+        }),
+        Value::Array(values) => values.iter().any(|value| contains(value, digits)),
+        Value::Number(number) => number.to_string().trim_end_matches(".0") == digits,
+        Value::String(text) => text == digits,
+        Value::Null | Value::Bool(_) => false,
+    }
+}
+
+/// The messages of the clients and the nodes of these operations while they lasted. Without
+/// operations, the last messages.
+fn messages_during(operations: &[&Operation], journal: &Journal) -> io::Result<Vec<Message>> {
+    let until_us = operations.iter().map(|it| it.ended_us).max().unwrap_or(u64::MAX);
+    let clients: Vec<_> = operations.iter().map(|it| format!("c{}", it.client)).collect();
+    let mut room = vec![MESSAGES_LIMIT / operations.len().max(1); operations.len()];
+    let mut messages = VecDeque::new();
+    journal.scan(|entry| {
+        let ends = [entry.from, entry.to];
+        let is_during = |operation: &Operation| {
+            operation.began_us <= entry.sent_us && entry.ended_us <= operation.ended_us
+        };
+        let mut during = (0..operations.len()).filter(|index| is_during(operations[*index]));
+        let is_own = during.clone().any(|index| ends.contains(&clients[index].as_str()));
+        let nearby = during.find(|index| {
+            let node = &operations[*index].input["node"];
+            0 < room[*index]
+                && ends.iter().any(|end| node == end)
+                && !ends.into_iter().any(is_client)
+        });
+        if is_own && messages.len() < 2 * MESSAGES_LIMIT {
+            messages.push_back(entry.to_message(true));
+        } else if let Some(index) = nearby {
+            room[index] -= 1;
+            messages.push_back(entry.to_message(entry.dropped_by.is_some()));
+        } else if operations.is_empty() {
+            messages.push_back(entry.to_message(false));
+            messages.drain(..messages.len().saturating_sub(LAST_MESSAGES));
+        }
+        entry.ended_us <= until_us
+    })?;
+    Ok(messages.into())
+}
+
+fn is_client(name: &str) -> bool {
+    name.starts_with('c')
+}
+
+fn seconds(microseconds: u64) -> String {
+    format!("{:.1} s", microseconds as f64 / 1e6)
+}

@@ -1,0 +1,472 @@
+//! The host of a test, as a value without I/O: it takes one input and returns ordered effects.
+//!
+//! It initialises the nodes, sends requests and injects faults until the time limit, heals all
+//! faults, and reads from all nodes until they agree. A mistake in the protocol ends it early.
+
+mod faults;
+mod results;
+
+use std::time::Duration;
+
+use fault_test::{Fault, NodeEvent, Outcome};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::{Value, json};
+
+use crate::clients::{Clients, Timeout};
+use crate::live::Command;
+use crate::message::{Address, Envelope, Names};
+use crate::mistake::Mistake;
+use crate::nemesis::{Injection, Nemesis};
+use crate::network::{Network, involves_client};
+use crate::options::Options;
+use crate::services::Services;
+use crate::workload::{self, Request};
+
+/// The maximum size of the messages that the network delays.
+const NETWORK_MIB: usize = 64;
+/// The clients stop at this number of operations.
+const OPERATIONS_LIMIT: usize = 1_000_000;
+/// Clients that are further behind their rate than this do not catch up, in microseconds.
+const MAX_LAG_US: u64 = 20_000;
+/// How long a message waits for a node that is starting, again and again, in microseconds.
+const HOLD_US: u64 = 10_000;
+/// How long a silent node has to exit after its input is closed, in microseconds.
+const DIAGNOSIS_US: u64 = 1_000_000;
+
+/// Something that has happened outside the host. Nodes are numbered from 0.
+#[derive(Debug)]
+pub enum Input<'a> {
+    /// The test begins.
+    Start,
+    /// The time of [`Host::next_deadline`] has come.
+    Timeout,
+    /// A node has written this line to standard output.
+    Line(usize, &'a [u8]),
+    /// The process of a node has ended, and all its lines have been passed on.
+    Exited(usize, Exit),
+    /// The user has requested a change.
+    Command(Command),
+}
+
+/// The end of a process.
+#[derive(Debug, Default)]
+pub struct Exit {
+    /// Such as `exit status: 1`.
+    pub status: String,
+    /// The last lines of its standard error.
+    pub log: Vec<String>,
+    /// Its standard output after the last line feed.
+    pub rest: String,
+}
+
+/// Something that the host requests or reports.
+#[derive(Debug)]
+pub enum Effect {
+    /// Start the process of a node.
+    Start(usize),
+    /// Kill the process of a node.
+    Kill(usize),
+    /// Pause the process of a node, or with false resume it.
+    SetPaused(usize, bool),
+    /// Close the standard input of a node.
+    CloseInput(usize),
+    /// A message was sent.
+    Sent(Envelope),
+    /// A message has arrived. If its destination is a node, write it to that node.
+    Delivered(Envelope),
+    /// A message was dropped by this cause, such as `the partition`.
+    Dropped(Envelope, &'static str),
+    /// A sentence about the progress of the test.
+    Progress(String),
+}
+
+enum Phase {
+    /// Waits until all nodes are ready.
+    Starting,
+    Running {
+        until_us: u64,
+        request_us: u64,
+        fault_us: u64,
+    },
+    /// Waits for the outcomes of all requests.
+    Draining,
+    /// Sends rounds of final reads. `round_us` is `None` during one.
+    Converging {
+        since_us: u64,
+        round_us: Option<u64>,
+        is_last: bool,
+    },
+    /// Finds out why a node is silent, from what it writes when its input is closed.
+    Diagnosing {
+        timeout: Timeout,
+        kill_us: u64,
+    },
+    Done,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Status {
+    Starting,
+    Ready,
+    Paused,
+    Down,
+}
+
+/// One test.
+pub struct Host {
+    /// The names of the nodes, clients and services.
+    pub names: Names,
+    /// The effects that the caller has not taken yet.
+    pub effects: Vec<Effect>,
+    options: Options,
+    now_us: u64,
+    phase: Phase,
+    statuses: Vec<Status>,
+    /// Whether the current process of each node has written a line.
+    has_written: Vec<bool>,
+    clients: Clients,
+    network: Network,
+    services: Services,
+    nemesis: Nemesis,
+    random: StdRng,
+    service_random: StdRng,
+    /// The fault that is not healed yet. It is the last one of `faults`.
+    active: Option<Injection>,
+    faults: Vec<Fault>,
+    events: Vec<NodeEvent>,
+    /// The node that has broken the protocol, and how.
+    mistake: Option<(usize, Mistake)>,
+    problems: Vec<String>,
+    first_timeout: Option<Timeout>,
+    /// The numbers of all messages, of those without a client, and of the dropped ones.
+    messages: u64,
+    server_messages: u64,
+    dropped_messages: u64,
+}
+
+impl Host {
+    /// Creates a test. The seed determines the faults and the random choices of the clients.
+    pub fn new(options: &Options, seed: u64) -> Self {
+        let mut seeds = StdRng::seed_from_u64(seed);
+        let mut random = || StdRng::from_rng(&mut seeds);
+        let nodes = options.node_names();
+        let clients = Clients::new(workload::new(options), options.client_count(), nodes.clone());
+        Self {
+            statuses: vec![Status::Down; nodes.len()],
+            has_written: vec![false; nodes.len()],
+            names: Names::new(nodes, clients.total()),
+            effects: Vec::new(),
+            options: options.clone(),
+            now_us: 0,
+            phase: Phase::Starting,
+            clients,
+            network: Network::new(options.latency, options.latency_dist, random()),
+            services: Services::default(),
+            nemesis: Nemesis::new(options, random()),
+            random: random(),
+            service_random: random(),
+            active: None,
+            faults: Vec::new(),
+            events: Vec::new(),
+            mistake: None,
+            problems: Vec::new(),
+            first_timeout: None,
+            messages: 0,
+            server_messages: 0,
+            dropped_messages: 0,
+        }
+    }
+
+    /// Handles an input at this time since the start, and adds to [`Self::effects`].
+    pub fn step(&mut self, now: Duration, input: Input<'_>) {
+        self.now_us = now.as_micros() as u64;
+        match input {
+            _ if self.is_done() => (),
+            Input::Start => (0..self.statuses.len()).for_each(|node| self.start(node)),
+            Input::Timeout => (),
+            Input::Line(node, _) | Input::Exited(node, _)
+                if self.statuses[node] == Status::Down => {}
+            Input::Line(node, line) => self.on_line(node, line),
+            Input::Exited(node, exit) => self.on_exit(node, exit),
+            Input::Command(command) => self.on_command(command),
+        }
+        self.deliver_due_messages();
+        self.expire_requests();
+        self.advance();
+        self.deliver_due_messages();
+    }
+
+    /// When the host needs [`Input::Timeout`], as the time since the start.
+    pub fn next_deadline(&self) -> Option<Duration> {
+        let phase_us = match self.phase {
+            Phase::Running { until_us, request_us, fault_us } => {
+                let request_us = if self.clients.has_idle() { request_us } else { u64::MAX };
+                Some(until_us.min(request_us).min(fault_us))
+            }
+            Phase::Converging { round_us, .. } => round_us,
+            Phase::Diagnosing { kill_us, .. } => (kill_us != u64::MAX).then_some(kill_us),
+            Phase::Starting | Phase::Draining | Phase::Done => None,
+        };
+        let deadlines = [phase_us, self.network.next_due_us(), self.clients.next_deadline_us()];
+        deadlines.into_iter().flatten().min().map(Duration::from_micros)
+    }
+
+    /// Whether the test is over, so that [`Self::finish`] can check it.
+    pub fn is_done(&self) -> bool {
+        matches!(self.phase, Phase::Done)
+    }
+
+    /// Ends the test because a node has broken the protocol.
+    pub(crate) fn fail(&mut self, node: usize, mistake: Mistake) {
+        if !self.is_done() {
+            (self.mistake, self.phase) = (Some((node, mistake)), Phase::Done);
+        }
+    }
+
+    /// Keeps the test from passing.
+    pub(crate) fn report_problem(&mut self, problem: String) {
+        if !self.problems.contains(&problem) {
+            self.problems.push(problem);
+        }
+    }
+
+    fn start(&mut self, node: usize) {
+        (self.statuses[node], self.has_written[node]) = (Status::Starting, false);
+        self.effects.push(Effect::Start(node));
+        let fields = json!({ "node_id": self.names.nodes[node], "node_ids": self.names.nodes });
+        self.request(self.clients.setup_client(node), Request { name: "init", fields });
+    }
+
+    fn request(&mut self, client: usize, request: Request) {
+        let node = self.clients.node_of(client);
+        let body = self.clients.begin(self.now_us, client, request);
+        let is_up = matches!(self.statuses[node], Status::Ready | Status::Paused);
+        if is_up || client == self.clients.setup_client(node) {
+            let client = Address::Client(client);
+            self.send(client, client, Address::Node(node), &body);
+        } else {
+            self.clients.end(self.now_us, client, Outcome::Failed("the node is down".to_owned()));
+        }
+    }
+
+    fn on_line(&mut self, node: usize, line: &[u8]) {
+        if line.trim_ascii().is_empty() {
+            return;
+        }
+        self.has_written[node] = true;
+        match (self.names.parse(line), &self.phase) {
+            (Err(mistake), _) => self.fail(node, mistake),
+            (Ok((_, Address::Client(client), _)), Phase::Diagnosing { timeout, .. })
+                if (timeout.node, timeout.client) == (node, client) =>
+            {
+                let line = String::from_utf8_lossy(line).into_owned();
+                self.fail(node, Mistake::NotFlushed { request: timeout.request, line });
+            }
+            (Ok((src, to, body)), _) => {
+                self.send(Address::Node(node), src, to, body);
+                if NETWORK_MIB << 20 < self.network.bytes {
+                    self.fail(node, Mistake::TooMuchOutput { mebibytes: NETWORK_MIB });
+                }
+            }
+        }
+    }
+
+    fn on_exit(&mut self, node: usize, Exit { status, log, rest }: Exit) {
+        let mistake = match &self.phase {
+            Phase::Diagnosing { timeout, .. } if timeout.node == node => {
+                let Timeout { client, request, seconds, body, .. } = timeout.clone();
+                let (src, dest) = (self.names.of(Address::Client(client)), &self.names.nodes[node]);
+                let line = format!("{{\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}");
+                match rest.trim().is_empty() {
+                    true => Mistake::NoResponse { request, seconds, line },
+                    false => Mistake::NoLineFeed { line: rest },
+                }
+            }
+            Phase::Starting
+            | Phase::Running { .. }
+            | Phase::Draining
+            | Phase::Converging { .. }
+            | Phase::Diagnosing { .. }
+            | Phase::Done => Mistake::Exited { status, log },
+        };
+        self.fail(node, mistake);
+    }
+
+    fn send(&mut self, from: Address, src: Address, to: Address, body: &str) {
+        let (id, sent_us) = (self.messages, self.now_us);
+        let mut envelope =
+            Envelope { id, from, src, to, body: body.into(), sent_us, due_us: sent_us };
+        self.messages += 1;
+        self.server_messages += u64::from(!involves_client(&envelope));
+        let result = self.network.send(&mut envelope);
+        self.effects.push(Effect::Sent(envelope.clone()));
+        if let Err(cause) = result {
+            self.drop_message(envelope, cause);
+        }
+    }
+
+    fn drop_message(&mut self, envelope: Envelope, cause: &'static str) {
+        self.dropped_messages += 1;
+        self.effects.push(Effect::Dropped(envelope, cause));
+    }
+
+    fn deliver_due_messages(&mut self) {
+        while let Some(envelope) = self.network.pop(self.now_us) {
+            match (self.network.check_link(&envelope), envelope.to) {
+                (Err(cause), _) => self.drop_message(envelope, cause),
+                (Ok(()), Address::Node(node)) if self.statuses[node] == Status::Down => {
+                    self.drop_message(envelope, "the kill of its destination");
+                }
+                // A node with a thread for each message could handle this one before `init`.
+                (Ok(()), Address::Node(node))
+                    if !self.has_written[node] && !involves_client(&envelope) =>
+                {
+                    self.network.enqueue(Envelope { due_us: self.now_us + HOLD_US, ..envelope });
+                }
+                (Ok(()), Address::Node(_)) => self.effects.push(Effect::Delivered(envelope)),
+                (Ok(()), Address::Client(client)) => self.deliver_to_client(client, &envelope),
+                (Ok(()), Address::Service(service)) => self.deliver_to_service(service, &envelope),
+            }
+        }
+    }
+
+    fn deliver_to_client(&mut self, client: usize, envelope: &Envelope) {
+        self.effects.push(Effect::Delivered(envelope.clone()));
+        let node = self.clients.node_of(client);
+        match self.clients.receive(self.now_us, client, &envelope.body) {
+            Ok(None) => (),
+            Ok(Some(request)) => match self.clients.workload.setup() {
+                Some(setup) if request == "init" => self.request(client, setup),
+                _ => self.statuses[node] = Status::Ready,
+            },
+            Err(mistake) => {
+                let sender = if let Address::Node(sender) = envelope.from { sender } else { node };
+                self.fail(sender, mistake);
+            }
+        }
+    }
+
+    fn deliver_to_service(&mut self, service: usize, envelope: &Envelope) {
+        self.effects.push(Effect::Delivered(envelope.clone()));
+        // Two services would respond to each other for ever.
+        if let Address::Service(_) = envelope.src {
+            return;
+        }
+        let body: Value = serde_json::from_str(&envelope.body).unwrap_or_default();
+        let client = self.names.of(envelope.src);
+        let mut response = self.services.respond(service, client, &body, &mut self.service_random);
+        if let Some(msg_id) = body.get("msg_id") {
+            response["in_reply_to"] = msg_id.clone();
+        }
+        self.send(envelope.to, envelope.to, envelope.src, &response.to_string());
+    }
+
+    fn expire_requests(&mut self) {
+        while let Some(mut timeout) = self.clients.expire(self.now_us) {
+            if let Some(mistake) = timeout.mistake.take() {
+                self.fail(timeout.node, mistake);
+            } else if timeout.is_setup {
+                self.diagnose(timeout);
+            } else {
+                self.first_timeout.get_or_insert(timeout);
+            }
+        }
+    }
+
+    fn diagnose(&mut self, timeout: Timeout) {
+        if !matches!(self.phase, Phase::Diagnosing { .. } | Phase::Done) {
+            self.heal();
+            self.effects.push(Effect::CloseInput(timeout.node));
+            self.phase = Phase::Diagnosing { timeout, kill_us: self.now_us + DIAGNOSIS_US };
+        }
+    }
+
+    /// Does what is due in the current phase, and moves on to the next ones.
+    fn advance(&mut self) {
+        let now_us = self.now_us;
+        let is_quiet = self.clients.next_deadline_us().is_none();
+        match self.phase {
+            Phase::Starting if is_quiet => {
+                let until_us = now_us + self.options.time_limit.as_micros() as u64;
+                let request_us = if self.options.rate == 0.0 { u64::MAX } else { now_us };
+                let fault_us = now_us + self.nemesis.draw_interval_us();
+                self.phase = Phase::Running { until_us, request_us, fault_us };
+                self.progress("all nodes are ready".to_owned());
+            }
+            Phase::Running { until_us, .. } if until_us <= now_us => self.stop_requests(),
+            Phase::Running { until_us, request_us, mut fault_us } => {
+                if fault_us <= now_us {
+                    self.change_fault();
+                    fault_us = now_us + self.nemesis.draw_interval_us();
+                }
+                let request_us = self.send_due_requests(request_us);
+                self.phase = Phase::Running { until_us, request_us, fault_us };
+                if OPERATIONS_LIMIT <= self.clients.history.operations.len() {
+                    self.report_problem(format!("stopped at {OPERATIONS_LIMIT} operations"));
+                    self.stop_requests();
+                }
+            }
+            Phase::Draining if is_quiet => match self.first_timeout.take() {
+                Some(timeout) if self.clients.responses == 0 => self.diagnose(timeout),
+                _ => self.send_final_reads(now_us),
+            },
+            Phase::Converging { since_us, round_us: Some(at_us), .. } if at_us <= now_us => {
+                self.send_final_reads(since_us);
+            }
+            Phase::Converging { since_us, round_us: None, is_last } if is_quiet => {
+                // The first rounds follow each other quickly, because most nodes agree already.
+                let max_us = self.clients.workload.final_interval().as_micros() as u64;
+                let round_us = Some(now_us + ((now_us - since_us) / 5 + 5_000).min(max_us));
+                self.phase = Phase::Converging { since_us, round_us, is_last };
+                if is_last || self.clients.workload.has_converged(&self.clients.history) {
+                    self.phase = Phase::Done;
+                }
+            }
+            Phase::Diagnosing { ref timeout, ref mut kill_us } if *kill_us <= now_us => {
+                *kill_us = u64::MAX;
+                self.effects.push(Effect::Kill(timeout.node));
+            }
+            Phase::Starting
+            | Phase::Draining
+            | Phase::Converging { .. }
+            | Phase::Diagnosing { .. }
+            | Phase::Done => (),
+        }
+    }
+
+    /// Returns when the next request is due.
+    fn send_due_requests(&mut self, due_us: u64) -> u64 {
+        let mut due_us = due_us.max(self.now_us.saturating_sub(MAX_LAG_US));
+        while due_us <= self.now_us && self.clients.has_idle() {
+            let (client, request) = self.clients.draw(&mut self.random);
+            self.request(client, request);
+            due_us += self.random.random_range(0..=(2e6 / self.options.rate) as u64);
+        }
+        due_us
+    }
+
+    fn stop_requests(&mut self) {
+        self.heal();
+        self.progress("the requests have ended; waiting for the last responses".to_owned());
+        self.phase = Phase::Draining;
+        self.advance();
+    }
+
+    fn send_final_reads(&mut self, since_us: u64) {
+        let timeout_us = self.options.convergence_timeout.as_micros() as u64;
+        let is_last = since_us + timeout_us <= self.now_us;
+        self.phase = Phase::Done;
+        for node in 0..self.statuses.len() {
+            let client = self.clients.final_client(node);
+            if let Some(request) = self.clients.workload.final_request(client) {
+                self.request(client, request);
+                self.phase = Phase::Converging { since_us, round_us: None, is_last };
+            }
+        }
+    }
+
+    fn progress(&mut self, text: String) {
+        self.effects.push(Effect::Progress(text));
+    }
+}

@@ -1,0 +1,139 @@
+//! What the host reports: the view of a running test, and the results of a finished one.
+
+use std::collections::BTreeMap;
+
+use fault_test::{
+    CheckResult, Figure, History, NodeStatus, NodeTimeline, Operation, TestRun, Violation,
+};
+
+use super::{Host, Phase, Status};
+use crate::live::View;
+use crate::workload::{Findings, LostValue};
+
+/// A kind of request that never succeeds fails the test from this number of attempts on. A few
+/// attempts may all meet a fault, or a condition that is false.
+const MIN_ATTEMPTS: usize = 10;
+
+impl Host {
+    /// The current state, for a viewer.
+    pub fn view(&self) -> View {
+        let status = |status: &Status| match status {
+            Status::Ready => "up",
+            Status::Paused => "paused",
+            Status::Starting | Status::Down => "down",
+        };
+        View {
+            now_us: self.now_us,
+            phase: match self.phase {
+                Phase::Starting | Phase::Diagnosing { .. } => "starting",
+                Phase::Running { .. } => "running",
+                Phase::Draining | Phase::Converging { .. } => "converging",
+                Phase::Done => "done",
+            },
+            nodes: self.names.nodes.iter().cloned().zip(self.statuses.iter().map(status)).collect(),
+            blocked: self.network.fault.blocked.iter().copied().collect(),
+            latency_ms: self.network.latency_ms,
+            outcomes: self.clients.outcomes,
+            faults: self.faults.clone(),
+        }
+    }
+
+    /// Checks the history. Also returns the value that a violation is about.
+    pub fn finish(mut self) -> (TestRun, Option<LostValue>) {
+        let ended_us = self.now_us;
+        let mut history = std::mem::take(&mut self.clients.history);
+        for operation in &mut history.operations {
+            operation.ended_us = operation.ended_us.min(ended_us);
+        }
+        for fault in &mut self.faults {
+            fault.ended_us = fault.ended_us.min(ended_us);
+            fault.recovered_us = fault.ended_us;
+        }
+        history.faults = self.faults.clone();
+        let nodes = &self.names.nodes;
+        let violation = self.mistake.as_ref().map(|(node, mistake)| Violation {
+            reason: mistake.explain(&nodes[*node], nodes),
+            operations: Vec::new(),
+        });
+        let mut findings = Findings::default();
+        // After a mistake the history is incomplete, and would show losses that are none.
+        if violation.is_none() {
+            findings = self.clients.workload.check(&history);
+            findings.results.push(check_progress(&history));
+            let availability = self.options.availability;
+            findings.results.extend(availability.map(|it| check_availability(&history, it)));
+            findings.figures.extend(self.figures(&history));
+            let kinds: Vec<_> = history.faults.iter().map(|fault| fault.kind).collect();
+            self.problems.extend(self.nemesis.missing(&kinds));
+        }
+        let Findings { mut results, figures, lost } = findings;
+        let title = "The nodes keep running, and follow the protocol";
+        results.push(CheckResult::new("test/protocol", title, self.messages as usize, violation));
+        let nodes = nodes.iter().map(|node| timeline(node, &history)).collect();
+        let Self { problems, events, .. } = self;
+        let test_run = TestRun { history, results, problems, nodes, events, ..TestRun::default() };
+        (TestRun { figures, ended_us, ..test_run }, lost)
+    }
+
+    fn figures(&self, history: &History) -> [Figure; 3] {
+        let operations = history.operations.iter().filter(|it| !is_final(it)).count().max(1);
+        let figure = |name, value| Figure { name, value, unit: "" };
+        let messages = self.server_messages as f64;
+        [
+            figure("Messages per operation", messages / operations as f64),
+            figure("Messages between nodes and services", messages),
+            figure("Dropped messages", self.dropped_messages as f64),
+        ]
+    }
+}
+
+fn is_final(operation: &Operation) -> bool {
+    operation.input["final"] == true
+}
+
+fn timeline(node: &String, history: &History) -> NodeTimeline {
+    let mut statuses = vec![(0, NodeStatus::Up)];
+    let faults = history.faults.iter().filter(|fault| fault.nodes.contains(node));
+    for fault in faults.filter(|fault| fault.kind.kills_process()) {
+        statuses.extend([(fault.began_us, NodeStatus::Down), (fault.ended_us, NodeStatus::Up)]);
+    }
+    NodeTimeline { node: node.clone(), statuses }
+}
+
+/// A node that rejects every request violates no guarantee of safety, so this is checked too.
+fn check_progress(history: &History) -> CheckResult {
+    let mut attempts = BTreeMap::<_, Vec<_>>::new();
+    for (index, operation) in history.operations.iter().enumerate() {
+        attempts.entry(operation.name).or_default().push(index);
+    }
+    let checked = attempts.len();
+    attempts.retain(|name, _| history.succeeded(name).next().is_none());
+    let result = |violation| {
+        CheckResult::new("test/progress", "Each kind of request succeeds", checked, violation)
+    };
+    let Some((name, indexes)) = attempts.into_iter().max_by_key(|(_, it)| it.len()) else {
+        return result(None);
+    };
+    let reason = format!("no {name} has succeeded, of {} that were sent", indexes.len());
+    match indexes.len() < MIN_ATTEMPTS {
+        true => result(None).inconclusive(format!("{reason}; raise --rate or --time-limit")),
+        false => result(Some(Violation { reason, operations: indexes[..3].to_vec() })),
+    }
+}
+
+fn check_availability(history: &History, required: f64) -> CheckResult {
+    let operations = history.operations.iter().enumerate().filter(|(_, it)| !is_final(it));
+    let total = operations.clone().count();
+    let unsuccessful = operations.filter(|(_, operation)| operation.response().is_none());
+    let unsuccessful: Vec<_> = unsuccessful.map(|(index, _)| index).collect();
+    let is_violated = ((total - unsuccessful.len()) as f64) < required * total as f64;
+    let violation = is_violated.then(|| Violation {
+        reason: format!("{} of {total} requests did not succeed", unsuccessful.len()),
+        operations: unsuccessful.into_iter().take(3).collect(),
+    });
+    let title = match required < 1.0 {
+        true => format!("At least {} % of the requests succeed", (required * 1e4).round() / 1e2),
+        false => "Every request succeeds".to_owned(),
+    };
+    CheckResult::new("test/availability", title, total, violation)
+}

@@ -1,0 +1,124 @@
+//! The network: delays, drops and duplicates messages.
+//!
+//! Messages to and from clients arrive at once, because their delay would only hide anomalies.
+//! Those to and from services have latency. Faults affect only the messages between two nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fault_test::FaultKind;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+
+use crate::message::{Address, Envelope};
+use crate::options::LatencyDistribution;
+
+/// The probability that a message is affected during a loss or a duplication.
+const FAULT_PROBABILITY: f64 = 0.3;
+const MAX_EXTRA_DELAY_US: u64 = 200_000;
+/// The memory that a queued message takes apart from its body, in bytes.
+const OVERHEAD_BYTES: usize = 160;
+
+/// The fault of the network. The default is a healthy network.
+#[derive(Debug, Default)]
+pub(crate) struct NetworkFault {
+    /// The links that drop all messages, from one node to another.
+    pub(crate) blocked: BTreeSet<(usize, usize)>,
+    /// A delay, a loss or a duplication, and the nodes whose messages it affects.
+    pub(crate) impaired: Option<(FaultKind, Vec<usize>)>,
+}
+
+pub(crate) struct Network {
+    pub(crate) latency_ms: u64,
+    pub(crate) fault: NetworkFault,
+    /// The memory of the messages on their way, in bytes.
+    pub(crate) bytes: usize,
+    distribution: LatencyDistribution,
+    random: StdRng,
+    /// The messages by the time at which they are due, and then by the order of sending.
+    queue: BTreeMap<(u64, u64), Envelope>,
+    queued: u64,
+}
+
+impl Network {
+    pub(crate) fn new(latency_ms: u64, distribution: LatencyDistribution, random: StdRng) -> Self {
+        let (fault, queue) = (NetworkFault::default(), BTreeMap::new());
+        Self { latency_ms, fault, bytes: 0, distribution, random, queue, queued: 0 }
+    }
+
+    /// Sets when the message is due, and queues it. An error says what has dropped it.
+    pub(crate) fn send(&mut self, envelope: &mut Envelope) -> Result<(), &'static str> {
+        self.check_link(envelope)?;
+        let fault = self.impairment(envelope);
+        let is_hit = fault.is_some() && self.random.random_bool(FAULT_PROBABILITY);
+        if is_hit && fault == Some(FaultKind::Loss) {
+            return Err("the message loss");
+        }
+        envelope.due_us = envelope.sent_us + self.draw_latency(envelope);
+        if fault == Some(FaultKind::Delay) {
+            envelope.due_us += self.random.random_range(0..=MAX_EXTRA_DELAY_US);
+        }
+        self.enqueue(envelope.clone());
+        if is_hit && fault == Some(FaultKind::Duplication) {
+            let due_us = envelope.due_us + self.random.random_range(0..=MAX_EXTRA_DELAY_US);
+            self.enqueue(Envelope { due_us, ..envelope.clone() });
+        }
+        Ok(())
+    }
+
+    /// Fails if a partition blocks the message. A message must pass when it is sent and when it is
+    /// due.
+    pub(crate) fn check_link(&self, envelope: &Envelope) -> Result<(), &'static str> {
+        let is_blocked = link(envelope).is_some_and(|link| self.fault.blocked.contains(&link));
+        if is_blocked { Err("the partition") } else { Ok(()) }
+    }
+
+    /// Removes the next message that is due.
+    pub(crate) fn pop(&mut self, now_us: u64) -> Option<Envelope> {
+        let envelope = self.queue.first_entry().filter(|first| first.key().0 <= now_us)?.remove();
+        self.bytes -= envelope.body.len() + OVERHEAD_BYTES;
+        Some(envelope)
+    }
+
+    pub(crate) fn next_due_us(&self) -> Option<u64> {
+        self.queue.first_key_value().map(|((due_us, _), _)| *due_us)
+    }
+
+    /// Queues a message until it is due.
+    pub(crate) fn enqueue(&mut self, envelope: Envelope) {
+        self.bytes += envelope.body.len() + OVERHEAD_BYTES;
+        self.queued += 1;
+        self.queue.insert((envelope.due_us, self.queued), envelope);
+    }
+
+    fn impairment(&self, envelope: &Envelope) -> Option<FaultKind> {
+        let ((from, to), (kind, nodes)) = link(envelope).zip(self.fault.impaired.as_ref())?;
+        (nodes.contains(&from) || nodes.contains(&to)).then_some(*kind)
+    }
+
+    fn draw_latency(&mut self, envelope: &Envelope) -> u64 {
+        if involves_client(envelope) {
+            return 0;
+        }
+        let mean_us = self.latency_ms * 1_000;
+        match self.distribution {
+            LatencyDistribution::Constant => mean_us,
+            LatencyDistribution::Uniform => self.random.random_range(0..=2 * mean_us),
+            LatencyDistribution::Exponential => {
+                (-(1.0 - self.random.random::<f64>()).ln() * mean_us as f64) as u64
+            }
+        }
+    }
+}
+
+/// Whether a client is the real sender of the message, or its destination.
+pub(crate) fn involves_client(envelope: &Envelope) -> bool {
+    matches!((envelope.from, envelope.to), (Address::Client(_), _) | (_, Address::Client(_)))
+}
+
+/// The two nodes of a message between different nodes.
+fn link(envelope: &Envelope) -> Option<(usize, usize)> {
+    match (envelope.from, envelope.to) {
+        (Address::Node(from), Address::Node(to)) if from != to => Some((from, to)),
+        _ => None,
+    }
+}

@@ -1,0 +1,240 @@
+//! The options of a test. They have the names and the defaults of Maelstrom's.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Parser, ValueEnum, value_parser};
+
+const NODES_LIMIT: i64 = 1_000;
+const CLIENTS_LIMIT: usize = 10_000;
+
+// Not a doc comment, which clap would show as the help of the command.
+#[expect(missing_docs)]
+#[derive(Clone, Debug, Parser)]
+#[command(about = None, args_override_self = true)]
+pub struct Options {
+    /// What the clients request, and what is checked
+    #[arg(long, short, value_name = "NAME", default_value = "lin-kv")]
+    pub workload: WorkloadName,
+    /// The program of a node
+    #[arg(long, value_name = "FILE")]
+    pub bin: PathBuf,
+    /// The arguments of the program. Put them after `--` if one begins with `-`
+    pub arguments: Vec<OsString>,
+    /// The number of nodes, which are called n0, n1 and so on [default: 5]
+    #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u16).range(1..=NODES_LIMIT))]
+    pub node_count: Option<u16>,
+    /// The names of the nodes, unless --node-count is given
+    #[arg(long, short, alias = "node", value_name = "NAMES", value_delimiter = ',',
+        value_parser = node_name)]
+    pub nodes: Vec<String>,
+    /// How long the clients send requests
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds)]
+    pub time_limit: Duration,
+    /// The requests per second of all clients together
+    #[arg(long, value_name = "NUMBER", default_value = "5", value_parser = rate)]
+    pub rate: f64,
+    /// The number of clients. 2n means two for each node
+    #[arg(long, value_name = "NUMBER", default_value = "1n", value_parser = concurrency)]
+    pub concurrency: Concurrency,
+    /// The mean delay of a message, except to and from clients
+    #[arg(long, value_name = "MILLISECONDS", default_value_t = 0,
+        value_parser = value_parser!(u64).range(..=60_000))]
+    pub latency: u64,
+    /// The distribution of that delay
+    #[arg(long, value_name = "NAME", default_value = "constant")]
+    pub latency_dist: LatencyDistribution,
+    /// The faults to inject, one after the other
+    #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
+    pub nemesis: Vec<NemesisName>,
+    /// The mean duration of a fault, and of the time between two [default: 10, or less so that
+    /// all faults fit into the time limit]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    pub nemesis_interval: Option<Duration>,
+    /// The fraction of the requests that must succeed: total, or 0 to 1
+    #[arg(long, value_name = "FRACTION", value_parser = availability)]
+    pub availability: Option<f64>,
+    /// The neighbours that the broadcast workload suggests to the nodes
+    #[arg(long, value_name = "NAME", default_value = "grid")]
+    pub topology: Topology,
+    /// What transactions must guarantee
+    #[arg(
+        long,
+        value_name = "MODELS",
+        value_delimiter = ',',
+        default_value = "strict-serializable"
+    )]
+    pub consistency_models: Vec<ConsistencyModel>,
+    /// How many keys are in use at a time [default: depends on the workload]
+    #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u16).range(1..))]
+    pub key_count: Option<u16>,
+    /// The maximum number of reads and writes in a transaction
+    #[arg(long, value_name = "NUMBER", default_value_t = 4,
+        value_parser = value_parser!(u16).range(1..=1_000))]
+    pub max_txn_length: u16,
+    /// How many writes a key of kafka or a transaction gets before another key replaces it
+    #[arg(long, value_name = "NUMBER", default_value_t = 16,
+        value_parser = value_parser!(u32).range(1..))]
+    pub max_writes_per_key: u32,
+    /// How long the nodes may take to agree after the last fault is healed
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
+    pub convergence_timeout: Duration,
+    /// Repeat the faults and the random choices of the clients of an earlier run
+    #[arg(long, value_name = "NUMBER")]
+    pub seed: Option<u64>,
+    /// Print what the nodes write to standard error
+    #[arg(long)]
+    pub log_stderr: bool,
+    /// Print each message when it is sent
+    #[arg(long)]
+    pub log_net_send: bool,
+    /// Print each message when it is delivered
+    #[arg(long)]
+    pub log_net_recv: bool,
+}
+
+/// The name of a workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum WorkloadName {
+    /// A node returns what it receives
+    Echo,
+    /// The nodes generate ids that all differ
+    UniqueIds,
+    /// A value that one node receives reaches all nodes
+    Broadcast,
+    /// A replicated set that only grows
+    GSet,
+    /// A replicated counter that only grows
+    GCounter,
+    /// A replicated counter that also shrinks
+    PnCounter,
+    /// Logs with offsets, as in Kafka
+    Kafka,
+    /// Transactions that read and write registers
+    TxnRwRegister,
+    /// Transactions that read lists and append to them
+    TxnListAppend,
+    /// A linearizable key-value store
+    LinKv,
+}
+
+/// A fault that the user can choose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum NemesisName {
+    /// Splits the nodes into two groups. After the first time, also one-way or with a bridge
+    Partition,
+    /// Blocks the messages between two groups in one direction
+    OneWayPartition,
+    /// Splits the nodes into two groups, and one node that still reaches both
+    Bridge,
+    /// Delays each message of some nodes by up to 200 ms more, which reorders them
+    #[value(alias = "latency")]
+    Delay,
+    /// Drops 30 % of the messages of some nodes
+    Loss,
+    /// Delivers 30 % of the messages of some nodes twice
+    Duplication,
+    /// Pauses a minority of the nodes, at least one
+    #[value(alias = "freeze")]
+    Pause,
+    /// Kills a minority of the nodes, at least one, and restarts them
+    Kill,
+}
+
+/// The distribution of the delay of messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum LatencyDistribution {
+    /// Always the mean
+    Constant,
+    /// Between zero and twice the mean
+    Uniform,
+    /// Mostly short, sometimes very long
+    Exponential,
+}
+
+/// The neighbours of the nodes in the broadcast workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Topology {
+    /// A square, with up to four neighbours
+    Grid,
+    /// A line, with up to two neighbours
+    Line,
+    /// A tree with two children per node
+    #[value(alias = "tree")]
+    Tree2,
+    /// A tree with three children per node
+    Tree3,
+    /// A tree with four children per node
+    Tree4,
+    /// All other nodes
+    Total,
+}
+
+/// A consistency model of transactions, from the weakest to the strongest (Adya, "Weak
+/// Consistency", 1999).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum ConsistencyModel {
+    /// The writes of two transactions do not interleave
+    ReadUncommitted,
+    /// Also, a transaction reads only the final writes of committed transactions
+    ReadCommitted,
+    /// Also, the transactions appear to run one after the other
+    Serializable,
+    /// Also, in an order that respects real time
+    #[value(alias = "strong-serializable")]
+    StrictSerializable,
+}
+
+/// The number of clients.
+#[derive(Clone, Copy, Debug)]
+pub struct Concurrency {
+    count: usize,
+    is_per_node: bool,
+}
+
+impl Options {
+    /// The names of the nodes.
+    pub fn node_names(&self) -> Vec<String> {
+        if self.node_count.is_none() && !self.nodes.is_empty() {
+            let mut seen = BTreeSet::new();
+            return self.nodes.iter().filter(|name| seen.insert(*name)).cloned().collect();
+        }
+        (0..self.node_count.unwrap_or(5)).map(|index| format!("n{index}")).collect()
+    }
+
+    /// The number of clients. Client `i` sends to node `i` modulo the number of nodes.
+    pub fn client_count(&self) -> usize {
+        let Concurrency { count, is_per_node } = self.concurrency;
+        (count * if is_per_node { self.node_names().len() } else { 1 }).min(CLIENTS_LIMIT)
+    }
+}
+
+fn node_name(text: &str) -> Result<String, &'static str> {
+    let rest = text.strip_prefix('n').filter(|rest| (1..32).contains(&rest.len()));
+    let is_valid = rest.is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    is_valid.then(|| text.to_owned()).ok_or("use n and then letters or digits, such as n1")
+}
+
+fn seconds(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.parse().ok().filter(|seconds| (0.01..=86_400.0).contains(seconds));
+    seconds.map(Duration::from_secs_f64).ok_or("use 0.01 to 86400 seconds")
+}
+
+fn rate(text: &str) -> Result<f64, &'static str> {
+    let is_valid = |rate: &f64| *rate == 0.0 || (0.001..=1e6).contains(rate);
+    text.parse().ok().filter(is_valid).ok_or("use 0, or 0.001 to 1000000")
+}
+
+fn availability(text: &str) -> Result<f64, &'static str> {
+    let fraction = if text == "total" { Some(1.0) } else { text.parse().ok() };
+    fraction.filter(|fraction| (0.0..=1.0).contains(fraction)).ok_or("use total, or 0 to 1")
+}
+
+fn concurrency(text: &str) -> Result<Concurrency, &'static str> {
+    let count = text.strip_suffix('n').unwrap_or(text).parse().ok();
+    let count = count.filter(|count| (1..=CLIENTS_LIMIT).contains(count));
+    let count = count.ok_or("use 1 to 10000, or a multiple of the nodes such as 2n")?;
+    Ok(Concurrency { count, is_per_node: text.ends_with('n') })
+}

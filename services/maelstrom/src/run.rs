@@ -1,0 +1,322 @@
+//! Runs a [`Host`] with real processes on the real clock.
+
+use std::future::pending;
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{fs, mem};
+
+use anyhow::{Context as _, Result, bail};
+use chassis::platform::shim::{adopt_orphans, kill_descendants};
+use fault_test::{Message, NodeLog, TestRun, Verdict};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, interval, sleep};
+
+use crate::counterexample;
+use crate::host::{Effect, Host, Input};
+use crate::journal::{self, Journal};
+use crate::live::{Command, Live};
+use crate::log::Log;
+use crate::message::{Address, Envelope};
+use crate::mistake::Mistake;
+use crate::options::Options;
+use crate::process::{Output, Outputs, Process, SharedLog, lock};
+use crate::program::Program;
+
+/// The maximum size of the messages that wait for all nodes to read them.
+const BACKLOG_MIB: usize = 64;
+/// A paused node loses the messages beyond this backlog, as with a full socket buffer.
+const PAUSED_BACKLOG_BYTES: usize = 1 << 20;
+/// The nodes block when this many reads of their output wait for the host.
+const OUTPUTS_LIMIT: usize = 8;
+const STATUS_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the nodes may take to start before the user is told.
+const SLOW_START: Duration = Duration::from_secs(2);
+
+/// The progress of a running test.
+#[derive(Clone, Debug)]
+pub enum Progress {
+    /// The number of finished operations so far.
+    Operations(usize),
+    /// Something has happened, such as a fault.
+    Event(String),
+}
+
+/// Runs a test and checks it. It writes `messages.jsonl` and `NODE.log` into `directory`. When
+/// `interrupted` completes, the requests end early, and the test cannot pass.
+///
+/// When it returns or is dropped, it kills all children of this process.
+///
+/// # Errors
+///
+/// The program cannot be started, or the directory cannot be written.
+pub async fn run(
+    options: &Options,
+    seed: u64,
+    directory: &Path,
+    live: Option<(Live, mpsc::Receiver<Command>)>,
+    on_progress: impl Fn(Progress),
+    interrupted: impl Future<Output = ()>,
+) -> Result<TestRun> {
+    let program = Program::find(&options.bin, &options.arguments)?;
+    let host = Host::new(options, seed);
+    let cannot_write = || format!("cannot write to {}", directory.display());
+    fs::create_dir_all(directory).with_context(cannot_write)?;
+    let log = |node: &String| {
+        let path = directory.join(format!("{node}.log"));
+        Ok(Arc::new(Mutex::new(Log::create(&path, options.log_stderr.then(|| node.clone()))?)))
+    };
+    let logs = host.names.nodes.iter().map(log).collect::<io::Result<Vec<_>>>();
+    let (outputs, receiver) = mpsc::channel(OUTPUTS_LIMIT);
+    let (live, commands) = live.unzip();
+    adopt_orphans();
+    let mut driver = Driver {
+        options,
+        program,
+        nodes: host.names.nodes.iter().map(|_| Node::default()).collect(),
+        host,
+        logs: logs.with_context(cannot_write)?,
+        journal: Journal::create(&directory.join("messages.jsonl")).with_context(cannot_write)?,
+        started: Instant::now(),
+        owners: Vec::new(),
+        outputs,
+        live,
+        on_progress: &on_progress,
+        _descendants: Descendants,
+    };
+    driver.run(receiver, commands, interrupted).await?;
+    driver.finish(directory).with_context(cannot_write)
+}
+
+struct Driver<'a> {
+    options: &'a Options,
+    program: Program,
+    host: Host,
+    nodes: Vec<Node>,
+    logs: Vec<SharedLog>,
+    journal: Journal,
+    started: Instant,
+    /// The node of each process that was started.
+    owners: Vec<usize>,
+    outputs: mpsc::Sender<(usize, Output)>,
+    live: Option<Live>,
+    on_progress: &'a dyn Fn(Progress),
+    /// Dropped after `nodes`.
+    _descendants: Descendants,
+}
+
+#[derive(Default)]
+struct Node {
+    /// The current process, and its index in [`Driver::owners`].
+    process: Option<(usize, Process)>,
+    is_paused: bool,
+}
+
+/// Kills the processes that have left the group of their node when it is dropped.
+struct Descendants;
+
+impl Drop for Descendants {
+    fn drop(&mut self) {
+        kill_descendants();
+    }
+}
+
+impl Driver<'_> {
+    async fn run(
+        &mut self,
+        mut outputs: mpsc::Receiver<(usize, Output)>,
+        mut commands: Option<mpsc::Receiver<Command>>,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<()> {
+        let (mut interrupted, mut is_interrupted) = (std::pin::pin!(interrupted), false);
+        let (mut timer, mut statuses) = (std::pin::pin!(sleep(Duration::ZERO)), 0);
+        let mut status = interval(STATUS_INTERVAL);
+        self.step(Input::Start)?;
+        while !self.host.is_done() {
+            let deadline = self.host.next_deadline().map(|deadline| self.started + deadline);
+            if let Some(deadline) = deadline.filter(|deadline| *deadline != timer.deadline()) {
+                timer.as_mut().reset(deadline);
+            }
+            let command = async {
+                match &mut commands {
+                    Some(commands) => commands.recv().await,
+                    None => pending().await,
+                }
+            };
+            tokio::select! {
+                Some((process, output)) = outputs.recv() => self.on_output(process, output)?,
+                () = &mut timer, if deadline.is_some() => self.step(Input::Timeout)?,
+                Some(command) = command => self.step(Input::Command(command))?,
+                _ = status.tick() => {
+                    statuses += 1;
+                    self.show_status(STATUS_INTERVAL * statuses == SLOW_START)?;
+                }
+                () = &mut interrupted, if !is_interrupted => {
+                    is_interrupted = true;
+                    self.host.report_problem("the test was interrupted".to_owned());
+                    self.step(Input::Command(Command::Finish))?;
+                }
+            }
+        }
+        self.show_status(false)
+    }
+
+    fn on_output(&mut self, process: usize, output: Output) -> Result<()> {
+        let node = self.owners[process];
+        if self.nodes[node].process.as_ref().is_none_or(|(current, _)| *current != process) {
+            return Ok(());
+        }
+        match output {
+            Output::Lines(lines) => {
+                for line in lines.split_inclusive(|byte| *byte == b'\n') {
+                    self.step(Input::Line(node, line))?;
+                }
+            }
+            Output::Exited(exit) => self.step(Input::Exited(node, exit))?,
+            Output::Mistake(mistake) => self.host.fail(node, mistake),
+            Output::LogFailed(error) => {
+                bail!("cannot write the log of {}: {error}", self.host.names.nodes[node])
+            }
+        }
+        if BACKLOG_MIB << 20 < self.backlog() {
+            let slowest = (0..self.nodes.len()).max_by_key(|node| self.nodes[*node].backlog());
+            let slowest = slowest.unwrap_or(node);
+            let mebibytes = self.nodes[slowest].backlog() >> 20;
+            self.host.fail(slowest, Mistake::NotReading { mebibytes });
+        }
+        Ok(())
+    }
+
+    fn backlog(&self) -> usize {
+        self.nodes.iter().map(Node::backlog).sum()
+    }
+
+    fn step(&mut self, input: Input<'_>) -> Result<()> {
+        let now = self.started.elapsed();
+        self.host.step(now, input);
+        let mut effects = mem::take(&mut self.host.effects);
+        effects.drain(..).try_for_each(|effect| self.perform(now.as_micros() as u64, effect))?;
+        self.host.effects = effects;
+        Ok(())
+    }
+
+    fn perform(&mut self, now_us: u64, effect: Effect) -> Result<()> {
+        match effect {
+            Effect::Start(node) => {
+                let spawned = self.program.spawn(&self.host.names.nodes[node])?;
+                let outputs = Outputs(self.owners.len(), self.outputs.clone());
+                let process = Process::new(spawned, self.logs[node].clone(), self.started, outputs);
+                self.nodes[node].process = Some((self.owners.len(), process));
+                self.owners.push(node);
+            }
+            Effect::Kill(node) => {
+                self.nodes[node].process.iter_mut().for_each(|(_, it)| it.group = None);
+            }
+            Effect::SetPaused(node, is_paused) => {
+                self.nodes[node].is_paused = is_paused;
+                let group = self.nodes[node].process().and_then(|it| it.group.as_ref());
+                if let Some(Err(error)) = group.map(|group| group.set_paused(is_paused)) {
+                    self.host.report_problem(format!("a pause had no effect: {error}"));
+                }
+            }
+            Effect::CloseInput(node) => {
+                self.nodes[node].process().iter().for_each(|it| it.close_input())
+            }
+            Effect::Sent(envelope) => {
+                self.print(self.options.log_net_send, "sent", &envelope)?;
+                self.show(&envelope, envelope.due_us, None);
+            }
+            Effect::Delivered(envelope) => self.deliver(now_us, envelope)?,
+            Effect::Dropped(envelope, cause) => {
+                self.show(&envelope, now_us, Some(cause));
+                self.record(now_us, &envelope, Some(cause))?;
+            }
+            Effect::Progress(text) => (self.on_progress)(Progress::Event(text)),
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, now_us: u64, envelope: Envelope) -> Result<()> {
+        if let Address::Node(node) = envelope.to {
+            let node = &self.nodes[node];
+            if node.is_paused && PAUSED_BACKLOG_BYTES < node.backlog() {
+                let cause = "the full input of its paused destination";
+                return self.perform(now_us, Effect::Dropped(envelope, cause));
+            }
+            node.process().iter().for_each(|it| it.write(&self.host.names.line(&envelope)));
+        }
+        self.print(self.options.log_net_recv, "delivered", &envelope)?;
+        self.record(now_us, &envelope, None)
+    }
+
+    fn record(&mut self, now_us: u64, envelope: &Envelope, cause: Option<&str>) -> Result<()> {
+        let added = self.journal.add(&self.host.names, envelope, now_us, cause);
+        added.context("cannot write messages.jsonl")
+    }
+
+    fn print(&self, is_wanted: bool, verb: &str, envelope: &Envelope) -> io::Result<()> {
+        match is_wanted {
+            true => write!(io::stderr(), "{verb} {}", self.host.names.line(envelope)),
+            false => Ok(()),
+        }
+    }
+
+    fn show(&self, envelope: &Envelope, ended_us: u64, dropped_by: Option<&str>) {
+        let Some(live) = &self.live else { return };
+        let (from, to) = (self.host.names.of(envelope.from), self.host.names.of(envelope.to));
+        let message = journal::describe(from, to, &envelope.body, dropped_by);
+        live.add_message(Message { sent_us: envelope.sent_us, ended_us, ..message });
+    }
+
+    fn show_status(&mut self, is_slow: bool) -> Result<()> {
+        self.step(Input::Timeout)?;
+        let view = self.host.view();
+        (self.on_progress)(Progress::Operations(view.outcomes.iter().sum()));
+        if is_slow && view.phase == "starting" {
+            let silent = view.nodes.iter().filter(|(_, status)| *status != "up");
+            let silent: Vec<_> = silent.map(|(name, _)| name.as_str()).collect();
+            let text = format!("waiting up to 10 s for a response from {}", silent.join(", "));
+            (self.on_progress)(Progress::Event(text));
+        }
+        self.logs.iter().try_for_each(|log| lock(log).flush()).context("cannot write a log")?;
+        if let Some(live) = &self.live {
+            let mut state = live.state();
+            state.logs = self.logs.iter().map(|log| lock(log).tail()).collect();
+            state.view = view;
+        }
+        Ok(())
+    }
+
+    /// Kills the nodes, checks the history, and explains a violation.
+    fn finish(self, directory: &Path) -> io::Result<TestRun> {
+        let Self { host, nodes, logs, mut journal, .. } = self;
+        drop(nodes);
+        journal.flush()?;
+        let names = host.names.nodes.clone();
+        let (mut test_run, lost) = host.finish();
+        if test_run.verdict() == Verdict::Failed {
+            counterexample::explain(&mut test_run, lost.as_ref(), &journal)?;
+        }
+        let has_steps = !test_run.counterexample.is_empty();
+        let until_us = test_run.messages.iter().map(|it| it.ended_us).max().filter(|_| has_steps);
+        let directory = directory.file_name().unwrap_or_default().display();
+        for (node, log) in names.into_iter().zip(logs) {
+            let log = lock(&log);
+            let lines = until_us.map_or_else(|| Ok(log.tail()), |until_us| log.around(until_us))?;
+            test_run.logs.push(NodeLog { file: format!("{directory}/{node}.log"), node, lines });
+        }
+        Ok(test_run)
+    }
+}
+
+impl Node {
+    fn process(&self) -> Option<&Process> {
+        self.process.as_ref().map(|(_, process)| process)
+    }
+
+    /// The number of bytes that the node has not read yet.
+    fn backlog(&self) -> usize {
+        self.process().map_or(0, Process::backlog)
+    }
+}

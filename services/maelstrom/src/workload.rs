@@ -1,0 +1,130 @@
+//! The workloads: what the clients request, which responses are well-formed, and what is checked.
+//!
+//! A workload is a value without I/O. In the history, the input of an operation is the fields of
+//! its request, plus `"node"` with the name of its node. A final read also has `"final": true`.
+
+mod counter;
+mod echo;
+mod kafka;
+mod lin_kv;
+mod operations;
+mod set;
+mod transactions;
+mod unique_ids;
+
+use std::time::Duration;
+
+use fault_test::{CheckResult, Figure, History};
+use rand::rngs::StdRng;
+use serde_json::Value;
+
+use crate::options::{Options, WorkloadName};
+
+/// A request of a client.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Request {
+    /// Its `type`, such as `read`.
+    pub name: &'static str,
+    /// The rest of its body without `msg_id`, as an object.
+    pub fields: Value,
+}
+
+/// The part of a response that is missing or has the wrong shape.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Malformed {
+    /// The name of the field, such as `messages`.
+    pub field: &'static str,
+    /// What it must be, such as `a list of the values that the node has received`.
+    pub expected: &'static str,
+}
+
+/// What the checkers of a workload have found.
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// One result for each guarantee.
+    pub results: Vec<CheckResult>,
+    /// The measurements of this workload.
+    pub figures: Vec<Figure>,
+    /// The value that a violation is about, so that its messages can be followed.
+    pub lost: Option<LostValue>,
+}
+
+/// A value that was acknowledged and that a node never returned.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LostValue {
+    /// The value.
+    pub value: u64,
+    /// The index of the operation that added it.
+    pub operation: usize,
+    /// The node that lacks it.
+    pub node: String,
+}
+
+/// The clients and checkers of one test.
+///
+/// Clients are numbered from 0, and each has one request at a time. After the time limit all faults
+/// are healed, and one more client for each node sends [`Self::final_request`] again and again,
+/// until [`Self::has_converged`] or a timeout. The numbers of these clients follow the others.
+pub trait Workload {
+    /// The request that each node gets after `init`. It is not part of the history.
+    fn setup(&self) -> Option<Request> {
+        None
+    }
+
+    /// How long a client waits for a response.
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(5)
+    }
+
+    /// Draws the next request of a client.
+    fn request(&mut self, client: usize, random: &mut StdRng) -> Request;
+
+    /// Returns what the history records of a successful response with this body.
+    ///
+    /// # Errors
+    ///
+    /// The body lacks a field, or one has the wrong shape.
+    fn response(
+        &mut self,
+        client: usize,
+        request: &Request,
+        body: Value,
+    ) -> Result<Value, Malformed>;
+
+    /// Returns what the history records if an error with this code is a successful response, as
+    /// when a read finds no key.
+    fn response_from_error(&mut self, _request: &Request, _code: i64) -> Option<Value> {
+        None
+    }
+
+    /// The next final read of a client, or `None` if it has nothing more to read.
+    fn final_request(&mut self, _client: usize) -> Option<Request> {
+        None
+    }
+
+    /// The longest time between two rounds of final reads.
+    fn final_interval(&self) -> Duration {
+        Duration::from_millis(100)
+    }
+
+    /// Whether more final reads are needless. It is called after each round of them.
+    fn has_converged(&self, _history: &History) -> bool {
+        true
+    }
+
+    /// Checks the history.
+    fn check(&self, history: &History) -> Findings;
+}
+
+/// Creates the workload that the options name.
+pub fn new(options: &Options) -> Box<dyn Workload> {
+    match options.workload {
+        WorkloadName::Echo => echo::new(),
+        WorkloadName::UniqueIds => unique_ids::new(),
+        WorkloadName::Broadcast | WorkloadName::GSet => set::new(options),
+        WorkloadName::GCounter | WorkloadName::PnCounter => counter::new(options),
+        WorkloadName::Kafka => kafka::new(options),
+        WorkloadName::TxnRwRegister | WorkloadName::TxnListAppend => transactions::new(options),
+        WorkloadName::LinKv => lin_kv::new(options),
+    }
+}

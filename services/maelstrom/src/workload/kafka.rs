@@ -1,0 +1,224 @@
+//! The `kafka` workload: clients append messages to logs, poll them, and commit their progress.
+//!
+//! Each message is a number that is sent once. Offsets may be sparse and may start anywhere.
+
+mod check;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use fault_test::History;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use serde_json::{Map, Value, json};
+
+use super::transactions::Keys;
+use super::{Findings, Malformed, Request, Workload};
+use crate::Options;
+
+const DEFAULT_KEY_COUNT: u16 = 4;
+/// The maximum number of keys in a request.
+const BATCH_LIMIT: usize = 8;
+/// The same for a final poll. A long run leaves hundreds of keys to read.
+const FINAL_BATCH_LIMIT: usize = 32;
+
+const OFFSET: Malformed = Malformed { field: "offset", expected: "an integer" };
+const MESSAGES: Malformed = Malformed {
+    field: "msgs",
+    expected: r#"an object with [offset, message] pairs of integers, such as {"0": [[0, 7]]}"#,
+};
+const OFFSETS: Malformed = Malformed {
+    field: "offsets",
+    expected: r#"an object with an integer for each key, such as {"0": 2}"#,
+};
+
+/// An offset for each key.
+type Offsets = BTreeMap<String, i64>;
+
+struct Kafka {
+    keys: Keys,
+    node_count: usize,
+    last_message: u64,
+    consumers: BTreeMap<usize, Consumer>,
+    /// The lowest and the highest acknowledged offset of each key.
+    acknowledged: BTreeMap<String, (i64, i64)>,
+    final_readers: BTreeMap<usize, FinalReader>,
+}
+
+#[derive(Default)]
+struct Consumer {
+    requests: u64,
+    /// Where the next poll begins.
+    positions: Offsets,
+    /// The last offsets of the previous poll, until they are committed.
+    uncommitted: Offsets,
+}
+
+/// Reads every log from its start to its last acknowledged message.
+struct FinalReader {
+    /// Where the next poll begins, for the keys that are not finished.
+    positions: Offsets,
+    /// The last key of the previous poll. Keys take turns, so that a stuck one blocks no other.
+    cursor: String,
+}
+
+pub(super) fn new(options: &Options) -> Box<dyn Workload> {
+    Box::new(Kafka {
+        keys: Keys::new(options, DEFAULT_KEY_COUNT),
+        node_count: options.node_names().len(),
+        last_message: 0,
+        consumers: BTreeMap::new(),
+        acknowledged: BTreeMap::new(),
+        final_readers: BTreeMap::new(),
+    })
+}
+
+impl Workload for Kafka {
+    fn request(&mut self, client: usize, random: &mut StdRng) -> Request {
+        let consumer = self.consumers.entry(client).or_default();
+        if !consumer.uncommitted.is_empty() {
+            let offsets = std::mem::take(&mut consumer.uncommitted);
+            return Request { name: "commit_offsets", fields: json!({ "offsets": offsets }) };
+        }
+        consumer.requests += 1;
+        // A client begins with one request of each kind, so that a short run has them all.
+        let is_send = consumer.requests == 1 || (consumer.requests > 3 && random.random_bool(0.5));
+        if is_send {
+            self.last_message += 1;
+            let key = self.keys.write(random).0.to_string();
+            return Request { name: "send", fields: json!({"key": key, "msg": self.last_message}) };
+        }
+        let keys: Vec<_> = self.keys.read(BATCH_LIMIT, random).map(|key| key.to_string()).collect();
+        if consumer.requests == 3 || (consumer.requests > 3 && random.random_bool(0.15)) {
+            return Request { name: "list_committed_offsets", fields: json!({ "keys": keys }) };
+        }
+        let position = |key| (key, consumer.positions.get(key).copied().unwrap_or(0));
+        let offsets: BTreeMap<&String, _> = keys.iter().map(position).collect();
+        Request { name: "poll", fields: json!({ "offsets": offsets }) }
+    }
+
+    fn response(
+        &mut self,
+        client: usize,
+        request: &Request,
+        body: Value,
+    ) -> Result<Value, Malformed> {
+        match request.name {
+            "send" => self.record_send(request, &body),
+            "poll" => self.record_poll(client, request, &body),
+            "list_committed_offsets" => self.restart(client, request, &body),
+            _ => Ok("ok".into()),
+        }
+    }
+
+    fn final_request(&mut self, client: usize) -> Option<Request> {
+        let FinalReader { positions, cursor } =
+            self.final_readers.entry(client).or_insert_with(|| {
+                let starts = self.acknowledged.iter();
+                let starts = starts.map(|(key, &(lowest, _))| (key.clone(), lowest.min(0)));
+                FinalReader { positions: starts.collect(), cursor: String::new() }
+            });
+        let after = positions.range(cursor.clone()..).filter(|(key, _)| *key != cursor);
+        let batch: Vec<_> = after.chain(positions.iter()).take(FINAL_BATCH_LIMIT).collect();
+        cursor.clone_from(batch.last()?.0);
+        let offsets = BTreeMap::from_iter(batch);
+        Some(Request { name: "poll", fields: json!({ "offsets": offsets }) })
+    }
+
+    /// A node may return only one message for each poll.
+    fn final_interval(&self) -> Duration {
+        Duration::from_millis(1)
+    }
+
+    fn has_converged(&self, _history: &History) -> bool {
+        let finished = self.final_readers.values().filter(|reader| reader.positions.is_empty());
+        self.acknowledged.is_empty() || finished.count() >= self.node_count
+    }
+
+    fn check(&self, history: &History) -> Findings {
+        Findings { results: check::check(history), ..Findings::default() }
+    }
+}
+
+impl Kafka {
+    fn record_send(&mut self, request: &Request, body: &Value) -> Result<Value, Malformed> {
+        let offset = body["offset"].as_i64().ok_or(OFFSET)?;
+        let key = request.fields["key"].as_str().unwrap_or_default().to_owned();
+        let (lowest, highest) = self.acknowledged.entry(key).or_insert((offset, offset));
+        (*lowest, *highest) = (offset.min(*lowest), offset.max(*highest));
+        Ok(offset.into())
+    }
+
+    fn record_poll(
+        &mut self,
+        client: usize,
+        request: &Request,
+        body: &Value,
+    ) -> Result<Value, Malformed> {
+        let logs = body.get("msgs").filter(|it| it.is_object() || it.is_null()).ok_or(MESSAGES)?;
+        let mut recorded = Map::new();
+        for (key, _) in entries(&request.fields["offsets"]) {
+            let pairs = pairs(&logs[key]).ok_or(MESSAGES)?;
+            if let Some(last) = pairs.iter().map(|(offset, _)| *offset).max() {
+                self.advance(client, key, last);
+                recorded.insert(key.to_owned(), json!(pairs));
+            }
+        }
+        Ok(recorded.into())
+    }
+
+    /// Moves a client past the last offset that it has polled.
+    fn advance(&mut self, client: usize, key: &str, last: i64) {
+        let next = last.saturating_add(1);
+        let Some(reader) = self.final_readers.get_mut(&client) else {
+            let consumer = self.consumers.entry(client).or_default();
+            consumer.positions.insert(key.to_owned(), next);
+            consumer.uncommitted.insert(key.to_owned(), last);
+            return;
+        };
+        if self.acknowledged.get(key).is_some_and(|(_, highest)| last < *highest) {
+            reader.positions.insert(key.to_owned(), next);
+        } else {
+            reader.positions.remove(key);
+        }
+    }
+
+    /// Moves a client to the committed offsets, as if it had crashed.
+    fn restart(
+        &mut self,
+        client: usize,
+        request: &Request,
+        body: &Value,
+    ) -> Result<Value, Malformed> {
+        let listed = body.get("offsets").filter(|it| it.is_object() || it.is_null());
+        let listed = listed.ok_or(OFFSETS)?;
+        let keys = request.fields["keys"].as_array().into_iter().flatten();
+        let mut offsets = Offsets::new();
+        for key in keys.filter_map(Value::as_str).filter(|key| !listed[key].is_null()) {
+            offsets.insert(key.to_owned(), listed[key].as_i64().ok_or(OFFSETS)?);
+        }
+        // Some nodes list -1 for a key without a commit.
+        let positions = offsets.iter().map(|(key, offset)| (key.clone(), *offset.max(&0)));
+        self.consumers.entry(client).or_default().positions = positions.collect();
+        Ok(json!(offsets))
+    }
+}
+
+/// The fields of an object.
+fn entries(object: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    object.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
+}
+
+/// Parses a list of offsets and messages. Go writes an empty list as null.
+fn pairs(list: &Value) -> Option<Vec<(i64, i64)>> {
+    if list.is_null() {
+        return Some(Vec::new());
+    }
+    let parse = |pair: &Value| {
+        let [offset, message] = pair.as_array()?.as_slice() else { return None };
+        Some((offset.as_i64()?, message.as_i64()?))
+    };
+    list.as_array()?.iter().map(parse).collect()
+}

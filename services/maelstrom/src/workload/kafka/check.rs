@@ -1,0 +1,303 @@
+//! Checks the logs against everything that the responses reveal about them.
+//!
+//! A poll may be stale or short for any length of time. So a message counts as lost only if a poll
+//! has passed over its offset.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use fault_test::{CheckResult, History, Outcome, Violation};
+use serde_json::Value;
+
+use super::{entries, pairs};
+
+/// The messages that one poll returned for one key.
+struct Poll<'a> {
+    operation: usize,
+    key: &'a str,
+    from: i64,
+    /// Offsets and messages.
+    pairs: Vec<(i64, i64)>,
+}
+
+/// A response says that a message is at an offset.
+#[derive(Clone, Copy)]
+struct Record<'a> {
+    operation: usize,
+    key: &'a str,
+    offset: i64,
+    message: i64,
+}
+
+struct Logs<'a> {
+    history: &'a History,
+    /// The operation that sent each message, by key and message.
+    sends: BTreeMap<(&'a str, i64), usize>,
+    acknowledged: Vec<Record<'a>>,
+    polls: Vec<Poll<'a>>,
+    /// The first record of each offset of each key.
+    offsets: BTreeMap<&'a str, BTreeMap<i64, Record<'a>>>,
+}
+
+pub(super) fn check(history: &History) -> Vec<CheckResult> {
+    let logs = Logs::new(history);
+    let polled = logs.polls.iter().map(|poll| poll.pairs.len()).sum();
+    let records = polled + logs.acknowledged.len();
+    vec![
+        CheckResult::new(
+            "kafka/unique-offsets",
+            "An offset of a log holds only one message",
+            records,
+            logs.reused_offset(),
+        ),
+        CheckResult::new(
+            "kafka/no-duplicates",
+            "A message has only one offset",
+            records,
+            logs.duplicate(),
+        ),
+        CheckResult::new(
+            "kafka/only-sent",
+            "A poll returns only messages that were sent to that log",
+            polled,
+            logs.polled().find_map(|record| logs.unsent(record)),
+        ),
+        CheckResult::new(
+            "kafka/poll-order",
+            "A poll returns ascending offsets, none below the requested one",
+            polled,
+            logs.polls.iter().find_map(|poll| logs.disorder(poll)),
+        ),
+        CheckResult::new(
+            "kafka/no-skips",
+            "A poll skips no message",
+            polled,
+            logs.polls.iter().find_map(|poll| Some(logs.skip(poll, logs.skipped(poll)?))),
+        ),
+        logs.check_losses(),
+        logs.check_commits(),
+    ]
+}
+
+impl<'a> Logs<'a> {
+    fn new(history: &'a History) -> Self {
+        let (mut sends, mut acknowledged, mut polls) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for (operation, send) in history.of("send") {
+            let (Some(key), Some(message)) =
+                (send.input["key"].as_str(), send.input["msg"].as_i64())
+            else {
+                continue;
+            };
+            sends.insert((key, message), operation);
+            let offset = send.response().and_then(Value::as_i64);
+            acknowledged.extend(offset.map(|offset| Record { operation, key, offset, message }));
+        }
+        for (operation, poll, response) in history.succeeded("poll") {
+            for (key, messages) in entries(response) {
+                let from = poll.input["offsets"][key].as_i64().unwrap_or(0);
+                let pairs = pairs(messages).unwrap_or_default();
+                polls.push(Poll { operation, key, from, pairs });
+            }
+        }
+        let mut logs = Self { history, sends, acknowledged, polls, offsets: BTreeMap::new() };
+        let mut offsets = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for record in logs.records() {
+            offsets.entry(record.key).or_default().entry(record.offset).or_insert(record);
+        }
+        logs.offsets = offsets;
+        logs
+    }
+
+    fn polled(&self) -> impl Iterator<Item = Record<'a>> {
+        self.polls.iter().flat_map(|&Poll { operation, key, ref pairs, .. }| {
+            pairs.iter().map(move |&(offset, message)| Record { operation, key, offset, message })
+        })
+    }
+
+    fn records(&self) -> impl Iterator<Item = Record<'a>> {
+        self.acknowledged.iter().copied().chain(self.polled())
+    }
+
+    /// Names an operation, such as "the poll at n1 (2.500 s)".
+    fn name(&self, operation: usize) -> String {
+        let operation = &self.history.operations[operation];
+        let node = operation.input["node"].as_str().unwrap_or("a node");
+        format!("the {} at {node} ({:.3} s)", operation.name, operation.began_us as f64 / 1e6)
+    }
+
+    fn reused_offset(&self) -> Option<Violation> {
+        self.records().find_map(|Record { operation, key, offset, message }| {
+            let first = self.offsets[key][&offset];
+            (first.message != message).then(|| Violation {
+                reason: format!(
+                    "Offset {offset} of log \"{key}\" holds message {} according to {}, but \
+                     message {message} according to {}. Each offset must be assigned only once: \
+                     by a single node, or with a compare-and-set.",
+                    first.message,
+                    self.name(first.operation),
+                    self.name(operation),
+                ),
+                operations: vec![first.operation, operation],
+            })
+        })
+    }
+
+    fn duplicate(&self) -> Option<Violation> {
+        let mut messages = BTreeMap::new();
+        self.records().find_map(|record| {
+            let Record { operation, key, offset, message } = record;
+            let first = *messages.entry((key, message)).or_insert(record);
+            (first.offset != offset).then(|| Violation {
+                reason: format!(
+                    "Message {message} of log \"{key}\" is at offset {} according to {}, but at \
+                     offset {offset} according to {}. Clients send each message only once, so a \
+                     retry has appended it again, or the two count offsets differently.",
+                    first.offset,
+                    self.name(first.operation),
+                    self.name(operation),
+                ),
+                operations: vec![first.operation, operation],
+            })
+        })
+    }
+
+    fn unsent(&self, Record { operation, key, offset, message }: Record) -> Option<Violation> {
+        let operations = &self.history.operations;
+        let send = self.sends.get(&(key, message)).copied();
+        let send = send.filter(|&send| operations[send].began_us <= operations[operation].ended_us);
+        let problem = match send {
+            None => "no client had sent it to that log".to_owned(),
+            Some(send) if matches!(operations[send].outcome, Outcome::Failed(_)) => {
+                format!("{} got an error which promises that it had no effect", self.name(send))
+            }
+            Some(_) => return None,
+        };
+        let reason = format!(
+            "Message {message} is at offset {offset} of log \"{key}\" according to {}, but \
+             {problem}.",
+            self.name(operation),
+        );
+        Some(Violation { reason, operations: send.into_iter().chain([operation]).collect() })
+    }
+
+    fn disorder(&self, &Poll { operation, key, from, ref pairs }: &Poll) -> Option<Violation> {
+        let (first, _) = *pairs.first()?;
+        let problem = if first < from {
+            format!("offset {first}, although the client asked to begin at offset {from}")
+        } else {
+            let pair = pairs.windows(2).find(|pair| pair[1].0 <= pair[0].0)?;
+            format!("offset {} after offset {}", pair[1].0, pair[0].0)
+        };
+        let reason = format!(
+            "For log \"{key}\", {} returned {problem}. The client would process messages twice \
+             or in the wrong order.",
+            self.name(operation),
+        );
+        Some(Violation { reason, operations: vec![operation] })
+    }
+
+    /// The first known message that a poll has passed over.
+    fn skipped(&self, poll: &Poll) -> Option<Record<'a>> {
+        let returned: BTreeSet<_> = poll.pairs.iter().map(|(offset, _)| *offset).collect();
+        let last = *returned.last()?;
+        let known = self.offsets.get(poll.key)?.range(poll.from..).map(|(_, record)| *record);
+        known.take_while(|it| it.offset < last).find(|it| !returned.contains(&it.offset))
+    }
+
+    fn skip(&self, poll: &Poll, Record { operation, key, offset, message }: Record) -> Violation {
+        let reason = format!(
+            "Message {message} is at offset {offset} of log \"{key}\" according to {}. But {}, \
+             which began at offset {}, returned later offsets without it, so its client will \
+             never see it. A poll must stop before an offset whose message may still arrive.",
+            self.name(operation),
+            self.name(poll.operation),
+            poll.from,
+        );
+        Violation { reason, operations: vec![operation, poll.operation] }
+    }
+
+    fn check_losses(&self) -> CheckResult {
+        let is_final = |index: usize| self.history.operations[index].input["final"] == true;
+        let finals = self.polled().filter(|record| is_final(record.operation));
+        let found: BTreeSet<_> = finals.map(|record| (record.key, record.message)).collect();
+        let is_missing = |record: &Record| {
+            self.history.operations[record.operation].name == "send"
+                && !found.contains(&(record.key, record.message))
+        };
+        let mut finals = self.polls.iter().filter(|poll| is_final(poll.operation));
+        let violation = finals.find_map(|poll| {
+            let Record { operation, key, offset, message } =
+                self.skipped(poll).filter(is_missing)?;
+            let reason = format!(
+                "Message {message} is lost: {} was acknowledged with offset {offset} of log \
+                 \"{key}\", but no node returned it at the end, and {} returned later offsets. \
+                 Store a message before you acknowledge it.",
+                self.name(operation),
+                self.name(poll.operation),
+            );
+            Some(Violation { reason, operations: vec![operation, poll.operation] })
+        });
+        let title = "No acknowledged message is lost";
+        let result = CheckResult::new("kafka/no-loss", title, self.acknowledged.len(), violation);
+        let missing: Vec<_> = self.acknowledged.iter().copied().filter(is_missing).collect();
+        let Some(&Record { operation, key, offset, .. }) = missing.first() else { return result };
+        result.inconclusive(format!(
+            "no final poll returned {} of the acknowledged messages, such as offset {offset} of \
+             log \"{key}\" from {}. They are lost, or need a longer --convergence-timeout",
+            missing.len(),
+            self.name(operation),
+        ))
+    }
+
+    fn check_commits(&self) -> CheckResult {
+        // For each key, the commits that raised its offset: start time, offset and operation. A
+        // commit that failed counts too, because it may have reached some of its keys.
+        let mut commits = BTreeMap::<&str, Vec<(u64, i64, usize)>>::new();
+        for (index, commit) in self.history.of("commit_offsets") {
+            for (key, offset) in entries(&commit.input["offsets"]) {
+                let commits = commits.entry(key).or_default();
+                let offset = offset.as_i64().filter(|it| commits.last().is_none_or(|c| c.1 < *it));
+                commits.extend(offset.map(|offset| (commit.began_us, offset, index)));
+            }
+        }
+        let lists = || self.history.succeeded("list_committed_offsets");
+        let violation = lists().find_map(|(index, list, response)| {
+            entries(response).find_map(|(key, listed)| {
+                let commits = commits.get(key).map_or(&[][..], Vec::as_slice);
+                let count = commits.partition_point(|(began_us, ..)| *began_us <= list.ended_us);
+                let commit = commits[..count].last().map(|&(_, offset, index)| (offset, index));
+                self.excess(index, key, listed.as_i64()?, commit)
+            })
+        });
+        let title = "A listed offset is never ahead of what the clients have committed";
+        CheckResult::new("kafka/committed-offsets", title, lists().count(), violation)
+    }
+
+    /// Checks a listed offset against the highest commit so far, given as offset and operation.
+    /// A node may also list the next offset to process.
+    fn excess(
+        &self,
+        list: usize,
+        key: &str,
+        listed: i64,
+        commit: Option<(i64, usize)>,
+    ) -> Option<Violation> {
+        let unprocessed = commit.map_or(Unbounded, |(offset, _)| Excluded(offset));
+        let next = self.offsets.get(key)?.range((unprocessed, Unbounded)).next();
+        let next = next.map(|(offset, _)| *offset);
+        let limit = next.or(commit.map(|(offset, _)| offset.saturating_add(1)))?;
+        if listed <= limit.max(0) {
+            return None;
+        }
+        let committed = commit.map_or("no client had committed one".to_owned(), |(offset, it)| {
+            format!("the highest one was {offset}, from {}", self.name(it))
+        });
+        let reason = format!(
+            "The committed offset of log \"{key}\" is {listed} according to {}, but {committed}. \
+             A client that restarts there misses messages.",
+            self.name(list),
+        );
+        let operations = commit.map(|(_, it)| it).into_iter().chain([list]).collect();
+        Some(Violation { reason, operations })
+    }
+}

@@ -1,0 +1,248 @@
+//! The lin-kv workload: clients read, write and compare-and-set keys, which must be linearizable.
+//!
+//! Linearizability is local (Herlihy and Wing, 1990), so each key is checked on its own. No value
+//! is written twice to a key, so that a stale read cannot pass as the result of a later write.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use fault_test::{CheckResult, History, Operation, Outcome, Violation};
+use linearizability::register::{self, Input};
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use serde_json::{Value, json};
+
+use super::operations::{node, quote, seconds};
+use super::{Findings, Malformed, Request, Workload};
+use crate::options::Options;
+
+/// The search for an order is exponential in the number of concurrent operations on a key.
+const CLIENTS_PER_KEY: usize = 10;
+const REQUESTS_PER_KEY: u64 = 64;
+/// The check ends when the search has given up on this many keys.
+const INCONCLUSIVE_KEYS_LIMIT: usize = 3;
+const KEY_DOES_NOT_EXIST: i64 = 20;
+
+struct LinKv {
+    timeout: Duration,
+    /// The keys in use. All clients share them.
+    keys: Vec<Key>,
+    next_key: u64,
+}
+
+#[derive(Default)]
+struct Key {
+    name: u64,
+    requests: u64,
+    /// The newest value in a request. Values begin at 1.
+    last_sent: u64,
+    /// The value according to the newest response.
+    last_seen: u64,
+}
+
+pub(super) fn new(options: &Options) -> Box<dyn Workload> {
+    let default = options.client_count().div_ceil(CLIENTS_PER_KEY) as u64;
+    let count = options.key_count.map_or(default, u64::from);
+    Box::new(LinKv {
+        timeout: Duration::from_millis((10 * options.latency).max(1_000)),
+        keys: (0..count).map(|name| Key { name, ..Key::default() }).collect(),
+        next_key: count,
+    })
+}
+
+impl Workload for LinKv {
+    fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    fn request(&mut self, _client: usize, random: &mut StdRng) -> Request {
+        let index = random.random_range(0..self.keys.len());
+        let key = &mut self.keys[index];
+        if key.requests == REQUESTS_PER_KEY {
+            *key = Key { name: self.next_key, ..Key::default() };
+            self.next_key += 1;
+        }
+        key.requests += 1;
+        if random.random() {
+            return Request { name: "read", fields: json!({"key": key.name}) };
+        }
+        key.last_sent += 1;
+        let (name, new) = (key.name, key.last_sent);
+        if random.random() {
+            return Request { name: "write", fields: json!({"key": name, "value": new}) };
+        }
+        // Most should succeed. The others show whether a node compares at all.
+        let is_current = random.random_ratio(3, 4);
+        let from = if is_current { key.last_seen } else { random.random_range(0..new) };
+        Request { name: "cas", fields: json!({"key": name, "from": from, "to": new}) }
+    }
+
+    fn response(&mut self, _: usize, request: &Request, body: Value) -> Result<Value, Malformed> {
+        let fields = &request.fields;
+        let malformed = Malformed { field: "value", expected: "the value of the key" };
+        let value = match request.name {
+            "read" => body.get("value").ok_or(malformed)?,
+            "write" => &fields["value"],
+            _ => &fields["to"],
+        };
+        if let Some(key) = self.keys.iter_mut().find(|key| fields["key"] == key.name) {
+            let value = value.as_u64().filter(|value| *value <= key.last_sent);
+            key.last_seen = value.unwrap_or(key.last_seen);
+        }
+        Ok(if request.name == "read" { value.clone() } else { Value::Null })
+    }
+
+    fn response_from_error(&mut self, request: &Request, code: i64) -> Option<Value> {
+        (request.name == "read" && code == KEY_DOES_NOT_EXIST).then_some(Value::Null)
+    }
+
+    fn check(&self, history: &History) -> Findings {
+        let mut by_key = BTreeMap::<_, Vec<_>>::new();
+        for (index, operation) in history.operations.iter().enumerate() {
+            if !matches!(operation.outcome, Outcome::Failed(_)) {
+                by_key.entry(operation.input["key"].as_u64()).or_default().push(index);
+            }
+        }
+        let (mut checked, mut violation, mut inconclusive) = (0, None, 0);
+        for indexes in by_key.values() {
+            let operations = indexes.iter().map(|index| translate(&history.operations[*index]));
+            let operations: Vec<_> = operations.collect();
+            checked += operations.iter().filter(|operation| operation.response.is_some()).count();
+            match register::check(&operations) {
+                linearizability::Outcome::Linearizable { .. } => (),
+                linearizability::Outcome::Inconclusive => inconclusive += 1,
+                linearizability::Outcome::Violated { operations, explanation } => {
+                    let operations = operations.into_iter().map(|at| indexes[at]).collect();
+                    violation = Some(explain(history, operations, &explanation));
+                }
+            }
+            if violation.is_some() || inconclusive == INCONCLUSIVE_KEYS_LIMIT {
+                break;
+            }
+        }
+        let title = "Every operation appears to take effect at one instant between its request \
+                     and its response";
+        let mut result = CheckResult::new("lin-kv/linearizable", title, checked, violation);
+        if inconclusive > 0 {
+            result = result.inconclusive(
+                "the search for an order of the operations gave up; lower --concurrency or raise \
+                 --key-count",
+            );
+        }
+        Findings { results: vec![result], ..Findings::default() }
+    }
+}
+
+/// The state of the register for a value: 0 if the key does not exist, and otherwise one more.
+fn state(value: &Value) -> u64 {
+    if value.is_null() { 0 } else { value.as_u64().unwrap_or(u64::MAX).saturating_add(1) }
+}
+
+fn translate(operation: &Operation) -> linearizability::Operation<Input, Option<u64>> {
+    let field = |name: &str| state(&operation.input[name]);
+    let input = match operation.name {
+        "read" => Input::Read,
+        "write" => Input::Write(field("value")),
+        _ => Input::CompareAndSet { expected: field("from"), new: field("to") },
+    };
+    let output = |value| (operation.ended_us, (input == Input::Read).then(|| state(value)));
+    let response = operation.response().map(output);
+    linearizability::Operation { input, invoked: operation.began_us, response }
+}
+
+/// Explains why the last of the operations is impossible in these states of the register.
+fn explain(history: &History, operations: Vec<usize>, states: &[u64]) -> Violation {
+    let (last, others) = operations.split_last().expect("a violation has operations");
+    let last = &history.operations[*last];
+    let words = |state: &u64| state.checked_sub(1).map_or("absent".to_owned(), |it| it.to_string());
+    let mut reason = format!(
+        "on key {}, {}, but in every order of the operations the key was {} at that point",
+        last.input["key"],
+        describe(last),
+        states.iter().map(words).collect::<Vec<_>>().join(" or ")
+    );
+    if let Some(other) = others.last() {
+        reason =
+            format!("{reason}; it conflicts with this: {}", describe(&history.operations[*other]));
+    }
+    Violation { reason, operations }
+}
+
+fn describe(operation: &Operation) -> String {
+    let input = &operation.input;
+    let action = match (operation.name, operation.response()) {
+        ("read", None | Some(Value::Null)) => "answered a read with no value".to_owned(),
+        ("read", Some(value)) => format!("answered a read with {}", quote(value)),
+        ("write", _) => format!("acknowledged a write of {}", input["value"]),
+        _ => format!("acknowledged a cas from {} to {}", input["from"], input["to"]),
+    };
+    format!("{} {action} at {}", node(operation), seconds(operation.ended_us))
+}
+
+#[cfg(test)]
+mod tests {
+    use fault_test::Verdict::{Failed, Passed};
+    use rand::SeedableRng as _;
+
+    use super::*;
+    use crate::workload::operations::examples::*;
+
+    fn write(value: u64, outcome: Outcome) -> Step {
+        ("n0", "write", json!({"key": 0, "value": value}), outcome)
+    }
+
+    fn read(key: u64, value: impl Into<Value>) -> Step {
+        ("n1", "read", json!({"key": key}), ok(value))
+    }
+
+    fn check(steps: impl IntoIterator<Item = Step>) -> Findings {
+        workload("-w lin-kv").check(&history(steps))
+    }
+
+    #[test]
+    fn stale_read_fails() {
+        let findings = check([write(1, ok(())), write(2, ok(())), read(0, 1)]);
+        let expected = "on key 0, n1 answered a read with 1 at 2.1 s, but in every order of the \
+                        operations the key was 2 at that point; it conflicts with this: n0 \
+                        acknowledged a write of 2 at 1.1 s";
+        assert_eq!(reason(&findings), expected);
+        assert_eq!(verdicts(&check([write(0, ok(())), read(0, ())])), [Failed]);
+        assert_eq!(verdicts(&check([write(1, ok(())), read(0, "1")])), [Failed]);
+    }
+
+    #[test]
+    fn unknown_write_may_take_effect_late_and_failed_write_never() {
+        let steps = |outcome| [write(1, outcome), read(0, ()), read(0, 1), read(1, ())];
+        assert_eq!(verdicts(&check(steps(unknown()))), [Passed]);
+        assert_eq!(verdicts(&check(steps(failed()))), [Failed]);
+    }
+
+    #[test]
+    fn cas_succeeds_only_from_the_current_value() {
+        let cas = |from| ("n1", "cas", json!({"key": 0, "from": from, "to": 2}), ok(()));
+        assert_eq!(verdicts(&check([write(1, ok(())), cas(1), read(0, 2)])), [Passed]);
+        assert_eq!(verdicts(&check([write(1, ok(())), cas(0)])), [Failed]);
+    }
+
+    #[test]
+    fn correct_store_passes_with_many_keys_and_successful_cas() {
+        let (mut lin_kv, mut random) = (workload("--concurrency 25"), StdRng::seed_from_u64(1));
+        let (mut store, mut steps) = (BTreeMap::<_, Value>::new(), Vec::new());
+        for _ in 0..3_000 {
+            let request = lin_kv.request(0, &mut random);
+            let (name, fields) = (request.name, request.fields.clone());
+            let value = store.entry(fields["key"].as_u64()).or_default();
+            if name == "cas" && *value != fields["from"] {
+                steps.push(("n0", name, fields, failed()));
+                continue;
+            }
+            *value = fields.get("value").or(fields.get("to")).unwrap_or(value).clone();
+            let response = lin_kv.response(0, &request, json!({"value": value})).unwrap();
+            steps.push(("n0", name, fields, ok(response)));
+        }
+        let history = history(steps);
+        assert_eq!(verdicts(&lin_kv.check(&history)), [Passed]);
+        assert!(store.len() > 40);
+        assert!(history.succeeded("cas").count() * 2 > history.of("cas").count());
+    }
+}

@@ -1,0 +1,120 @@
+//! The workloads `txn-rw-register` and `txn-list-append`: transactions of reads and writes.
+//!
+//! A transaction is a list of steps, each `[function, key, value]`. Lists reveal the order of their
+//! appends, so all models can be checked with them. Registers suffice up to read committed.
+
+mod check;
+mod graph;
+mod keys;
+mod observations;
+#[cfg(test)]
+mod tests;
+
+use fault_test::History;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use serde_json::{Value, json};
+
+pub(super) use self::keys::Keys;
+use super::{Findings, Malformed, Request, Workload};
+use crate::{ConsistencyModel, Options, WorkloadName};
+
+const DEFAULT_KEY_COUNT: u16 = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Datatype {
+    Register,
+    List,
+}
+
+struct Transactions {
+    datatype: Datatype,
+    model: ConsistencyModel,
+    keys: Keys,
+    length_limit: u16,
+    steps: u64,
+}
+
+pub(super) fn new(options: &Options) -> Box<dyn Workload> {
+    let is_list = options.workload == WorkloadName::TxnListAppend;
+    let strongest = options.consistency_models.iter().copied().max();
+    Box::new(Transactions {
+        datatype: if is_list { Datatype::List } else { Datatype::Register },
+        model: strongest.unwrap_or(ConsistencyModel::StrictSerializable),
+        keys: Keys::new(options, DEFAULT_KEY_COUNT),
+        length_limit: options.max_txn_length,
+        steps: 0,
+    })
+}
+
+impl Transactions {
+    fn step(&mut self, random: &mut StdRng) -> Value {
+        self.steps += 1;
+        // A run begins with a write and a read, so that a short one has both.
+        if self.steps == 2 || (self.steps > 2 && random.random_bool(0.5)) {
+            return json!(["r", self.keys.read(1, random).next(), null]);
+        }
+        let (key, value) = self.keys.write(random);
+        match self.datatype {
+            Datatype::Register => json!(["w", key, value]),
+            Datatype::List => json!(["append", key, value]),
+        }
+    }
+
+    /// Returns what the history records of one step of a response.
+    fn completed(&self, requested: &Value, returned: &Value) -> Result<Value, Malformed> {
+        let [function, key, value] = returned.as_array().map_or(&[][..], Vec::as_slice) else {
+            return Err(malformed(
+                "a list of steps that each have the form [function, key, value]",
+            ));
+        };
+        if *function != requested[0] || *key != requested[1] {
+            return Err(malformed("the steps of the request, with the same functions and keys"));
+        }
+        if function != "r" {
+            // Null claims nothing about the write, and Maelstrom accepts it.
+            let is_unchanged = *value == requested[2] || value.is_null();
+            let error = malformed("the steps of the request, with the values of writes unchanged");
+            return is_unchanged.then(|| requested.clone()).ok_or(error);
+        }
+        let error = malformed(match self.datatype {
+            Datatype::Register => "a list of steps in which each read has an integer or null",
+            Datatype::List => "a list of steps in which each read has a list of integers or null",
+        });
+        read_values(self.datatype, value).map(|_| returned.clone()).ok_or(error)
+    }
+}
+
+impl Workload for Transactions {
+    fn request(&mut self, _client: usize, random: &mut StdRng) -> Request {
+        let length = random.random_range(1..=self.length_limit);
+        let steps: Vec<_> = (0..length).map(|_| self.step(random)).collect();
+        Request { name: "txn", fields: json!({ "txn": steps }) }
+    }
+
+    fn response(&mut self, _: usize, request: &Request, body: Value) -> Result<Value, Malformed> {
+        let steps = request.fields["txn"].as_array().zip(body["txn"].as_array());
+        let (requested, returned) = steps
+            .filter(|(requested, returned)| requested.len() == returned.len())
+            .ok_or(malformed("a list with all steps of the request, both reads and writes"))?;
+        requested.iter().zip(returned).map(|(step, result)| self.completed(step, result)).collect()
+    }
+
+    fn check(&self, history: &History) -> Findings {
+        let results = check::check(history, self.datatype, self.model);
+        Findings { results, ..Findings::default() }
+    }
+}
+
+fn malformed(expected: &'static str) -> Malformed {
+    Malformed { field: "txn", expected }
+}
+
+/// Parses the result of a read. A register is treated as a list of at most one value.
+fn read_values(datatype: Datatype, value: &Value) -> Option<Vec<i64>> {
+    match datatype {
+        Datatype::Register | Datatype::List if value.is_null() => Some(Vec::new()),
+        Datatype::Register => Some(vec![value.as_i64()?]),
+        Datatype::List => value.as_array()?.iter().map(Value::as_i64).collect(),
+    }
+}

@@ -1,0 +1,191 @@
+//! Each fault does what its description says: to its nodes, while it lasts, and to nothing else.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fault_test::{FaultKind, Operation, Outcome, Verdict};
+use maelstrom::host::Effect;
+use maelstrom::message::Address;
+use serde_json::json;
+
+use crate::machines::{echo, set, unique_ids};
+use crate::node::{Message, Node, Outbox, Program};
+use crate::replication::{Gossip, local, primary};
+use crate::simulation::{Run, simulate};
+
+const SEED: u64 = 1;
+/// The first fault ends within the time limit, and a second without faults follows it.
+const FLAGS: &str = "-w echo --node-count 5 --time-limit 7 --nemesis-interval 2 --rate 20";
+
+/// Serves echo, and sends a heartbeat to each peer at each tick.
+struct Heartbeats;
+
+impl Program for Heartbeats {
+    fn receive(&mut self, message: Message, out: &mut Outbox) {
+        if message.kind() == "echo" {
+            out.respond(&message, json!({ "echo": message.body["echo"] }));
+        }
+    }
+
+    fn tick(&mut self, out: &mut Outbox) {
+        out.peers().iter().for_each(|peer| out.send(peer, &json!({ "type": "heartbeat" })));
+    }
+}
+
+/// A message between two nodes, and the delay of each of its deliveries.
+struct Transmission {
+    link: (usize, usize),
+    delays_us: Vec<u64>,
+}
+
+/// Returns the run, the nodes of its first fault, and the messages that were sent during it.
+/// The messages before it and just after it must arrive once and without delay.
+fn observe(nemesis: &str, kind: FaultKind) -> (Run, Vec<usize>, Vec<Transmission>) {
+    let run = simulate(&format!("{FLAGS} --nemesis {nemesis}"), || Node::new(Heartbeats), SEED);
+    assert_eq!(run.result.verdict(), Verdict::Passed, "{}", crate::describe(&run.result));
+    let fault = &run.result.history.faults[0];
+    assert_eq!(fault.kind, kind);
+    let mut messages = BTreeMap::new();
+    for (at_us, effect) in &run.effects {
+        if let Effect::Sent(envelope) = effect
+            && let (Address::Node(from), Address::Node(to)) = (envelope.from, envelope.to)
+        {
+            let transmission = Transmission { link: (from, to), delays_us: Vec::new() };
+            messages.insert(envelope.id, (*at_us, transmission));
+        } else if let Effect::Delivered(envelope) = effect
+            && let Some((sent_us, transmission)) = messages.get_mut(&envelope.id)
+        {
+            transmission.delays_us.push(at_us - *sent_us);
+        }
+    }
+    messages.retain(|_, (sent_us, _)| *sent_us < fault.ended_us + 900_000);
+    let is_during = |(sent_us, _): &(u64, _)| (fault.began_us..fault.ended_us).contains(sent_us);
+    let (during, others): (Vec<_>, _) = messages.into_values().partition(is_during);
+    assert!(others.iter().any(|(sent_us, _)| fault.ended_us < *sent_us), "the fault never ends");
+    assert!(others.iter().all(|(_, message)| message.delays_us == [0]));
+    let hit = fault.nodes.iter().map(|node| node[1..].parse().expect("an index")).collect();
+    (run, hit, during.into_iter().map(|(_, message)| message).collect())
+}
+
+fn links(is_included: impl Fn(usize, usize) -> bool) -> BTreeSet<(usize, usize)> {
+    let all = (0..5).flat_map(|from| (0..5).map(move |to| (from, to)));
+    all.filter(|&(from, to)| from != to && is_included(from, to)).collect()
+}
+
+/// The links that deliver nothing. All others must deliver everything.
+fn blocked_links(messages: &[Transmission]) -> BTreeSet<(usize, usize)> {
+    let dropped = messages.iter().filter(|message| message.delays_us.is_empty());
+    let blocked: BTreeSet<_> = dropped.map(|message| message.link).collect();
+    assert!(messages.iter().all(|it| blocked.contains(&it.link) == it.delays_us.is_empty()));
+    blocked
+}
+
+/// The fraction of the messages of the fault's nodes whose delays fulfil the condition. All other
+/// messages must be unaffected.
+fn affected_fraction(nemesis: &str, kind: FaultKind, is_affected: fn(&[u64]) -> bool) -> f64 {
+    let (_, hit, messages) = observe(nemesis, kind);
+    let is_hit = |it: &&Transmission| hit.contains(&it.link.0) || hit.contains(&it.link.1);
+    let (hit, others): (Vec<_>, _) = messages.iter().partition(is_hit);
+    assert!(others.iter().all(|message| message.delays_us == [0]));
+    hit.iter().filter(|message| is_affected(&message.delays_us)).count() as f64 / hit.len() as f64
+}
+
+#[test]
+fn partition_blocks_both_directions() {
+    let (_, hit, messages) = observe("partition", FaultKind::Partition);
+    assert!((1..=2).contains(&hit.len()));
+    let expected = links(|from, to| hit.contains(&from) != hit.contains(&to));
+    assert_eq!(blocked_links(&messages), expected);
+}
+
+#[test]
+fn one_way_partition_blocks_one_direction() {
+    let (_, hit, messages) = observe("one-way-partition", FaultKind::OneWayPartition);
+    assert!((1..=4).contains(&hit.len()));
+    let expected = links(|from, to| hit.contains(&from) && !hit.contains(&to));
+    assert_eq!(blocked_links(&messages), expected);
+}
+
+#[test]
+fn bridge_reaches_both_sides() {
+    let (_, hit, messages) = observe("bridge", FaultKind::Bridge);
+    let blocked = blocked_links(&messages);
+    let is_bridge = |node: &usize| blocked.iter().all(|(from, _)| from != node);
+    let [bridge] = (0..5).filter(is_bridge).collect::<Vec<_>>()[..] else { panic!("{blocked:?}") };
+    let crosses = |from, to| hit.contains(&from) != hit.contains(&to);
+    assert_eq!(blocked, links(|from, to| crosses(from, to) && from != bridge && to != bridge));
+}
+
+#[test]
+fn delay_is_up_to_200_ms() {
+    let late = affected_fraction("delay", FaultKind::Delay, |it| matches!(it, [100_000..=200_000]));
+    assert!((0.35..0.65).contains(&late), "{late}");
+}
+
+#[test]
+fn loss_drops_30_percent() {
+    let lost = affected_fraction("loss", FaultKind::Loss, <[u64]>::is_empty);
+    assert!((0.2..0.4).contains(&lost), "{lost}");
+}
+
+#[test]
+fn duplication_delivers_30_percent_twice() {
+    let twice = affected_fraction("duplication", FaultKind::Duplication, |it| it.len() == 2);
+    assert!((0.2..0.4).contains(&twice), "{twice}");
+}
+
+#[test]
+fn paused_node_is_silent_and_responds_afterwards() {
+    let (run, hit, messages) = observe("pause", FaultKind::Freeze);
+    let senders: BTreeSet<_> = messages.iter().map(|message| message.link.0).collect();
+    assert_eq!(senders, (0..5).filter(|node| !hit.contains(node)).collect());
+    let (fault, operations) = (&run.result.history.faults[0], &run.result.history.operations);
+    assert!(operations.iter().all(|operation| operation.response().is_some()));
+    let is_late = |it: &&Operation| it.began_us + 500_000 < it.ended_us;
+    let late = operations.iter().find(is_late).expect("a request meets the pause");
+    assert!((fault.ended_us..fault.ended_us + 100_000).contains(&late.ended_us));
+}
+
+#[test]
+fn killed_node_is_down_and_then_serves_again() {
+    let (run, hit, messages) = observe("kill", FaultKind::Kill);
+    let expected = links(|from, to| !hit.contains(&from) && hit.contains(&to));
+    assert_eq!(blocked_links(&messages), expected);
+    let (fault, operations) = (&run.result.history.faults[0], &run.result.history.operations);
+    let outcomes = |from_us, to_us| {
+        let operations = operations.iter().filter(|it| it.input["node"] == fault.nodes[0]);
+        let operations = operations.filter(|it| (from_us..to_us).contains(&it.began_us));
+        operations.map(|it| matches!(it.outcome, Outcome::Failed(_))).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(outcomes(fault.began_us, fault.ended_us), [true].into());
+    assert_eq!(outcomes(fault.ended_us + 10_000, fault.ended_us + 900_000), [false].into());
+}
+
+#[test]
+fn killed_node_forgets_its_state() {
+    let flags = format!("{FLAGS} -w unique-ids --nemesis-interval 1 --nemesis kill");
+    crate::assert_fails("unique-ids/no-duplicates", &flags, || local(unique_ids));
+}
+
+#[test]
+fn partition_drops_a_request_that_is_forwarded_with_the_src_of_the_client() {
+    let flags = format!("{FLAGS} --node-count 2 --time-limit 4 --nemesis partition");
+    let run = simulate(&flags, || primary(echo), SEED);
+    let dropped = run.effects.iter().filter_map(|(_, effect)| {
+        let Effect::Dropped(envelope, cause) = effect else { return None };
+        Some((envelope.src, envelope.from, *cause))
+    });
+    let expected = (Address::Client(1), Address::Node(1), "the partition");
+    assert_eq!(dropped.collect::<Vec<_>>(), [expected]);
+    let unanswered = run.result.history.operations.iter().filter(|it| it.response().is_none());
+    assert_eq!(unanswered.map(|operation| operation.client).collect::<Vec<_>>(), [1]);
+}
+
+#[test]
+fn same_seed_gives_the_same_history() {
+    let flags = "-w broadcast --node-count 3 --time-limit 5 --rate 10 --latency 10 \
+        --latency-dist exponential --nemesis partition,bridge,delay,loss,duplication,pause";
+    let history = |seed| simulate(flags, || Node::new(Gossip::new(set)), seed).result.history;
+    let [first, again, other] = [1, 1, 2].map(|seed| fault_test::json_lines(&history(seed)));
+    assert_eq!(first, again);
+    assert_ne!(first, other);
+}

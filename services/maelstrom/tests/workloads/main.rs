@@ -1,0 +1,259 @@
+//! Each workload passes a correct node in 50 of 50 runs, and catches each typical mistake in at
+//! least 9 of 10.
+//!
+//! The flags are those of the challenges with fewer requests. That makes a mistake harder to catch.
+
+mod faults;
+mod machines;
+mod node;
+mod replication;
+mod simulation;
+mod stores;
+
+use fault_test::{TestRun, Verdict};
+use serde_json::{Value, json};
+
+use self::machines::{add, counter, echo, kafka, list, lists, registers, set, unique_ids};
+use self::node::Node;
+use self::replication::{Gossip, local, primary};
+use self::simulation::simulate;
+use self::stores::{Proxy, caching_leader, stored};
+
+const ECHO: &str = "-w echo --node-count 1 --time-limit 2";
+const UNIQUE_IDS: &str = "-w unique-ids --node-count 3 --time-limit 1 --rate 50 \
+    --availability total --nemesis partition";
+const BROADCAST: &str = "-w broadcast --node-count 5 --time-limit 4 --rate 10 --nemesis partition";
+const G_SET: &str = "-w g-set --node-count 3 --time-limit 4 --rate 10 --nemesis partition";
+const G_COUNTER: &str = "-w g-counter --node-count 3 --time-limit 0.5 --rate 100 \
+    --nemesis partition";
+const PN_COUNTER: &str = "-w pn-counter --node-count 3 --time-limit 3 --rate 20 \
+    --nemesis duplication --nemesis-interval 1";
+const KAFKA: &str = "-w kafka --node-count 2 --concurrency 2n --time-limit 0.1 --rate 1000";
+const READ_COMMITTED: &str = "-w txn-rw-register --node-count 2 --concurrency 2n --time-limit 1 \
+    --rate 100 --consistency-models read-committed --availability total --nemesis partition";
+const LIST_APPEND: &str = "-w txn-list-append --node-count 2 --concurrency 2n --time-limit 0.1 \
+    --rate 300";
+const LIN_KV: &str = "-w lin-kv --node-count 3 --concurrency 4n --time-limit 8 --rate 20 \
+    --nemesis partition";
+
+fn describe(run: &TestRun) -> String {
+    let violations = run.results.iter().filter_map(|it| Some((it.id, it.violation.as_ref()?)));
+    let violations = violations.map(|(id, violation)| format!("{id}: {}", violation.reason));
+    format!("{:?}", violations.chain(run.inconclusive_reasons()).collect::<Vec<_>>())
+}
+
+#[track_caller]
+fn assert_passes_in(runs: u64, flags: &str, node: fn() -> Node) {
+    for seed in 0..runs {
+        let run = simulate(flags, node, seed).result;
+        assert_eq!(run.verdict(), Verdict::Passed, "seed {seed}: {}", describe(&run));
+    }
+}
+
+#[track_caller]
+fn assert_passes(flags: &str, node: fn() -> Node) {
+    assert_passes_in(50, flags, node);
+}
+
+#[track_caller]
+fn assert_fails(check: &str, flags: &str, node: fn() -> Node) {
+    let escapes = (0..10).filter_map(|seed| {
+        let run = simulate(flags, node, seed).result;
+        let is_caught = run.results.iter().any(|it| it.id == check && it.violation.is_some());
+        (!is_caught).then(|| format!("seed {seed}: {}", describe(&run)))
+    });
+    let escapes: Vec<_> = escapes.collect();
+    assert!(escapes.len() <= 1, "{check} has missed the mistake:\n{}", escapes.join("\n"));
+}
+
+fn gossip_without_retry(machine: machines::Machine) -> Node {
+    let mut gossip = Gossip::new(machine);
+    gossip.retries = false;
+    Node::new(gossip)
+}
+
+#[test]
+fn echo_passes() {
+    assert_passes(ECHO, || local(echo));
+}
+
+#[test]
+fn echo_of_the_first_request_fails() {
+    fn repeat(first: &mut Value, request: &Value) -> Value {
+        list(first).push(request["echo"].clone());
+        json!({ "echo": first[0] })
+    }
+    assert_fails("echo/same-value", ECHO, || local(repeat));
+}
+
+#[test]
+fn unique_ids_with_the_name_of_the_node_pass() {
+    assert_passes(UNIQUE_IDS, || local(unique_ids));
+}
+
+#[test]
+fn unique_ids_from_the_same_counter_on_each_node_fail() {
+    let node = || local(|count, _| json!({ "id": add(count, 1) }));
+    assert_fails("unique-ids/no-duplicates", UNIQUE_IDS, node);
+}
+
+#[test]
+fn unique_ids_from_a_primary_are_not_totally_available() {
+    assert_fails("test/availability", UNIQUE_IDS, || primary(unique_ids));
+}
+
+#[test]
+fn broadcast_with_retries_passes() {
+    assert_passes(BROADCAST, || Node::new(Gossip::new(set)));
+}
+
+#[test]
+fn broadcast_without_retries_fails_only_with_faults() {
+    let node = || gossip_without_retry(set);
+    assert_passes_in(3, &BROADCAST.replace("--nemesis partition", "--latency 100"), node);
+    assert_fails("broadcast/no-loss", &format!("{BROADCAST} --convergence-timeout 0.5"), node);
+}
+
+#[test]
+fn g_set_with_retries_passes() {
+    assert_passes(G_SET, || Node::new(Gossip::new(set)));
+}
+
+#[test]
+fn g_set_without_retries_fails() {
+    let flags = format!("{G_SET} --convergence-timeout 0.5");
+    assert_fails("g-set/no-loss", &flags, || gossip_without_retry(set));
+}
+
+#[test]
+fn g_counter_with_compare_and_set_passes() {
+    assert_passes(G_COUNTER, || stored(counter, "seq-kv", "cas"));
+}
+
+#[test]
+fn g_counter_without_compare_and_set_fails() {
+    let flags = format!("{G_COUNTER} --time-limit 2 --convergence-timeout 0.5");
+    assert_fails("g-counter/sum", &flags, || stored(counter, "seq-kv", "write"));
+}
+
+#[test]
+fn g_counter_on_lww_kv_fails() {
+    let flags = format!("{G_COUNTER} --time-limit 2 --convergence-timeout 0.5");
+    assert_fails("g-counter/sum", &flags, || stored(counter, "lww-kv", "cas"));
+}
+
+#[test]
+fn pn_counter_that_ignores_duplicates_passes() {
+    assert_passes(&format!("{PN_COUNTER} --rate 10"), || Node::new(Gossip::new(counter)));
+}
+
+#[test]
+fn pn_counter_that_counts_duplicates_fails() {
+    let node = || {
+        let mut gossip = Gossip::new(counter);
+        gossip.deduplicates = false;
+        Node::new(gossip)
+    };
+    let flags = format!("{PN_COUNTER} --time-limit 6 --convergence-timeout 0.5");
+    assert_passes_in(3, &flags.replace("--nemesis duplication", ""), node);
+    assert_fails("pn-counter/convergence", &flags, node);
+}
+
+#[test]
+fn kafka_with_a_primary_passes() {
+    assert_passes(KAFKA, || primary(kafka));
+}
+
+#[test]
+fn kafka_with_compare_and_set_passes() {
+    assert_passes_in(5, KAFKA, || stored(kafka, "lin-kv", "cas"));
+}
+
+#[test]
+fn kafka_that_uses_an_offset_twice_fails() {
+    let flags = format!("{KAFKA} --time-limit 0.3 --convergence-timeout 0.1");
+    assert_fails("kafka/unique-offsets", &flags, || stored(kafka, "lin-kv", "write"));
+}
+
+#[test]
+fn kafka_that_skips_a_message_fails() {
+    fn skip(state: &mut Value, request: &Value) -> Value {
+        let mut response = kafka(state, request);
+        let logs = response.get_mut("msgs").and_then(Value::as_object_mut).into_iter().flatten();
+        for log in logs.map(|(_, log)| list(log)).filter(|log| 2 < log.len()) {
+            log.remove(1);
+        }
+        response
+    }
+    assert_fails("kafka/no-skips", &format!("{KAFKA} --convergence-timeout 0.1"), || primary(skip));
+}
+
+#[test]
+fn registers_with_atomic_updates_are_read_committed() {
+    assert_passes(READ_COMMITTED, || Node::new(Gossip::new(registers)));
+}
+
+#[test]
+fn registers_with_atomic_updates_never_pass_as_serializable() {
+    let flags = READ_COMMITTED.replace("read-committed", "serializable");
+    let verdict =
+        |seed| simulate(&flags, || Node::new(Gossip::new(registers)), seed).result.verdict();
+    let verdicts: Vec<_> = (0..10).map(verdict).collect();
+    // Registers do not always reveal the cycle, and the result is then inconclusive.
+    assert!(verdicts.contains(&Verdict::Failed) && !verdicts.contains(&Verdict::Passed));
+}
+
+#[test]
+fn dirty_read_of_an_aborted_transaction_is_only_read_uncommitted() {
+    fn abort_without_rollback(state: &mut Value, request: &Value) -> Value {
+        let response = registers(state, request);
+        let aborts = add(&mut state["count"], 1) % 5 == 0;
+        if aborts { json!({ "type": "error", "code": 30 }) } else { response }
+    }
+    let node = || Node::new(Gossip::new(abort_without_rollback));
+    let flags = READ_COMMITTED.replace("--availability total", "");
+    assert_passes_in(3, &flags.replace("read-committed", "read-uncommitted"), node);
+    assert_fails("txn/no-aborted-reads", &flags, node);
+}
+
+#[test]
+fn dirty_read_of_an_intermediate_write_fails() {
+    /// The first write of a transaction to a key overwrites the later ones.
+    fn keep_first_write(state: &mut Value, request: &Value) -> Value {
+        let response = registers(state, request);
+        let mut reversed = request.clone();
+        list(&mut reversed["txn"]).reverse();
+        registers(state, &reversed);
+        response
+    }
+    let flags = format!("{READ_COMMITTED} --time-limit 2");
+    assert_fails("txn/no-intermediate-reads", &flags, || Node::new(Gossip::new(keep_first_write)));
+}
+
+#[test]
+fn lists_with_compare_and_set_are_strictly_serializable() {
+    assert_passes(LIST_APPEND, || stored(lists, "lin-kv", "cas"));
+}
+
+#[test]
+fn lists_that_lose_updates_fail() {
+    let flags = format!("{LIST_APPEND} --time-limit 0.6");
+    assert_fails("txn/serializable", &flags, || stored(lists, "lin-kv", "write"));
+}
+
+#[test]
+fn lin_kv_on_the_linearizable_service_passes() {
+    assert_passes(LIN_KV, || Node::new(Proxy::new("lin-kv")));
+}
+
+#[test]
+fn lin_kv_on_a_weaker_service_fails() {
+    assert_fails("lin-kv/linearizable", LIN_KV, || Node::new(Proxy::new("seq-kv")));
+    assert_fails("lin-kv/linearizable", LIN_KV, || Node::new(Proxy::new("lww-kv")));
+}
+
+#[test]
+fn reads_from_a_stale_leader_fail_only_with_faults() {
+    assert_passes_in(3, &LIN_KV.replace("--nemesis partition", ""), caching_leader);
+    assert_fails("lin-kv/linearizable", &format!("{LIN_KV} --time-limit 16"), caching_leader);
+}
