@@ -179,7 +179,7 @@ impl Clients {
         let in_reply_to = body["in_reply_to"].as_u64();
         if in_reply_to != Some(client.last_id) {
             let is_earlier = in_reply_to.is_some_and(|id| (1..client.last_id).contains(&id));
-            if is_ok && client.last_id == 1 && is_setup {
+            if is_ok && client.last_id == 1 && (is_setup || in_reply_to.is_none()) {
                 return Err(Mistake::WrongInReplyTo { request, msg_id: 1, line: line() });
             }
             // A node that always writes 1 has answered only the first request.
@@ -252,6 +252,7 @@ fn error_outcome(workload: &mut dyn Workload, request: &Request, body: &Value) -
         return Outcome::Succeeded(response);
     }
     let text = body["text"].as_str().map(|text| format!(": {}", excerpt(text)));
-    let reason = format!("error {code}{}", text.unwrap_or_default());
+    let number = if body["code"].is_i64() { format!(" {code}") } else { String::new() };
+    let reason = format!("error{number}{}", text.unwrap_or_default());
     if DEFINITE_ERRORS.contains(&code) { Outcome::Failed(reason) } else { Outcome::Unknown(reason) }
 }

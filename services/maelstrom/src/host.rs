@@ -32,7 +32,7 @@ const MAX_LAG_US: u64 = 20_000;
 /// How long a message waits for a node that is starting, again and again, in microseconds.
 const HOLD_US: u64 = 10_000;
 /// How long a silent node has to exit after its input is closed, in microseconds.
-const DIAGNOSIS_US: u64 = 1_000_000;
+const DIAGNOSIS_US: u64 = 2_000_000;
 
 /// Something that has happened outside the host. Nodes are numbered from 0.
 #[derive(Debug)]
@@ -254,7 +254,9 @@ impl Host {
         if line.trim_ascii().is_empty() {
             return;
         }
-        self.has_written[node] = true;
+        let is_first = !std::mem::replace(&mut self.has_written[node], true);
+        let is_init_ok =
+            |body| serde_json::from_str(body).is_ok_and(|body: Value| body["type"] == "init_ok");
         match (self.names.parse(line), &self.phase) {
             (Err(mistake), _) => self.fail(node, mistake),
             (Ok((_, Address::Client(client), _)), Phase::Diagnosing { timeout, .. })
@@ -262,6 +264,10 @@ impl Host {
             {
                 let line = String::from_utf8_lossy(line).into_owned();
                 self.fail(node, Mistake::NotFlushed { request: timeout.request, line });
+            }
+            (Ok((_, Address::Node(_), body)), _) if is_first && is_init_ok(body) => {
+                let line = String::from_utf8_lossy(line).into_owned();
+                self.fail(node, Mistake::MisdirectedInit { line });
             }
             (Ok((src, to, body)), _) => {
                 self.send(Address::Node(node), src, to, body);
@@ -393,6 +399,7 @@ impl Host {
                 let fault_us = now_us + self.nemesis.draw_interval_us();
                 self.phase = Phase::Running { until_us, request_us, fault_us };
                 self.progress("all nodes are ready".to_owned());
+                self.advance();
             }
             Phase::Running { until_us, .. } if until_us <= now_us => self.stop_requests(),
             Phase::Running { until_us, request_us, mut fault_us } => {

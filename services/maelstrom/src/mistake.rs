@@ -17,6 +17,7 @@ pub(crate) enum Mistake {
     MissingField { what: String, field: &'static str, expected: &'static str, line: String },
     UnknownSource { name: String, line: String },
     UnknownDestination { name: String, line: String },
+    MisdirectedInit { line: String },
     WrongType { request: &'static str, line: String },
     WrongInReplyTo { request: &'static str, msg_id: u64, line: String },
     Rejected { request: &'static str, line: String },
@@ -55,6 +56,7 @@ impl Mistake {
             Self::UnknownDestination { name, .. } => {
                 format!("sent a message to \"{}\", which does not exist", excerpt(name))
             }
+            Self::MisdirectedInit { .. } => "did not send init_ok to the client".into(),
             Self::WrongType { request, .. } => {
                 format!("responded to {request} with the wrong \"type\"")
             }
@@ -94,6 +96,7 @@ impl Mistake {
             | Self::MissingField { line, .. }
             | Self::UnknownSource { line, .. }
             | Self::UnknownDestination { line, .. }
+            | Self::MisdirectedInit { line }
             | Self::WrongType { line, .. }
             | Self::WrongInReplyTo { line, .. }
             | Self::Rejected { line, .. }
@@ -107,6 +110,9 @@ impl Mistake {
 
     fn remedy(&self, nodes: &[String]) -> String {
         match self {
+            Self::DebugPrint { line } if line.starts_with('\u{feff}') => {
+                "Write UTF-8 without a byte order mark".into()
+            }
             Self::DebugPrint { .. } => {
                 "Standard output is only for messages: print to standard error instead".into()
             }
@@ -129,11 +135,12 @@ impl Mistake {
                 excerpt(&nodes.join(", ")),
                 services::NAMES.join(", ")
             ),
+            Self::MisdirectedInit { .. } => "Set \"dest\" to the \"src\" of the request".into(),
             Self::WrongType { request, .. } => {
                 format!("Set \"type\" in the body to \"{request}_ok\", or to \"error\"")
             }
             Self::WrongInReplyTo { msg_id, .. } => format!(
-                "Copy the \"msg_id\" of the request, here {msg_id}, to \"in_reply_to\" in the body"
+                "Set \"in_reply_to\" in the body to the request's \"msg_id\", the integer {msg_id}"
             ),
             Self::Rejected { request, .. } => format!("Handle it, and respond with {request}_ok"),
             Self::NoResponse { request, .. } => format!(
@@ -157,7 +164,8 @@ impl Mistake {
 /// The beginning of a node's text, without characters that would control a terminal.
 pub(crate) fn excerpt(text: &str) -> String {
     let text = text.trim_end();
-    let printable = |c: char| if c.is_control() && c != '\t' { '\u{fffd}' } else { c };
+    let is_invisible = |c: char| (c.is_control() && c != '\t') || c == '\u{feff}';
+    let printable = |c| if is_invisible(c) { '\u{fffd}' } else { c };
     let mut characters = text.chars().map(printable);
     let excerpt: String = characters.by_ref().take(EXCERPT_LIMIT).collect();
     if characters.next().is_some() { excerpt + "…" } else { excerpt }

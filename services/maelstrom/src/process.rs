@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinSet, yield_now};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 use crate::host::Exit;
 use crate::log::Log;
@@ -20,7 +20,7 @@ use crate::mistake::Mistake;
 const LINE_MIB: usize = 16;
 /// The size of one read, which is the capacity of a pipe.
 const READ_BYTES: usize = 64 << 10;
-/// How long the pipes of an ended process are read. Its children may keep them open.
+/// How long the pipes of an ended process are read.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 /// How many lines of standard error explain a crash.
 const CRASH_LINES: usize = 15;
@@ -122,7 +122,8 @@ async fn supervise(mut child: Child, log: SharedLog, started: Instant, outputs: 
         tokio::select! {
             _ = &mut reading => child.wait().await,
             status = child.wait() => {
-                tokio::select! { _ = reading => (), () = sleep(DRAIN_TIMEOUT) => () }
+                // A child of the process may keep the pipes open.
+                let _ = timeout(DRAIN_TIMEOUT, reading).await;
                 status
             }
         }

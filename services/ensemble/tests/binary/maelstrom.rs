@@ -4,7 +4,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::sandbox::{Sandbox, eventually, is_alive, send};
 
@@ -92,9 +92,10 @@ fn wrong_line_is_shown_with_its_node_and_a_remedy() {
         ("echo got here", ["n0 printed text", "    got here\n", "standard error instead"]),
         ("echo '{'", ["n0 printed a line that ends", "    {\n", "without pretty-printing"]),
         ("response; reply", ["n0 printed a line that continues", "}}{", "a line feed"]),
-        ("id=7; reply", ["n0 responded to init", "\"in_reply_to\":7", "request, here 1"]),
+        ("id=7; reply", ["n0 responded to init", "\"in_reply_to\":7", "the integer 1"]),
         ("type=hi; reply", ["n0 responded to init", "hi_ok", "to \"init_ok\""]),
         ("src='\"n9\"'; reply", ["n0 sent a message to \"n9\"", "init_ok", "a node (n0)"]),
+        ("src=$me; reply", ["n0 did not send init_ok", "\"dest\":\"n0\"", "Set \"dest\""]),
         ("me=null; reply", ["n0 sent a message without", "\"src\":null", "Set \"src\""]),
         ("reply; receive; reply", ["n0 sent echo_ok without", "echo_ok\"", "Set \"echo\""]),
         ("echo boom >&2; exit 9", ["n0 ended", "exit status: 9", "    boom\n"]),
@@ -123,7 +124,7 @@ fn node_without_a_line_feed_is_told_to_write_one() {
 fn constant_in_reply_to_is_noticed_at_the_second_request() {
     let script =
         r#"receive; reply; while receive; do id=1; field echo; reply ",\"echo\":$value"; done"#;
-    assert_explains(script, "--time-limit 60", &["n0 responded to echo with a wrong", "here 2"]);
+    assert_explains(script, "--time-limit 60", &["n0 responded to echo with a wrong", "integer 2"]);
 }
 
 #[test]
@@ -144,6 +145,17 @@ fn lost_value_is_followed_to_the_message_that_the_partition_dropped() {
 }
 
 #[test]
+fn node_gets_no_message_of_a_peer_before_it_has_handled_init() {
+    // n1 breaks the protocol if it gets more input before it has responded.
+    let script = r#"receive
+      if [ "$me" = '"n0"' ]; then message '"n1"' '"type":"hello"'; echo; reply; echo_all; fi
+      exec 3<&0; { read -r early && echo "too early: $early"; } <&3 & reader=$!
+      sleep 2; kill $reader; wait $reader; reply
+      while receive; do [ $type = hello ] || { field echo; reply ",\"echo\":$value"; }; done"#;
+    run(&sandbox(script), "--node-count 2 --rate 50", 0);
+}
+
+#[test]
 fn endless_line_ends_the_test() {
     let script = "receive; reply; tr '\\0' x </dev/zero";
     assert_explains(script, "--time-limit 600", &["n0 printed a line of more than 16 MiB"]);
@@ -159,11 +171,15 @@ fn flood_to_a_node_that_never_reads_ends_the_test() {
 
 #[test]
 fn flood_on_standard_error_is_cut_off() {
-    let script = "yes $(printf %01000d 0) | head -n 50000 >&2; receive; reply; echo_all";
-    let sandbox = sandbox(script);
-    run(&sandbox, "--output out --rate 50", 0);
-    let log = fs::read_to_string(sandbox.path().join("out/maelstrom-logs/n0.log")).unwrap();
-    assert!(log.len() < 33 << 20 && log.ends_with("(the log ends here, at 32 MiB)\n"));
+    let mut sandbox = sandbox("receive; reply; yes $(printf %01000d 0) >&2");
+    let host = sandbox.spawn(sandbox.command(&arguments("--output out --time-limit 600")));
+    let path = sandbox.path().join("out/maelstrom-logs/n0.log");
+    let log = eventually("the log ends", || {
+        fs::read(&path).ok().filter(|log| log.ends_with(b"(the log ends here, at 32 MiB)\n"))
+    });
+    assert!(log.len() < 33 << 20);
+    send(host, Signal::TERM);
+    sandbox.wait_for_exit();
 }
 
 #[test]
@@ -188,9 +204,9 @@ fn no_process_outlives_a_signal() {
         send(host, signal);
         assert_eq!(sandbox.wait_for_exit(), code);
         let pids = pids(&sandbox);
-        if signal == Signal::KILL && is_alive(pids[1]) {
+        if signal == Signal::KILL {
             // Nothing is left that could find a process outside the group.
-            let _ = std::process::Command::new("kill").arg(pids[1].to_string()).status();
+            let _ = kill_process(Pid::from_raw(pids[1].cast_signed()).unwrap(), Signal::KILL);
         }
         eventually("all processes end", || pids.iter().all(|pid| !is_alive(*pid)).then_some(()));
     }

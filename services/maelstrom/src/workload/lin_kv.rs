@@ -89,7 +89,7 @@ impl Workload for LinKv {
             let value = value.as_u64().filter(|value| *value <= key.last_sent);
             key.last_seen = value.unwrap_or(key.last_seen);
         }
-        Ok(if request.name == "read" { value.clone() } else { Value::Null })
+        Ok(if request.name == "read" { value.clone() } else { "ok".into() })
     }
 
     fn response_from_error(&mut self, request: &Request, code: i64) -> Option<Value> {

@@ -114,6 +114,8 @@ fn malformed(expected: &'static str) -> Malformed {
 fn read_values(datatype: Datatype, value: &Value) -> Option<Vec<i64>> {
     match datatype {
         Datatype::Register | Datatype::List if value.is_null() => Some(Vec::new()),
+        // Go returns 0 for a missing key, and Maelstrom accepts that. No transaction writes 0.
+        Datatype::Register if *value == 0 => Some(Vec::new()),
         Datatype::Register => Some(vec![value.as_i64()?]),
         Datatype::List => value.as_array()?.iter().map(Value::as_i64).collect(),
     }

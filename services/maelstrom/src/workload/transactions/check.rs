@@ -117,8 +117,7 @@ impl Observations<'_> {
                 operations[read.transaction].ended_us < operations[write.transaction].began_us
             })
         })?;
-        let hint = if *value == 0 { ". A key without a value must be read as null" } else { "" };
-        let problem = format!("no transaction had written {value} to that key{hint}");
+        let problem = format!("no transaction had written {value} to that key");
         Some(self.violation(read, None, &problem))
     }
 

@@ -139,6 +139,12 @@ fn stale_read_fails_only_strict_serializable() {
 }
 
 #[test]
+fn register_that_is_read_as_zero_has_no_value() {
+    assert_eq!(read_values(Register, &json!(0)), Some(Vec::new()));
+    assert_eq!(read_values(Register, &json!(1)), Some(vec![1]));
+}
+
+#[test]
 fn response_must_repeat_the_steps_of_the_request() {
     let request = Request { name: "txn", fields: json!({"txn": [["r", 1, null], ["w", 1, 2]]}) };
     let respond = |steps| workload("txn-rw-register").response(0, &request, json!({"txn": steps}));
