@@ -103,6 +103,11 @@ impl Clients {
         !self.idle.is_empty()
     }
 
+    /// Whether a client waits for the response to a request that is not its first.
+    pub(crate) fn is_waiting_again(&self, client: usize) -> bool {
+        self.clients[client].pending.is_some() && 1 < self.clients[client].last_id
+    }
+
     /// When the next request times out. `None` if no client waits.
     pub(crate) fn next_deadline_us(&self) -> Option<u64> {
         self.deadlines.first().map(|(deadline_us, _)| *deadline_us)

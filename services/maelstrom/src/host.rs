@@ -19,7 +19,7 @@ use crate::message::{Address, Envelope, Names};
 use crate::mistake::Mistake;
 use crate::nemesis::{Injection, Nemesis};
 use crate::network::{Network, involves_client};
-use crate::options::Options;
+use crate::options::{Options, WorkloadName};
 use crate::services::Services;
 use crate::workload::{self, Request};
 
@@ -284,9 +284,10 @@ impl Host {
                 let Timeout { client, request, seconds, body, .. } = timeout.clone();
                 let (src, dest) = (self.names.of(Address::Client(client)), &self.names.nodes[node]);
                 let line = format!("{{\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}");
-                match rest.trim().is_empty() {
-                    true => Mistake::NoResponse { request, seconds, line },
-                    false => Mistake::NoLineFeed { line: rest },
+                // The kill may have interrupted a line, which is no mistake.
+                match serde_json::Deserializer::from_str(&rest).into_iter::<Value>().next() {
+                    Some(Ok(Value::Object(_))) => Mistake::NoLineFeed { line: rest },
+                    _ => Mistake::NoResponse { request, seconds, line },
                 }
             }
             Phase::Starting
@@ -360,12 +361,21 @@ impl Host {
             return;
         }
         let body: Value = serde_json::from_str(&envelope.body).unwrap_or_default();
+        self.services.hold_back_reads(self.is_repeating_a_final_read(envelope.from));
         let client = self.names.of(envelope.src);
         let mut response = self.services.respond(service, client, &body, &mut self.service_random);
         if let Some(msg_id) = body.get("msg_id") {
             response["in_reply_to"] = msg_id.clone();
         }
         self.send(envelope.to, envelope.to, envelope.src, &response.to_string());
+    }
+
+    /// Whether a node serves a final read of a counter again. That must not bring the node up to
+    /// date with seq-kv, or asking often enough would hide its stale reads.
+    fn is_repeating_a_final_read(&self, node: Address) -> bool {
+        let Address::Node(node) = node else { return false };
+        matches!(self.options.workload, WorkloadName::GCounter | WorkloadName::PnCounter)
+            && self.clients.is_waiting_again(self.clients.final_client(node))
     }
 
     fn expire_requests(&mut self) {

@@ -62,6 +62,16 @@ impl Services {
         }
     }
 
+    /// While this is set, a read of seq-kv sees no newer state than the last request of its client.
+    pub(crate) fn hold_back_reads(&mut self, is_held: bool) {
+        self.sequential.holds_back_reads = is_held;
+    }
+
+    /// Whether that has kept a client from a newer value.
+    pub(crate) fn has_held_back_a_read(&self) -> bool {
+        self.sequential.has_held_back_a_read
+    }
+
     fn timestamp(&mut self, body: &Value) -> Value {
         if body["type"] != "ts" {
             return error(NOT_SUPPORTED, "lin-tso supports only the type \"ts\"");
@@ -171,16 +181,23 @@ struct Sequential {
     undo_log: VecDeque<(String, Option<Entry>)>,
     /// The number of the last state that each client has seen.
     positions: BTreeMap<String, usize>,
+    holds_back_reads: bool,
+    has_held_back_a_read: bool,
 }
 
 impl Sequential {
     fn execute(&mut self, client: &str, request: &Request<'_>, random: &mut StdRng) -> Value {
         let oldest = self.version - self.undo_log.len();
         let position = self.positions.entry(client.to_owned()).or_default();
-        *position = random.random_range(oldest.max(*position)..=self.version);
+        let is_held = self.holds_back_reads && request.action == Action::Read;
+        *position = oldest.max(*position);
+        if !is_held {
+            *position = random.random_range(*position..=self.version);
+        }
         let current = self.newest.entries.get(&request.key);
         let mut later_changes = self.undo_log.iter().skip(*position - oldest);
         let undone = later_changes.find(|(key, _)| *key == request.key);
+        self.has_held_back_a_read |= is_held && undone.is_some();
         let stale = undone.map_or(current, |(_, previous)| previous.as_ref()).map(|it| &*it.value);
         let (response, new) = request.evaluate(stale);
         // A request that changes nothing can happen in the past. That includes a write of the

@@ -13,6 +13,8 @@ use crate::workload::{Findings, LostValue};
 /// A kind of request that never succeeds fails the test from this number of attempts on. A few
 /// attempts may all meet a fault, or a condition that is false.
 const MIN_ATTEMPTS: usize = 10;
+const STALE_READ: &str = "; seq-kv has returned an old value for a final read, which it may do \
+    until the node writes a new value to some key";
 
 impl Host {
     /// The current state, for a viewer.
@@ -59,6 +61,10 @@ impl Host {
         // After a mistake the history is incomplete, and would show losses that are none.
         if violation.is_none() {
             findings = self.clients.workload.check(&history);
+            let violation = findings.results.iter_mut().find_map(|it| it.violation.as_mut());
+            if let Some(violation) = violation.filter(|_| self.services.has_held_back_a_read()) {
+                violation.reason += STALE_READ;
+            }
             findings.results.push(check_progress(&history));
             let availability = self.options.availability;
             findings.results.extend(availability.map(|it| check_availability(&history, it)));

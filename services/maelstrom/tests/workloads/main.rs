@@ -17,7 +17,7 @@ use self::machines::{add, counter, echo, kafka, list, lists, registers, set, uni
 use self::node::Node;
 use self::replication::{Gossip, local, primary};
 use self::simulation::simulate;
-use self::stores::{Proxy, caching_leader, stored};
+use self::stores::{Proxy, caching_leader, stored, stored_with_fresh_reads};
 
 const ECHO: &str = "-w echo --node-count 1 --time-limit 2";
 const UNIQUE_IDS: &str = "-w unique-ids --node-count 3 --time-limit 1 --rate 50 \
@@ -127,7 +127,13 @@ fn g_set_without_retries_fails() {
 
 #[test]
 fn g_counter_with_compare_and_set_passes() {
-    assert_passes(G_COUNTER, || stored(counter, "seq-kv", "cas"));
+    assert_passes(G_COUNTER, || stored_with_fresh_reads(counter));
+}
+
+#[test]
+fn g_counter_with_stale_reads_fails() {
+    let flags = format!("{G_COUNTER} --node-count 7 --convergence-timeout 2");
+    assert_fails("g-counter/sum", &flags, || stored(counter, "seq-kv", "cas"));
 }
 
 #[test]

@@ -13,13 +13,21 @@ const LEADER_TIMEOUT_TICKS: u64 = 3;
 /// Reads the whole state, executes the request, and stores the new state with `update`, which is
 /// `cas` or `write`. It begins again if `cas` fails.
 pub(crate) fn stored(machine: Machine, service: &'static str, update: &'static str) -> Node {
-    Node::new(Stored { machine, service, update, pending: BTreeMap::new() })
+    Node::new(Stored { machine, service, update, writes: None, pending: BTreeMap::new() })
+}
+
+/// Keeps its state in seq-kv, and writes a new value before each read so that it is not stale.
+pub(crate) fn stored_with_fresh_reads(machine: Machine) -> Node {
+    let (service, update) = ("seq-kv", "cas");
+    Node::new(Stored { machine, service, update, writes: Some(0), pending: BTreeMap::new() })
 }
 
 struct Stored {
     machine: Machine,
     service: &'static str,
     update: &'static str,
+    /// How often it has written before a read, if it does that.
+    writes: Option<u64>,
     /// The requests of clients by the `msg_id` that they wait for. During the update they have
     /// their response.
     pending: BTreeMap<u64, (Message, Option<Value>)>,
@@ -27,6 +35,11 @@ struct Stored {
 
 impl Stored {
     fn read(&mut self, request: Message, out: &mut Outbox) {
+        if let Some(writes) = &mut self.writes {
+            *writes += 1;
+            let write = json!({ "type": "write", "key": request.src, "value": writes });
+            out.request(self.service, write);
+        }
         let msg_id = out.request(self.service, json!({ "type": "read", "key": "state" }));
         self.pending.insert(msg_id, (request, None));
     }
