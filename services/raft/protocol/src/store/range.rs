@@ -56,7 +56,11 @@ impl Store {
 
     /// Reads at a revision that [`Self::check_revision`] accepts.
     pub(super) fn range(&self, range: &Range) -> RangeOutput {
-        let mut count = self.count(&range.keys);
+        // Counting takes two searches, and a single key needs only one.
+        let mut count = match range.keys.end.is_empty() {
+            true => usize::from(self.get(&range.keys.start).is_some()),
+            false => self.count(&range.keys),
+        };
         // The keys that have changed since the revision, as they were then.
         let mut undone = BTreeMap::new();
         if 0 < range.revision {
