@@ -24,8 +24,10 @@ impl<S: StateMachine> Raft<S> {
             && !self.configuration_at(self.last_applied).members.is_empty()
     }
 
+    /// Takes a snapshot when the log has outgrown the state, so that snapshots cost the disk about
+    /// as much as the log does (5.1.2).
     pub(crate) fn compact_when_due(&mut self, out: &mut Outbox<Self>) {
-        let limit = usize::try_from(self.state.bytes() / 2).unwrap_or(usize::MAX);
+        let limit = usize::try_from(self.state.bytes()).unwrap_or(usize::MAX);
         let limit = limit.max(MIN_LOG_BYTES).min(self.config.log_bytes);
         if self.log.bytes() > limit && self.can_compact() {
             self.compact(limit / RETAINED_DIVISOR, out);
