@@ -26,12 +26,22 @@ const FILL_DEADLINE: Duration = Duration::from_secs(900);
 #[derive(Debug)]
 pub(super) struct Clients(pub(super) Vec<Connection>);
 
+/// Which connection a client uses for a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Balancing {
+    /// Always the same one, as in etcd's tool `benchmark`.
+    PerClient,
+    /// The next one each time. Every client then waits for the slowest node.
+    PerRequest,
+}
+
 impl Clients {
     /// Sends requests for random keys for this long. Later responses do not count.
     pub(super) async fn run(
         &self,
         operation: Operation,
         clients: usize,
+        balancing: Balancing,
         duration: Duration,
     ) -> anyhow::Result<Tally> {
         let end = Instant::now() + duration;
@@ -40,7 +50,11 @@ impl Clients {
             // The same keys in every run.
             let mut random = StdRng::seed_from_u64(client as u64);
             let keys = std::iter::repeat_with(move || random.random_range(0..KEYS));
-            running.spawn(send(self.0.clone(), client, operation, keys, end));
+            let connections = match balancing {
+                Balancing::PerClient => vec![self.0[client % self.0.len()].clone()],
+                Balancing::PerRequest => self.0.clone(),
+            };
+            running.spawn(send(connections, client, operation, keys, end));
         }
         Tally::collect(running, duration).await
     }

@@ -1,16 +1,17 @@
-//! Puts and gets: rate, latency, and the resources that they use. Clients send them to all three
-//! nodes, and to the leader alone, which is better for etcd. Rounds take turns.
+//! Puts and gets: rate, latency, and the resources that they use. Clients are spread over the three
+//! nodes, or change the node with each request, or use the leader alone, which is better for etcd.
+//! Rounds take turns.
 
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::rounds::Rounds;
 
 use super::Schedule;
-use super::clients::{Clients, KEYS};
+use super::clients::{Balancing, Clients, KEYS};
 use super::cluster::{ALL_NODES, Cluster, Kind, Setup};
 use super::connection::{Operation, VALUE};
 
 /// The operation, the number of clients, and the goal and the stretch goal for the ratio to etcd's
-/// rate when clients use all nodes.
+/// rate when the clients are spread over all nodes.
 const LOADS: [(Operation, usize, f64, f64); 4] = [
     (Operation::Put, 1, 1.5, 2.0),
     (Operation::Put, 64, 2.0, 4.0),
@@ -27,7 +28,17 @@ pub(super) const OTHER_LIMIT: &str = "limited by the disk and the network's roun
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Target {
     All,
+    InTurn,
     Leader,
+}
+
+impl Target {
+    fn balancing(self) -> Balancing {
+        match self {
+            Self::All | Self::Leader => Balancing::PerClient,
+            Self::InTurn => Balancing::PerRequest,
+        }
+    }
 }
 
 /// The clients of one cluster and target, and their rounds.
@@ -52,22 +63,26 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
             clusters.push((cluster, leader));
         }
         let mut sides = Vec::new();
-        for target in [Target::All, Target::Leader] {
+        for target in [Target::All, Target::InTurn, Target::Leader] {
             for (cluster, leader) in &clusters {
                 let clients = match target {
-                    Target::All => cluster.clients(&ALL_NODES),
+                    // One client on one node would depend on which node leads.
+                    Target::All if count == 1 => continue,
+                    Target::All | Target::InTurn => cluster.clients(&ALL_NODES),
                     Target::Leader => cluster.clients(&[*leader]),
                 };
                 let (kind, rounds) = (cluster.kind, Rounds::new(&cluster.processes));
                 sides.push(Side { kind, target, clients, rounds });
             }
         }
-        for Side { clients, .. } in &sides {
-            clients.run(operation, count, schedule.warm_up).await?;
+        for Side { clients, target, .. } in &sides {
+            clients.run(operation, count, target.balancing(), schedule.warm_up).await?;
         }
         for _ in 0..schedule.rounds {
-            for Side { clients, rounds, .. } in &mut sides {
-                rounds.run(clients.run(operation, count, schedule.round)).await?;
+            for Side { clients, target, rounds, .. } in &mut sides {
+                rounds
+                    .run(clients.run(operation, count, target.balancing(), schedule.round))
+                    .await?;
             }
         }
         let title = format!("linearizable {name}, clients: {count}, 64 bytes");
@@ -88,14 +103,19 @@ fn section(title: String, sides: &[Side], (goal, stretch_goal): (f64, f64)) -> S
         let side = sides.iter().find(|side| (side.kind, side.target) == (kind, target));
         &side.expect("both are measured").rounds
     };
-    for (target, name) in [(Target::All, "to all"), (Target::Leader, "to the leader")] {
-        let pair = [rounds(Kind::Ours, target), rounds(Kind::Etcd, target)];
-        let goals = (target == Target::All).then(|| [goal, stretch_goal].map(Goal::RatioAtLeast));
+    let ours = || sides.iter().filter(|side| side.kind == Kind::Ours);
+    for (index, Side { target, .. }) in ours().enumerate() {
+        let name = match target {
+            Target::All => "to all",
+            Target::InTurn => "to all in turn",
+            Target::Leader => "to the leader",
+        };
+        let pair = [rounds(Kind::Ours, *target), rounds(Kind::Etcd, *target)];
+        let goals = (index == 0).then(|| [goal, stretch_goal].map(Goal::RatioAtLeast));
         compare(&mut section, name, pair, goals);
     }
-    let [all, leader] = [Target::All, Target::Leader].map(|it| rounds(Kind::Ours, it).rate());
     let peer = rounds(Kind::Etcd, Target::Leader).rate();
-    let best = all.max(leader);
+    let best = ours().map(|side| side.rounds.rate()).fold(0.0, f64::max);
     let figure = Figure::new("our better rate over that of its leader", "per second", best);
     section.add(figure.against(peer).stretch_goal(BEST_STRETCH_GOAL));
     for Side { kind, target, rounds, .. } in sides {
