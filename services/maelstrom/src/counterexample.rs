@@ -16,8 +16,8 @@ const MESSAGES_LIMIT: usize = 120;
 const OPERATIONS_LIMIT: usize = 6;
 /// How many dropped messages the counterexample lists.
 const DROPS_LIMIT: usize = 5;
-/// How many of the last messages explain a violation without operations.
-const LAST_MESSAGES: usize = 30;
+/// How many messages before an operation, or before the end of the test, it shows.
+const EARLIER_LIMIT: usize = 10;
 
 /// Adds the counterexample and its messages to a failed run.
 pub(crate) fn explain(
@@ -157,38 +157,38 @@ fn contains(value: &Value, digits: &str) -> bool {
     }
 }
 
-/// The messages of the clients and the nodes of these operations while they lasted. Without
-/// operations, the last messages.
+/// The messages of the clients and the nodes of these operations while they lasted, and the last
+/// ones of these nodes before each. Without operations, the last messages of the test.
 fn messages_during(operations: &[&Operation], journal: &Journal) -> io::Result<Vec<Message>> {
     let until_us = operations.iter().map(|it| it.ended_us).max().unwrap_or(u64::MAX);
     let clients: Vec<_> = operations.iter().map(|it| format!("c{}", it.client)).collect();
     let mut room = vec![MESSAGES_LIMIT / operations.len().max(1); operations.len()];
-    let mut messages = VecDeque::new();
+    let (mut messages, mut earlier) = (Vec::new(), VecDeque::new());
     journal.scan(|entry| {
         let ends = [entry.from, entry.to];
-        let is_during = |operation: &Operation| {
-            operation.began_us <= entry.sent_us && entry.ended_us <= operation.ended_us
+        let is_during = |index: &usize| {
+            let Operation { began_us, ended_us, .. } = operations[*index];
+            *began_us <= entry.sent_us && entry.ended_us <= *ended_us
         };
-        let mut during = (0..operations.len()).filter(|index| is_during(operations[*index]));
-        let is_own = during.clone().any(|index| ends.contains(&clients[index].as_str()));
-        let nearby = during.find(|index| {
+        let is_of_node = |index: &usize| {
             let node = &operations[*index].input["node"];
-            0 < room[*index]
-                && ends.iter().any(|end| node == end)
-                && !ends.into_iter().any(is_client)
-        });
-        if is_own && messages.len() < 2 * MESSAGES_LIMIT {
-            messages.push_back(entry.to_message(true));
-        } else if let Some(index) = nearby {
-            room[index] -= 1;
-            messages.push_back(entry.to_message(entry.dropped_by.is_some()));
-        } else if operations.is_empty() {
-            messages.push_back(entry.to_message(false));
-            messages.drain(..messages.len().saturating_sub(LAST_MESSAGES));
+            ends.iter().any(|end| node == end) && !ends.into_iter().any(is_client)
+        };
+        let mut during = (0..operations.len()).filter(is_during);
+        if during.clone().any(|index| ends.contains(&clients[index].as_str())) {
+            messages.extend(earlier.drain(..).chain([entry.to_message(true)]));
+        } else if let Some(index) = during.find(is_of_node) {
+            if 0 < room[index] {
+                room[index] -= 1;
+                messages.push(entry.to_message(entry.dropped_by.is_some()));
+            }
+        } else if operations.is_empty() || (0..operations.len()).any(|it| is_of_node(&it)) {
+            earlier.push_back(entry.to_message(false));
+            earlier.drain(..earlier.len().saturating_sub(EARLIER_LIMIT));
         }
-        entry.ended_us <= until_us
+        entry.ended_us <= until_us && messages.len() < 2 * MESSAGES_LIMIT
     })?;
-    Ok(messages.into())
+    Ok(if operations.is_empty() { earlier.into() } else { messages })
 }
 
 fn is_client(name: &str) -> bool {

@@ -145,6 +145,17 @@ fn lost_value_is_followed_to_the_message_that_the_partition_dropped() {
 }
 
 #[test]
+fn report_of_a_wrong_response_has_the_messages_before_it() {
+    let script = r#"receive; message '"lin-tso"' '"type":"ts"'; echo; reply
+      while receive; do [ $type = ts_ok ] || reply ',"echo":0'; done"#;
+    let sandbox = sandbox(script);
+    run(&sandbox, "--output out", FAILED);
+    let report = fs::read_to_string(sandbox.path().join("out/report.html")).unwrap();
+    let labels = [r#""label":"ts""#, r#""label":"echo_ok""#];
+    assert!(labels.iter().all(|label| report.contains(label)));
+}
+
+#[test]
 fn node_gets_no_message_of_a_peer_before_it_has_handled_init() {
     // n1 breaks the protocol if it gets more input before it has responded.
     let script = r#"receive
