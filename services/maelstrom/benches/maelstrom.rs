@@ -34,7 +34,7 @@ use tokio::process::Command;
 
 use self::node::{Message, Node, Outbox, Program, TICK};
 use self::replication::{Gossip, local, primary};
-use self::stores::{Proxy, stored};
+use self::stores::{Proxy, stored_with_fresh_reads};
 
 /// The allocator of `ensemble`.
 #[global_allocator]
@@ -217,7 +217,7 @@ fn run_node(name: &str) -> io::Result<()> {
         "echo" => local(machines::echo),
         "unique-ids" => local(machines::unique_ids),
         "broadcast" => Node::new(Gossip::new(machines::set)),
-        "g-counter" => stored(machines::counter, "seq-kv", "cas"),
+        "g-counter" => stored_with_fresh_reads(machines::counter),
         "kafka" => primary(machines::kafka),
         "txn-rw-register" => Node::new(Gossip::new(machines::registers)),
         "txn-list-append" => primary(machines::lists),
