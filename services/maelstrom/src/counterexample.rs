@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::journal::{Entry, Journal};
 use crate::workload::LostValue;
+use crate::workload::operations::{node, seconds};
 
 /// The maximum number of messages in the space-time diagram.
 const MESSAGES_LIMIT: usize = 120;
@@ -171,8 +172,7 @@ fn messages_during(operations: &[&Operation], journal: &Journal) -> io::Result<V
             *began_us <= entry.sent_us && entry.ended_us <= *ended_us
         };
         let is_of_node = |index: &usize| {
-            let node = &operations[*index].input["node"];
-            ends.iter().any(|end| node == end) && !ends.into_iter().any(is_client)
+            ends.contains(&node(operations[*index])) && !ends.into_iter().any(is_client)
         };
         let mut during = (0..operations.len()).filter(is_during);
         if during.clone().any(|index| ends.contains(&clients[index].as_str())) {
@@ -193,8 +193,4 @@ fn messages_during(operations: &[&Operation], journal: &Journal) -> io::Result<V
 
 fn is_client(name: &str) -> bool {
     name.starts_with('c')
-}
-
-fn seconds(microseconds: u64) -> String {
-    format!("{:.1} s", microseconds as f64 / 1e6)
 }

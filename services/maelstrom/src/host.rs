@@ -8,7 +8,7 @@ mod results;
 
 use std::time::Duration;
 
-use fault_test::{Fault, NodeEvent, Outcome};
+use fault_test::{Fault, Outcome};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ use crate::message::{Address, Envelope, Names};
 use crate::mistake::Mistake;
 use crate::nemesis::{Injection, Nemesis};
 use crate::network::{Network, involves_client};
-use crate::options::{Options, WorkloadName};
+use crate::options::Options;
 use crate::services::Services;
 use crate::workload::{self, Request};
 
@@ -29,7 +29,7 @@ const NETWORK_MIB: usize = 64;
 const OPERATIONS_LIMIT: usize = 1_000_000;
 /// Clients that are further behind their rate than this do not catch up, in microseconds.
 const MAX_LAG_US: u64 = 20_000;
-/// How long a message waits for a node that is starting, again and again, in microseconds.
+/// The time between two attempts to deliver a message to a starting node, in microseconds.
 const HOLD_US: u64 = 10_000;
 /// How long a silent node has to exit after its input is closed, in microseconds.
 const DIAGNOSIS_US: u64 = 2_000_000;
@@ -134,7 +134,6 @@ pub struct Host {
     /// The fault that is not healed yet. It is the last one of `faults`.
     active: Option<Injection>,
     faults: Vec<Fault>,
-    events: Vec<NodeEvent>,
     /// The node that has broken the protocol, and how.
     mistake: Option<(usize, Mistake)>,
     problems: Vec<String>,
@@ -168,7 +167,6 @@ impl Host {
             service_random: random(),
             active: None,
             faults: Vec::new(),
-            events: Vec::new(),
             mistake: None,
             problems: Vec::new(),
             first_timeout: None,
@@ -361,21 +359,15 @@ impl Host {
             return;
         }
         let body: Value = serde_json::from_str(&envelope.body).unwrap_or_default();
-        self.services.hold_back_reads(self.is_repeating_a_final_read(envelope.from));
+        let is_repeated = matches!(envelope.from, Address::Node(node)
+            if self.clients.is_waiting_again(self.clients.final_client(node)));
+        self.services.hold_back_reads(is_repeated && self.clients.workload.checks_stale_reads());
         let client = self.names.of(envelope.src);
         let mut response = self.services.respond(service, client, &body, &mut self.service_random);
         if let Some(msg_id) = body.get("msg_id") {
             response["in_reply_to"] = msg_id.clone();
         }
         self.send(envelope.to, envelope.to, envelope.src, &response.to_string());
-    }
-
-    /// Whether a node serves a final read of a counter again. That must not bring the node up to
-    /// date with seq-kv, or asking often enough would hide its stale reads.
-    fn is_repeating_a_final_read(&self, node: Address) -> bool {
-        let Address::Node(node) = node else { return false };
-        matches!(self.options.workload, WorkloadName::GCounter | WorkloadName::PnCounter)
-            && self.clients.is_waiting_again(self.clients.final_client(node))
     }
 
     fn expire_requests(&mut self) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum, value_parser};
 
+pub(crate) const LATENCY_LIMIT_MS: u64 = 60_000;
 const NODES_LIMIT: i64 = 1_000;
 const CLIENTS_LIMIT: usize = 10_000;
 
@@ -41,7 +42,7 @@ pub struct Options {
     pub concurrency: Concurrency,
     /// The mean delay of a message, except to and from clients
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 0,
-        value_parser = value_parser!(u64).range(..=60_000))]
+        value_parser = value_parser!(u64).range(..=LATENCY_LIMIT_MS))]
     pub latency: u64,
     /// The distribution of that delay
     #[arg(long, value_name = "NAME", default_value = "constant")]

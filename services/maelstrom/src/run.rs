@@ -31,7 +31,7 @@ const PAUSED_BACKLOG_BYTES: usize = 1 << 20;
 /// The nodes block when this many reads of their output wait for the host.
 const OUTPUTS_LIMIT: usize = 8;
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the nodes may take to start before the user is told.
+/// After this time, the progress names the nodes that are still starting.
 const SLOW_START: Duration = Duration::from_secs(2);
 
 /// The progress of a running test.

@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::error::TrySendError;
 
 use crate::live::{Command, Live, View};
+use crate::options::LATENCY_LIMIT_MS;
 
 /// The most messages in one response. The page animates only a sample of them.
 const MESSAGES_LIMIT: usize = 300;
-const LATENCY_LIMIT_MS: u64 = 60_000;
 /// A report is one file: it runs its inline script, and loads and sends nothing.
 const REPORT_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; \
                              style-src 'unsafe-inline'; form-action 'none'; base-uri 'none'; \

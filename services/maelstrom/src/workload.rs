@@ -7,7 +7,7 @@ mod counter;
 mod echo;
 mod kafka;
 mod lin_kv;
-mod operations;
+pub(crate) mod operations;
 mod set;
 mod transactions;
 mod unique_ids;
@@ -100,6 +100,12 @@ pub trait Workload {
     /// The next final read of a client, or `None` if it has nothing more to read.
     fn final_request(&mut self, _client: usize) -> Option<Request> {
         None
+    }
+
+    /// Whether a repeated final read must not bring its node up to date with seq-kv, because asking
+    /// often enough would then hide stale reads.
+    fn checks_stale_reads(&self) -> bool {
+        false
     }
 
     /// The longest time between two rounds of final reads.

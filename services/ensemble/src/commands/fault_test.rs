@@ -161,6 +161,11 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     Ok(show::exit_code(test_run.verdict()))
 }
 
+/// A random seed. A short number is easier to share.
+pub(super) fn short_seed() -> u64 {
+    chassis::seed() % 1_000_000
+}
+
 fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
     let mut kinds = match (options.without_faults, options.faults.is_empty()) {
         (true, _) => Vec::new(),
@@ -181,8 +186,7 @@ fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
         false => (SHORT_FAULT, workload.nemesis.timing),
     };
     Ok(fault_test::Options {
-        // A short number is easier to share.
-        seed: options.seed.unwrap_or_else(|| chassis::seed() % 1_000_000),
+        seed: options.seed.unwrap_or_else(short_seed),
         length: options.length,
         clients: options.clients,
         period: Duration::from_secs(1) / u32::try_from(options.rate)?,

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Context;
 use super::fault_test::output::Output;
+use super::fault_test::short_seed;
 use super::fault_test::show::{self, ProgressDisplay};
 use super::simulate::listen;
 use crate::supervisor::stop_signals;
@@ -118,8 +119,7 @@ impl Test {
         output.check_history_is_replaceable()?;
         let _lock = claim(&output)?;
         let mut signals = stop_signals()?;
-        // A short number is easier to share.
-        let first = self.options.seed.unwrap_or_else(|| chassis::seed() % 1_000_000);
+        let first = self.options.seed.unwrap_or_else(short_seed);
         let mut verdict = Verdict::Passed;
         for seed in (0..self.test_count).map(|number| first.wrapping_add(number)) {
             let live = if self.watch { Some(self.serve().await?) } else { None };

@@ -37,7 +37,7 @@ pub struct TestRun {
 /// A measurement of a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Figure {
-    /// What was measured, such as `Stable latency, p50`.
+    /// The name of the measurement, such as `Stable latency, p50`.
     pub name: &'static str,
     /// The value, in the unit.
     pub value: f64,
@@ -60,7 +60,7 @@ pub struct Message {
     pub label: String,
     /// The beginning of its content.
     pub body: String,
-    /// What dropped it, such as `the partition`.
+    /// The cause that dropped it, such as `the partition`.
     pub dropped_by: Option<String>,
     /// Whether it is part of the counterexample.
     pub is_evidence: bool,

@@ -1,11 +1,12 @@
 //! How the host injects and heals faults, those of the nemesis and those of the user.
 
-use fault_test::{Fault, FaultKind, NodeEvent, Outcome};
+use fault_test::{Fault, FaultKind, Outcome};
 
 use super::{Effect, Host, Phase, Status};
 use crate::live::Command;
 use crate::nemesis::Injection;
 use crate::network::NetworkFault;
+use crate::options::LATENCY_LIMIT_MS;
 
 impl Host {
     /// Heals the current fault, or else injects the next one.
@@ -36,7 +37,9 @@ impl Host {
                 }
             }
             Command::Heal => self.heal(),
-            Command::Latency { milliseconds } => self.network.latency_ms = milliseconds.min(60_000),
+            Command::Latency { milliseconds } => {
+                self.network.latency_ms = milliseconds.min(LATENCY_LIMIT_MS)
+            }
             Command::Finish if is_running => self.stop_requests(),
             Command::Finish if matches!(self.phase, Phase::Starting) => self.phase = Phase::Done,
             Command::Partition { .. } | Command::Finish => (),
@@ -51,7 +54,6 @@ impl Host {
             if kind == FaultKind::Kill {
                 self.statuses[node] = Status::Down;
                 self.effects.push(Effect::Kill(node));
-                self.record_event(node, "was killed");
                 let outcome = || Outcome::Unknown("the node was killed".to_owned());
                 for client in 0..self.clients.total() {
                     if self.clients.node_of(client) == node {
@@ -81,7 +83,6 @@ impl Host {
         self.network.fault = NetworkFault::default();
         for node in hit {
             if kind == FaultKind::Kill {
-                self.record_event(node, "restarted");
                 self.start(node);
             } else if kind == FaultKind::Freeze {
                 self.statuses[node] = Status::Ready;
@@ -90,10 +91,5 @@ impl Host {
         }
         let fault = self.faults.last_mut().expect("the active fault is recorded");
         (fault.ended_us, fault.recovered_us) = (self.now_us, self.now_us);
-    }
-
-    fn record_event(&mut self, node: usize, text: &str) {
-        let node = self.names.nodes[node].clone();
-        self.events.push(NodeEvent { node, at_us: self.now_us, text: text.to_owned() });
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use fault_test::{
-    CheckResult, Figure, History, NodeStatus, NodeTimeline, Operation, TestRun, Violation,
+    CheckResult, Fault, Figure, History, NodeEvent, NodeStatus, NodeTimeline, TestRun, Violation,
 };
 
 use super::{Host, Phase, Status};
 use crate::live::View;
+use crate::workload::operations::is_final;
 use crate::workload::{Findings, LostValue};
 
 /// A kind of request that never succeeds fails the test from this number of attempts on. A few
@@ -47,6 +48,7 @@ impl Host {
         for operation in &mut history.operations {
             operation.ended_us = operation.ended_us.min(ended_us);
         }
+        let events = self.faults.iter().flat_map(kill_events).collect();
         for fault in &mut self.faults {
             fault.ended_us = fault.ended_us.min(ended_us);
             fault.recovered_us = fault.ended_us;
@@ -76,7 +78,7 @@ impl Host {
         let title = "The nodes keep running, and follow the protocol";
         results.push(CheckResult::new("test/protocol", title, self.messages as usize, violation));
         let nodes = nodes.iter().map(|node| timeline(node, &history)).collect();
-        let Self { problems, events, .. } = self;
+        let problems = self.problems;
         let test_run = TestRun { history, results, problems, nodes, events, ..TestRun::default() };
         (TestRun { figures, ended_us, ..test_run }, lost)
     }
@@ -93,8 +95,17 @@ impl Host {
     }
 }
 
-fn is_final(operation: &Operation) -> bool {
-    operation.input["final"] == true
+/// The kills of a fault, and the restarts if it was healed.
+fn kill_events(fault: &Fault) -> impl Iterator<Item = NodeEvent> {
+    let steps = [(fault.began_us, "was killed"), (fault.ended_us, "restarted")].into_iter();
+    let steps = steps.filter(|(at_us, _)| fault.kind.kills_process() && *at_us != u64::MAX);
+    steps.flat_map(|(at_us, text)| {
+        fault.nodes.iter().map(move |node| NodeEvent {
+            node: node.clone(),
+            at_us,
+            text: text.into(),
+        })
+    })
 }
 
 fn timeline(node: &String, history: &History) -> NodeTimeline {

@@ -46,6 +46,10 @@ impl Workload for Counter {
         Some(Request { name: "read", fields: json!({}) })
     }
 
+    fn checks_stale_reads(&self) -> bool {
+        true
+    }
+
     /// Requires two rounds, because a counter that still changes can pass through a possible sum.
     fn has_converged(&self, history: &History) -> bool {
         let (reads, sums) = (FinalReads::new(history, &self.nodes), Sums::new(history));

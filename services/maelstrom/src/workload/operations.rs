@@ -17,7 +17,7 @@ pub(crate) struct FinalReads<'a> {
 impl<'a> FinalReads<'a> {
     pub(crate) fn new(history: &'a History, nodes: &'a [String]) -> Self {
         let mut by_node: BTreeMap<_, _> = nodes.iter().map(|node| (&**node, Vec::new())).collect();
-        for (index, read) in history.of("read").filter(|(_, read)| read.input["final"] == true) {
+        for (index, read) in history.of("read").filter(|(_, read)| is_final(read)) {
             by_node.entry(node(read)).or_default().push(index);
         }
         Self { history, by_node }
@@ -72,6 +72,16 @@ impl<'a> FinalReads<'a> {
 /// The node that an operation was sent to.
 pub(crate) fn node(operation: &Operation) -> &str {
     operation.input["node"].as_str().unwrap_or("a node")
+}
+
+/// Whether an operation is a final read.
+pub(crate) fn is_final(operation: &Operation) -> bool {
+    operation.input["final"] == true
+}
+
+/// Names an operation of this kind, such as "the poll at n1 (2.500 s)".
+pub(crate) fn name(kind: &str, operation: &Operation) -> String {
+    format!("the {kind} at {} ({:.3} s)", node(operation), operation.began_us as f64 / 1e6)
 }
 
 /// A time such as `3.1 s`.

@@ -62,7 +62,7 @@ impl Output {
     }
 
     /// The directory for the processes under test.
-    pub(crate) fn cluster(&self) -> PathBuf {
+    pub(super) fn cluster(&self) -> PathBuf {
         self.own.join("cluster")
     }
 

@@ -10,6 +10,7 @@ use fault_test::{CheckResult, History, Outcome, Violation};
 use serde_json::Value;
 
 use super::{entries, pairs};
+use crate::workload::operations;
 
 /// The messages that one poll returned for one key.
 struct Poll<'a> {
@@ -121,8 +122,7 @@ impl<'a> Logs<'a> {
     /// Names an operation, such as "the poll at n1 (2.500 s)".
     fn name(&self, operation: usize) -> String {
         let operation = &self.history.operations[operation];
-        let node = operation.input["node"].as_str().unwrap_or("a node");
-        format!("the {} at {node} ({:.3} s)", operation.name, operation.began_us as f64 / 1e6)
+        operations::name(operation.name, operation)
     }
 
     fn reused_offset(&self) -> Option<Violation> {
@@ -217,7 +217,7 @@ impl<'a> Logs<'a> {
     }
 
     fn check_losses(&self) -> CheckResult {
-        let is_final = |index: usize| self.history.operations[index].input["final"] == true;
+        let is_final = |index: usize| operations::is_final(&self.history.operations[index]);
         let finals = self.polled().filter(|record| is_final(record.operation));
         let found: BTreeSet<_> = finals.map(|record| (record.key, record.message)).collect();
         let is_missing = |record: &Record| {

@@ -11,6 +11,7 @@ use super::observations::{Observations, Read};
 use crate::ConsistencyModel::{
     self, ReadCommitted, ReadUncommitted, Serializable, StrictSerializable,
 };
+use crate::workload::operations;
 
 /// How many steps of a cycle, or elements of a list, a reason shows.
 const SHOWN_LIMIT: usize = 16;
@@ -90,9 +91,7 @@ pub(super) fn check(
 impl Observations<'_> {
     /// Names a transaction, such as "the transaction at n1 (2.500 s)".
     fn name(&self, transaction: usize) -> String {
-        let operation = &self.history.operations[transaction];
-        let node = operation.input["node"].as_str().unwrap_or("a node");
-        format!("the transaction at {node} ({:.3} s)", operation.began_us as f64 / 1e6)
+        operations::name("transaction", &self.history.operations[transaction])
     }
 
     /// Describes a read and its problem, which may involve another transaction.
