@@ -88,7 +88,8 @@ settings! {
         /// `on` listens on all interfaces, for a container in several networks. The process still
         /// exits when no interface has its own address any more.
         all_interfaces: Switch = "off",
-        /// The log level, or a filter such as `info,overlay=debug`.
+        /// The log level, or a filter such as `info,overlay=debug`. Libraries log below `info` only
+        /// if they are named, as in `debug,h2=debug`.
         log: String = "info",
         /// `json`, `pretty`, or `auto`: pretty on a terminal, JSON elsewhere.
         log_format: LogFormat = "auto",

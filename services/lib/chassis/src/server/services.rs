@@ -139,6 +139,8 @@ pub(super) fn with_reflection(services: Services) -> anyhow::Result<Services> {
     let builder = || {
         let builder = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
+            // The details of errors, which a client such as grpcurl otherwise prints as base64.
+            .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
         services.names.iter().fold(builder, |builder, name| builder.with_service_name(*name))
     };

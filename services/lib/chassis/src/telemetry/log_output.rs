@@ -19,9 +19,17 @@ use tracing_subscriber::{Layer as _, Registry};
 use crate::process::settings::{CommonSettings, LogFormat};
 use crate::telemetry::log_stream::{Fields, Logs};
 
+/// Prefixes of the targets of libraries that log every frame, connection or query.
+const LIBRARIES: [&str; 8] =
+    ["h2", "hyper", "opentelemetry", "quinn", "sqlx", "tonic", "tower", "tracing"];
+
+/// Parses `ENSEMBLE_LOG`. `debug` and `trace` apply to a library only if the filter names it.
 pub(super) fn filter(common: &CommonSettings) -> anyhow::Result<Targets> {
     let usage = || format!("ENSEMBLE_LOG={}: not a filter, such as info", common.log);
-    common.log.parse().with_context(usage)
+    let filter: Targets = common.log.parse().with_context(usage)?;
+    let Some(default) = filter.default_level() else { return Ok(filter) };
+    let libraries = LIBRARIES.map(|library| (library, default.min(Level::INFO.into())));
+    Ok(Targets::new().with_default(default).with_targets(libraries).with_targets(filter))
 }
 
 /// Starts the log, and the export of spans if there is a tracer. Returns the part of the log that
