@@ -157,7 +157,8 @@ def new_terminal(request, docker, tmp_path_factory):
         (path / "bin/grpcurl").write_text(f'#!/bin/sh\n{python} -m support.grpcurl "$@"\n')
         (path / "bin/grpcurl").chmod(0o755)
         terminal = Terminal(path, namespace)
-        request.addfinalizer(lambda: terminal.run("ensemble down"))
+        # `--file` protects other topologies. The command fails if only those, or containers, run.
+        request.addfinalizer(lambda: terminal.run("ensemble --file compose.yaml down || true"))
         return terminal
 
     return create

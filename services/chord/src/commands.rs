@@ -8,16 +8,16 @@ mod ring;
 mod snapshot;
 
 use chassis::client::channel::is_address;
+use chord_protocol::Peer;
 use clap::{Parser, Subcommand};
 use command::{Commands, Failure, Run, Session, Usage};
 
+use self::keys::Wording;
 use self::snapshot::RingSnapshot;
 use crate::client::{Client, Error, NodeClient};
 
 /// The maximum number of nodes of a registry that a client uses.
 const ENDPOINTS_LIMIT: usize = 16;
-/// The exit code if a key unexpectedly exists or is missing.
-const CONDITION_FAILED: u8 = 3;
 
 /// The commands of the hash ring.
 pub static COMMANDS: Commands = Commands::of::<Chord>();
@@ -27,51 +27,93 @@ pub static COMMANDS: Commands = Commands::of::<Chord>();
 #[command(
     name = "chord",
     after_help = "Examples:
-  ensemble chord save Kazan 'capital of Tatarstan'
-  ensemble chord find Kazan --path
+  ensemble chord put Kazan 'capital of Tatarstan'
+  ensemble chord get Kazan --path
   ensemble chord ring
   ensemble chord list
   ensemble chord check
 
-Exit codes: 0 success; 1 failure; 2 wrong usage; 3 the key of save exists, that of find or remove
-does not exist, or a guarantee is violated"
+Exit codes: 0 success; 1 failure; 2 wrong usage; 3 the key does not exist, a condition does not
+hold, or a guarantee is violated"
 )]
 struct Chord {
     /// Use the nodes that this registry lists, as HOST:PORT
     #[arg(long, global = true, value_name = "ADDRESS")]
     registry: Option<String>,
+    /// Start the lookup at this node: its service, its id or HOST:PORT [default: any]
+    #[arg(long = "node", global = true, value_name = "NODE")]
+    entry: Option<String>,
     #[command(subcommand)]
     action: Action,
 }
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    Save(keys::Save),
-    Find(keys::Find),
-    Remove(keys::Remove),
-    Locate(keys::Locate),
+    /// Set a key; exit with 3 if its condition does not hold
+    Put {
+        #[command(flatten)]
+        put: keys::Put,
+        /// Only if the key does not exist
+        #[arg(long)]
+        if_absent: bool,
+    },
+    Get(keys::Get),
+    Delete(keys::Delete),
     List(keys::List),
+    Locate(keys::Locate),
     Ring(ring::Arguments),
     Info(nodes::Info),
     Fingers(nodes::Fingers),
     Quit(nodes::Quit),
     Forget(nodes::Forget),
     Check(check::Arguments),
+    /// `put --if-absent`, in the words of the legacy client
+    Save {
+        #[command(flatten)]
+        put: keys::Put,
+        /// Replace the value of a key that exists
+        #[arg(long)]
+        overwrite: bool,
+    },
+    /// `get`, in the words of the legacy client
+    Find(keys::Get),
+    /// `delete`, in the words of the legacy client
+    Remove(keys::Delete),
     /// Show a registry's nodes, or the neighbours of a node, as the legacy client does
     #[command(name = "get_info", hide = true)]
     GetInfo,
+}
+
+impl Action {
+    fn is_about_nodes(&self) -> bool {
+        matches!(
+            self,
+            Self::Ring(_)
+                | Self::Info(_)
+                | Self::Fingers(_)
+                | Self::Quit(_)
+                | Self::Forget(_)
+                | Self::Check(_)
+                | Self::GetInfo
+        )
+    }
 }
 
 impl Run for Chord {
     const USAGE: Usage = Usage { value: true, escaped: true, ..Usage::REQUEST };
 
     fn usage(&self) -> Usage {
-        let usage = Usage { endpoints: self.registry.is_none(), ..Usage::REQUEST };
+        let endpoints = self.registry.is_none() && !self.entry.as_deref().is_some_and(is_address);
+        let usage = Usage { endpoints, ..Usage::REQUEST };
         match &self.action {
-            Action::Find(find) => Usage { value: !find.path, escaped: true, ..usage },
-            Action::Save(_) | Action::Remove(_) | Action::List(_) => {
-                Usage { escaped: true, ..usage }
+            Action::Get(get) | Action::Find(get) => {
+                Usage { value: !get.path, escaped: true, ..usage }
             }
+            Action::Put { .. }
+            | Action::Save { .. }
+            | Action::Delete(_)
+            | Action::Remove(_)
+            | Action::List(_) => Usage { escaped: true, ..usage },
             Action::Locate(locate) => Usage { escaped: locate.key.is_some(), ..usage },
             Action::Ring(ring) => Usage { json: ring.columns.is_none(), ..usage },
             Action::Fingers(nodes::Fingers { node }) | Action::Quit(nodes::Quit { node }) => {
@@ -82,11 +124,22 @@ impl Run for Chord {
     }
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
-        let context = Context::new(session, self.registry).await?;
+        if self.entry.is_some() && self.action.is_about_nodes() {
+            let failure = Failure::new("--node: this command makes no lookup");
+            return Err(failure.remedy("leave out --node").code(2));
+        }
+        let mut context = Context::new(session, self.registry).await?;
+        if let Some(name) = &self.entry {
+            let address = context.node(name).await?.address().to_owned();
+            context.client = Client::new(session.connector(), &[address], session.deadline())?;
+        }
         match self.action {
-            Action::Save(save) => save.run(&context).await,
-            Action::Find(find) => find.run(&context).await,
-            Action::Remove(remove) => remove.run(&context).await,
+            Action::Put { put, if_absent } => put.run(&context, !if_absent, Wording::Plain).await,
+            Action::Get(get) => get.run(&context, Wording::Plain).await,
+            Action::Delete(delete) => delete.run(&context, Wording::Plain).await,
+            Action::Save { put, overwrite } => put.run(&context, overwrite, Wording::Legacy).await,
+            Action::Find(get) => get.run(&context, Wording::Legacy).await,
+            Action::Remove(delete) => delete.run(&context, Wording::Legacy).await,
             Action::Locate(locate) => locate.run(&context).await,
             Action::List(list) => list.run(&context).await,
             Action::Ring(arguments) => arguments.run(&context).await,
@@ -137,6 +190,25 @@ impl<'a> Context<'a> {
         NodeClient::new(self.session.connector().clone(), address, self.session.deadline())
     }
 
+    /// The service that runs a node, if the topology has it.
+    fn service(&self, peer: &Peer) -> Option<String> {
+        // In a container, the host of a node has the name of its service.
+        let host = peer.address.split([':', '.']).next();
+        let mut nodes = self.session.nodes("chord-node").into_iter();
+        let node = nodes.find(|it| *it.address == *peer.address || Some(&*it.service) == host)?;
+        Some(node.service).filter(|service| !is_address(service))
+    }
+
+    /// The name of a node: its service, or else its address.
+    fn name(&self, peer: &Peer) -> String {
+        self.service(peer).unwrap_or_else(|| peer.address.to_string())
+    }
+
+    /// A node in a sentence, such as `chord-3 (id 2)`.
+    fn describe(&self, peer: &Peer) -> String {
+        format!("{} (id {})", self.name(peer), peer.id)
+    }
+
     /// The node with this id, this service or this `HOST:PORT`.
     async fn node(&self, name: &str) -> Result<NodeClient, Failure> {
         if self.registry.is_some() && is_address(name) {
@@ -154,9 +226,8 @@ impl<'a> Context<'a> {
         if let Some((address, _)) = nodes.find(|(_, state)| state.node.id.to_string() == name) {
             return Ok(self.node_at(address)?);
         }
-        let ids = join_or_dash(snapshot.states().map(|(_, state)| state.node.id));
-        Err(Failure::new(format!("there is no node {name}"))
-            .remedy(format!("use HOST:PORT or one of {ids}")))
+        let nodes = join_or_dash(snapshot.states().map(|(_, state)| self.describe(&state.node)));
+        Err(Failure::new(format!("there is no node {name}")).remedy(format!("use one of {nodes}")))
     }
 }
 
@@ -169,11 +240,6 @@ fn explain(subject: &str) -> impl Fn(Error) -> Failure {
             Error::Unknown(_) | Error::Invalid(_) | Error::Full(_) | Error::Rejected(_) => failure,
         }
     }
-}
-
-/// Fails with exit code 3 unless its condition was met.
-fn require(condition: bool) -> Result<(), Failure> {
-    if condition { Ok(()) } else { Err(Failure::silent(CONDITION_FAILED)) }
 }
 
 /// The items in one line; a dash if there is none.

@@ -2,10 +2,12 @@
 
 mod certs;
 mod completions;
+mod containers;
 mod down;
 mod fault;
 mod fault_test;
 mod health;
+mod list;
 mod logs;
 mod maelstrom;
 mod ps;
@@ -13,6 +15,7 @@ mod role;
 mod services;
 mod simulate;
 mod system;
+mod targets;
 mod up;
 
 use std::path::PathBuf;
@@ -30,12 +33,11 @@ use crate::terminal::palette::Palette;
 
 /// Classic distributed systems as real services, on this machine.
 ///
-/// Without a command, runs `up`: the default profile of the nearest compose.yaml, or of the one
-/// inside this binary, until Ctrl-C.
+/// Without a command, runs `up`: the default system and the web console, until Ctrl-C.
 #[derive(Debug, Parser)]
 #[command(name = "ensemble", version, propagate_version = true, after_help = EXAMPLES)]
 pub(crate) struct Cli {
-    /// The compose file [default: compose.yaml here or in a directory above]
+    /// A topology in Docker Compose's format [default: the project's, or the built-in one]
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
     /// `up --detach` runs itself again with this flag.
@@ -46,15 +48,17 @@ pub(crate) struct Cli {
 }
 
 const EXAMPLES: &str = "Examples:
-  ensemble                     run the default profile until Ctrl-C
+  ensemble                     run the default system until Ctrl-C
   ensemble up --detach         the same in the background
+  ensemble list                list the systems
   ensemble ps                  list the services with address and health
   ensemble logs --follow       follow the logs of all services
   ensemble up raft             start the replicated store as well
-  ensemble kill raft-1         see how the other nodes continue
+  ensemble kill raft:leader    see how the other nodes continue
   ensemble test raft           check its guarantees under faults
   ensemble simulate raft       step through its algorithm in a web page
   ensemble maelstrom --help    test a distributed system that you have written
+  ensemble down raft           stop one system
   ensemble down                stop everything";
 
 const TEST_EXAMPLES: &str = "Examples:
@@ -70,26 +74,32 @@ Exit codes: 0 passed; 1 the test could not run; 2 wrong usage; 3 failed; 4 incon
 #[derive(Debug, Subcommand)]
 enum Command {
     Up(up::Arguments),
+    List(list::Arguments),
+    #[command(visible_alias = "status")]
     Ps(ps::Arguments),
     Logs(logs::Arguments),
     Down(down::Arguments),
     /// Stop services until `start`
     #[command(after_help = "Examples:
   ensemble stop overlay-e
-  ensemble stop raft-1 raft-2")]
+  ensemble stop raft-1 raft-2
+  ensemble stop raft:leader")]
     Stop(services::Arguments),
     /// Start stopped services, and wait until they are healthy
     #[command(after_help = "Examples:
-  ensemble start overlay-e")]
+  ensemble start overlay-e
+  ensemble start raft")]
     Start(services::Arguments),
     /// Restart services
     #[command(after_help = "Examples:
-  ensemble restart overlay-e")]
+  ensemble restart overlay-e
+  ensemble restart raft")]
     Restart(services::Arguments),
     /// Kill services with SIGKILL, so that their restart policies apply
     #[command(after_help = "Examples:
   ensemble kill overlay-e
-  ensemble kill raft-1 raft-2")]
+  ensemble kill raft-1 raft-2
+  ensemble kill raft:leader")]
     Kill(services::Arguments),
     Fault(fault::Arguments),
     Health(health::Arguments),
@@ -127,20 +137,35 @@ impl Context {
         Ok(StateDirectory::at(&state_directory(self.file.as_deref())?))
     }
 
-    /// Describes running topologies of this user in other directories, and how to stop them.
+    /// Returns the state directory of the topology that a command controls: the one here, or else
+    /// the only one that this user runs. `--file` never means another one.
+    pub(crate) fn running_directory(&self) -> Result<StateDirectory> {
+        let here = self.directory()?;
+        if self.file.is_none()
+            && here.holder()?.is_none()
+            && let [(other, _)] = &Registry::of(&self.environment).running()[..]
+        {
+            eprintln!(
+                "ensemble: using the topology in {}",
+                other.parent().unwrap_or(other).display()
+            );
+            return Ok(StateDirectory::at(other));
+        }
+        Ok(here)
+    }
+
+    /// Lists the directories in which this user runs a topology.
     pub(crate) fn running_elsewhere(&self) -> Option<String> {
         let running = Registry::of(&self.environment).running();
         let described = running.iter().map(|(directory, state)| {
-            let directory = directory.parent().unwrap_or(directory);
-            let (profiles, file) = (state.profiles.join(", "), directory.join("compose.yaml"));
-            format!(
-                "a topology ({profiles}) is running in {}; stop it with `ensemble --file {} down`",
-                directory.display(),
-                file.display()
-            )
+            let directory = directory.parent().unwrap_or(directory).display();
+            match state.profiles.is_empty() {
+                true => directory.to_string(),
+                false => format!("{directory} ({})", state.profiles.join(", ")),
+            }
         });
-        let described: Vec<_> = described.collect();
-        (!described.is_empty()).then(|| described.join("; "))
+        let described = described.collect::<Vec<_>>().join(" or ");
+        (!described.is_empty()).then(|| format!("run this command in {described}"))
     }
 
     pub(crate) fn nothing_runs_message(&self) -> String {
@@ -180,6 +205,7 @@ impl Cli {
                     let background = self.background;
                     up::run(up::Arguments { background, ..arguments }, context).await
                 }
+                Some(Command::List(arguments)) => list::run(&arguments, &context).await,
                 Some(Command::Ps(arguments)) => ps::run(&arguments, &context).await,
                 Some(Command::Logs(arguments)) => logs::run(&arguments, &context).await,
                 Some(Command::Down(arguments)) => down::run(&arguments, &context).await,

@@ -1,17 +1,16 @@
 //! `ensemble gossip …`, in the terminal, the shell and the console.
 
+use std::ffi::OsString;
+
 use chassis::client::AnyNode;
 use chassis::client::channel::reason;
 use clap::{Parser, Subcommand};
 use command::bytes::escape;
-use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};
+use command::{Cell, Check, Colour, Commands, Failure, File, Run, Session, Table, Usage, paint};
 use serde_json::{Value, json};
 
 use crate::PANEL;
 use crate::client::{Client, MemberState, Rumor, Spread};
-
-/// The exit code if a key does not exist.
-const MISSING: u8 = 3;
 
 /// The commands of the group.
 pub static COMMANDS: Commands = Commands::of::<Gossip>();
@@ -22,11 +21,14 @@ pub static COMMANDS: Commands = Commands::of::<Gossip>();
     name = "gossip",
     after_help = "Examples:
   ensemble gossip send the coffee is ready
-  ensemble gossip watch
-  ensemble gossip set motd 'Welcome back'
-  ensemble gossip get motd --node 3
+  ensemble gossip put motd 'Welcome back'
+  ensemble gossip get motd
+  ensemble gossip list --node 3
   ensemble gossip delete motd
   ensemble gossip members
+
+In a terminal:
+  ensemble gossip watch
 
 Exit codes: 0 success; 1 failure; 2 wrong usage; 3 the key does not exist, or a guarantee is
 violated"
@@ -55,19 +57,20 @@ enum Action {
     /// Show the members and their states, as one node sees them
     Members,
     /// Set a key of the replicated map
-    Set {
+    #[command(visible_alias = "set")]
+    Put {
         /// 1 to 256 bytes
         key: String,
-        /// At most 1,024 bytes
-        #[arg(value_name = "VALUE")]
+        /// At most 1,024 bytes; `-` reads it from standard input
+        #[arg(value_name = "VALUE", allow_hyphen_values = true)]
         text: String,
     },
-    /// Delete a key of the replicated map
+    /// Delete a key of the replicated map; exit with 3 if it does not exist
     Delete {
         /// The key
         key: String,
     },
-    /// Show the value of a key, as one node knows it
+    /// Show the value of a key, as one node knows it; exit with 3 if it does not exist
     Get {
         /// The key
         key: String,
@@ -77,6 +80,9 @@ enum Action {
         /// Only keys with this prefix
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
+        /// The maximum number of keys [default: all]
+        #[arg(long, value_name = "NUMBER")]
+        limit: Option<usize>,
     },
     Check(Check),
 }
@@ -105,7 +111,7 @@ impl Run for Gossip {
             Some(name) => connect(&[session.node("gossip-node", name)?.address])?,
             None => session.client("gossip-node", connect)?,
         };
-        if matches!(self.action, Action::Send { .. } | Action::Set { .. } | Action::Delete { .. }) {
+        if matches!(self.action, Action::Send { .. } | Action::Put { .. }) {
             // Read first, because a read fails over from a paused node and a write does not. The
             // write then reuses the connection.
             client.members().await?;
@@ -115,41 +121,31 @@ impl Run for Gossip {
                 let spread = client.publish(None, &text.join(" ")).await?;
                 session.respond(describe(&spread), spread_json(&spread)).await;
             }
-            Action::Set { key, text } => {
+            Action::Put { key, text } => {
+                let text = if text == "-" { read_value(session).await? } else { text };
                 let spread = client.publish(Some(&key), &text).await?;
                 session.respond(describe(&spread), spread_json(&spread)).await;
             }
             Action::Delete { key } => {
-                let spread = client.delete(&key).await?.ok_or_else(|| missing(&key))?;
+                // The node would accept the deletion of a key that is deleted already.
+                let missing = || Failure::no_such_key(&key);
+                client.get(&key).await?.ok_or_else(missing)?;
+                let spread = client.delete(&key).await?.ok_or_else(missing)?;
                 session.respond(describe(&spread), spread_json(&spread)).await;
             }
             Action::Watch { prefix } => watch(&client, prefix.as_deref(), session).await?,
-            Action::Members => {
-                let members = client.members().await?;
-                let mut table = Table::new(["NODE", "ADDRESS", "STATE"]);
-                let mut all = Vec::new();
-                for member in members {
-                    let (state, colour) = match member.state() {
-                        MemberState::Alive => ("alive", Colour::Green),
-                        MemberState::Suspect => ("suspect", Colour::Yellow),
-                        MemberState::Down | MemberState::Unspecified => ("down", Colour::Red),
-                    };
-                    let (id, address) = (member.id, &member.address);
-                    table.row([id.into(), address.into(), Cell::painted(state, colour)]);
-                    all.push(json!({ "id": id, "address": address, "state": state }));
-                }
-                session.respond(table, all).await;
-            }
+            Action::Members => members(&client, session).await?,
             Action::Get { key } => {
                 let Some(entry) = client.get(&key).await? else {
                     session.data(Value::Null).await;
-                    return Err(missing(&key));
+                    return Err(Failure::no_such_key(&key));
                 };
                 let escaped = escape(entry.text.as_bytes());
                 session.value(&*entry.text, escaped, rumor_json(&entry)).await;
             }
-            Action::List { prefix } => {
-                let entries = client.list(&prefix).await?;
+            Action::List { prefix, limit } => {
+                let mut entries = client.list(&prefix).await?;
+                entries.truncate(limit.unwrap_or(usize::MAX));
                 let mut table = Table::new(["KEY", "VALUE", "SET BY"]);
                 for entry in &entries {
                     let [key, text] = [entry.key(), &entry.text].map(|it| escape(it.as_bytes()));
@@ -164,8 +160,28 @@ impl Run for Gossip {
     }
 }
 
-fn missing(key: &str) -> Failure {
-    Failure::new(format!("{key}: no such key")).code(MISSING)
+async fn members(client: &Client, session: &Session) -> Result<(), Failure> {
+    let members = client.members().await?;
+    let mut table = Table::new(["NODE", "ADDRESS", "STATE"]);
+    let mut all = Vec::new();
+    for member in members {
+        let (state, colour) = match member.state() {
+            MemberState::Alive => ("alive", Colour::Green),
+            MemberState::Suspect => ("suspect", Colour::Yellow),
+            MemberState::Down | MemberState::Unspecified => ("down", Colour::Red),
+        };
+        let (id, address) = (member.id, &member.address);
+        table.row([id.into(), address.into(), Cell::painted(state, colour)]);
+        all.push(json!({ "id": id, "address": address, "state": state }));
+    }
+    session.respond(table, all).await;
+    Ok(())
+}
+
+/// Reads a value from standard input.
+async fn read_value(session: &Session) -> Result<String, Failure> {
+    let bytes = session.read::<false>(&File::from(OsString::from("-"))).await?;
+    String::from_utf8(bytes).map_err(|_| Failure::new("the value is not UTF-8").remedy("use text"))
 }
 
 /// Prints rumors until the node stops.

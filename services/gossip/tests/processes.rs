@@ -144,7 +144,7 @@ async fn commands_use_any_node_or_the_one_that_is_named() {
     shell.succeed("set motd hi\x07 --node 2").await;
     prints("get motd --node 1", "hi\\x07\n").await;
     prints("list mo", "KEY   VALUE   SET BY\nmotd  hi\\x07  2\n").await;
-    assert_eq!(shell.fail("get none", 3).await, "none: no such key");
+    assert_eq!(shell.fail("get none", 3).await, "none: there is no such key");
     let watched = tokio::select! {
         watched = shell.run_until("watch mo", 1) => watched.text,
         // The command prints nothing when its watch starts, so the write is repeated.
@@ -152,13 +152,19 @@ async fn commands_use_any_node_or_the_one_that_is_named() {
     };
     assert!(watched.ends_with(": mood = good\\x07\n"), "{watched}");
     let watched = tokio::select! {
-        watched = shell.run_until("watch motd", 1) => watched.text,
-        () = async { loop { shell.succeed("delete motd --node 1").await; } } => unreachable!(),
+        watched = shell.run_until("watch tip --node 1", 2) => watched.text,
+        () = async {
+            loop {
+                shell.succeed("put tip x --node 1").await;
+                shell.succeed("delete tip --node 1").await;
+            }
+        } => unreachable!(),
     };
-    assert!(watched.ends_with("1: motd is deleted\n"), "{watched}");
-    assert_eq!(shell.fail("get motd --node 1", 3).await, "motd: no such key");
+    assert!(watched.contains("1: tip is deleted\n"), "{watched}");
+    shell.succeed("delete motd --node 1").await;
+    assert_eq!(shell.fail("get motd --node 1", 3).await, "motd: there is no such key");
     assert!(!shell.succeed("list --node 1").await.text.contains("motd"));
-    assert_eq!(shell.fail("delete none", 3).await, "none: no such key");
+    assert_eq!(shell.fail("delete none", 3).await, "none: there is no such key");
     assert!(shell.fail("check --node 1", 2).await.starts_with("--node: "));
     prints("members", &format!("2     {}  alive", addresses[1])).await;
     let passed = async || shell.succeed("check --during 0.3").await.json[0][0]["passed"].as_bool();

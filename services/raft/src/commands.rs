@@ -43,12 +43,16 @@ const CONDITION_FAILED: u8 = 3;
     after_help = "Examples:
   ensemble raft put greeting hello
   ensemble raft get greeting
+  ensemble raft list
   ensemble raft status
   ensemble raft transfer
-  ensemble raft range
-  ensemble raft watch
 
-Exit codes: 0 done; 1 failed; 2 wrong usage; 3 a condition does not hold, or no lock"
+In a terminal:
+  ensemble raft watch
+  ensemble raft shell
+
+Exit codes: 0 success; 1 failure; 2 wrong usage; 3 the key does not exist, a condition does not
+hold, no lock, or a guarantee is violated"
 )]
 enum Raft {
     #[command(flatten)]
@@ -176,7 +180,12 @@ impl Run for Raft {
             Self::Suspend { node, seconds } => {
                 let node = match node {
                     Some(name) => members::address(session, client, &name).await?,
-                    None => connected_address(session)?,
+                    None if session.is_shell() => connected_address(session, client).await?,
+                    None => session.endpoint()?.ok_or_else(|| {
+                        Failure::new("the node is missing")
+                            .remedy("use suspend NODE SECONDS")
+                            .code(2)
+                    })?,
                 };
                 let request = pb::SuspendRequest { period: seconds };
                 client.send_to(&node, request).await.map_err(failure("suspend"))?;
@@ -189,7 +198,7 @@ impl Run for Raft {
             Self::Backups(command) => command.run(session, client).await?,
             Self::Check(check) => check.run(session, &PANEL).await?,
             Self::Getleader => {
-                let leader = client.leader_of(&connected_address(session)?).await?;
+                let leader = client.leader_of(&connected_address(session, client).await?).await?;
                 let text =
                     leader.as_ref().map(|leader| format!("{} {}", leader.id, leader.address));
                 let text = text.unwrap_or_else(|| "there is no leader".into());
@@ -198,29 +207,43 @@ impl Run for Raft {
             }
             Self::Setval { key, text } => {
                 let request = pb::SetValRequest { key, value: text.join(" ") };
-                let success = client.send_to(&connected_address(session)?, request).await?.success;
+                let success = client
+                    .send_to(&connected_address(session, client).await?, request)
+                    .await?
+                    .success;
                 let text = if success { "done" } else { "not done" };
                 session.respond(text, json!({ "success": success })).await;
                 require_success(success)?;
             }
-            Self::Getval { key } => {
-                let request = pb::GetValRequest { key };
-                let found = client.send_to(&connected_address(session)?, request).await?;
-                let value = found.success.then_some(found.value);
-                let response = json!({ "success": found.success, "value": value });
-                let text = value.as_deref().unwrap_or("None");
-                session.value(format!("{text}\n"), text, response).await;
-                require_success(found.success)?;
-            }
+            Self::Getval { key } => getval(session, client, key).await?,
         }
         Ok(())
     }
 }
 
-/// The address of the node that `connect` or `--endpoints` names.
-fn connected_address(session: &Session) -> Result<String, Failure> {
-    let missing = || Failure::new("not connected").remedy("first: connect HOST:PORT");
-    session.endpoint()?.ok_or_else(missing)
+/// Reads a key as the legacy client does.
+async fn getval(session: &Session, client: &Client, key: String) -> Result<(), Failure> {
+    let request = pb::GetValRequest { key: key.clone() };
+    let found = client.send_to(&connected_address(session, client).await?, request).await?;
+    let value = found.success.then_some(found.value);
+    let response = json!({ "success": found.success, "value": value });
+    let text = value.as_deref().unwrap_or("None");
+    session.value(format!("{text}\n"), text, response).await;
+    if !found.success && !session.is_shell() {
+        // The legacy response does not distinguish the two.
+        let reason = format!("{key}: there is no such key, or the node cannot read it");
+        return Err(Failure::new(reason).remedy("`get` shows which"));
+    }
+    require_success(found.success)
+}
+
+/// The address of the node that `connect` or `--endpoints` names, or else that of the leader.
+async fn connected_address(session: &Session, client: &Client) -> Result<String, Failure> {
+    if let Some(address) = session.endpoint()? {
+        return Ok(address);
+    }
+    let leader = client.leader().await.map_err(failure("leader"))?;
+    members::address(session, client, &leader.id.to_string()).await
 }
 
 /// Returns exit code 1 if a command of the legacy client (see `docs/origin.md`) did not succeed.

@@ -33,4 +33,5 @@ def up(system: str, directory: pathlib.Path):
         subprocess.run([build(), "up", system, "--detach"], **options)
         yield
     finally:
-        subprocess.run([PROGRAM, "down"], **options)
+        # `--file` keeps it from stopping a topology of the user if the start has failed.
+        subprocess.run([PROGRAM, "--file", "compose.yaml", "down"], **options)

@@ -1,24 +1,55 @@
-//! `ensemble chord save`, `find`, `remove`, `locate` and `list`.
+//! `ensemble chord put`, `get`, `delete`, `list` and `locate`.
 
 use chord_protocol::{Hop, Mode, Reason, VALUE_LIMIT};
 use command::bytes::{escape, put};
 use command::{Cell, Colour, Failure, File, Table};
 use serde_json::{Map, Value, json};
 
-use super::{Context, explain, require};
+use super::{Context, explain};
 use crate::client::{Reply, Target};
 
 /// The maximum number of keys that a node sends at once.
 const PAGE_KEYS: u32 = 512;
+/// The exit code if a key exists although it must not.
+const CONDITION_FAILED: u8 = 3;
 
-/// Save a key; exit with 3 if it exists, unless --overwrite is given
+/// How a command reports its outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wording {
+    Plain,
+    /// "True, …" and "False, …", as the legacy client prints (see `docs/origin.md`).
+    Legacy,
+}
+
+impl Wording {
+    /// Reports a command whose key is missing or exists. `text` is empty, the legacy response, or
+    /// the path of the lookup.
+    async fn fail(
+        self,
+        context: &Context<'_>,
+        text: String,
+        json: Map<String, Value>,
+        failure: Failure,
+    ) -> Result<(), Failure> {
+        match text.trim_start() {
+            "" => context.session.data(json).await,
+            // A script must not take this text for a value.
+            text if self == Self::Legacy => context.session.value([], text, json).await,
+            text => context.session.respond(text, json).await,
+        }
+        let is_reported = self == Self::Legacy && context.session.is_shell();
+        Err(if is_reported { Failure::silent(failure.code) } else { failure })
+    }
+}
+
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  ensemble chord save Kazan 'capital of Tatarstan'
-  ensemble chord save --overwrite Kazan 'third capital of Russia'
-  ensemble chord save picture --file picture.png --path
-  ensemble chord save picture - < picture.png")]
-pub(super) struct Save {
+  ensemble chord put Kazan 'capital of Tatarstan'
+  ensemble chord put --if-absent Kazan 'third capital of Russia'
+  ensemble chord put picture --file picture.png --path
+  ensemble chord put picture - < picture.png")]
+#[group(skip)]
+pub(super) struct Put {
     /// The key, 1 to 4,096 bytes
     key: String,
     /// The value, at most 1 MiB; words are joined by a space, and `-` reads standard input
@@ -27,9 +58,6 @@ pub(super) struct Save {
     /// The file that contains the value
     #[arg(long, conflicts_with = "text")]
     file: Option<File>,
-    /// Replace the value of a key that exists
-    #[arg(long)]
-    overwrite: bool,
     /// Also show the path of the lookup
     #[arg(long)]
     path: bool,
@@ -38,10 +66,10 @@ pub(super) struct Save {
 /// Show the value of a key; exit with 3 if it does not exist
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  ensemble chord find Kazan
-  ensemble chord find Kazan --path
-  ensemble chord find picture --value > picture.png")]
-pub(super) struct Find {
+  ensemble chord get Kazan
+  ensemble chord get Kazan --path
+  ensemble chord get picture --value > picture.png")]
+pub(super) struct Get {
     /// The key
     key: String,
     /// Also show the path of the lookup
@@ -49,12 +77,12 @@ pub(super) struct Find {
     pub(super) path: bool,
 }
 
-/// Remove a key; exit with 3 if it does not exist
+/// Delete a key; exit with 3 if it does not exist
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  ensemble chord remove Moscow
-  ensemble chord remove Moscow --path")]
-pub(super) struct Remove {
+  ensemble chord delete Moscow
+  ensemble chord delete Moscow --path")]
+pub(super) struct Delete {
     /// The key
     key: String,
     /// Also show the path of the lookup
@@ -97,8 +125,13 @@ pub(super) struct List {
     limit: Option<u64>,
 }
 
-impl Save {
-    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+impl Put {
+    pub(super) async fn run(
+        &self,
+        context: &Context<'_>,
+        overwrite: bool,
+        wording: Wording,
+    ) -> Result<(), Failure> {
         let key = context.session.bytes(&self.key)?;
         let value = match &self.file {
             Some(file) => context.session.read(file).await?,
@@ -110,56 +143,77 @@ impl Save {
         if value.len() > VALUE_LIMIT {
             return Err(Failure::new("the value has more than 1 MiB, which is the limit"));
         }
-        let saved = context.client.save(&key, &value, self.overwrite, mode(self.path)).await;
-        let saved = saved.map_err(explain(&format!("save {}", self.key)))?;
+        let saved = context.client.save(&key, &value, overwrite, mode(self.path)).await;
+        let saved = saved.map_err(explain(&self.key))?;
         let (name, node) = (escape(&key), saved.owner.id);
-        let text = match saved.outcome {
-            true => format!("True, {name} is saved in node {node}"),
-            false => format!("False, {name} is already exist in node {node}"),
+        let text = match (wording, saved.outcome) {
+            (Wording::Plain, true) => {
+                format!("{name} is set at {}", context.describe(&saved.owner))
+            }
+            (Wording::Plain, false) => String::new(),
+            (Wording::Legacy, true) => format!("True, {name} is saved in node {node}"),
+            (Wording::Legacy, false) => format!("False, {name} is already exist in node {node}"),
         };
-        let text = text + &path(&saved, self.path);
-        context.session.respond(text, object(Some(saved.outcome), Some(&key), &saved)).await;
-        require(saved.outcome)
+        let text = text + &path(context, &saved, self.path);
+        let json = object(Some(saved.outcome), Some(&key), &saved);
+        if !saved.outcome {
+            let exists =
+                Failure::new(format!("{name}: the condition does not hold: the key exists"));
+            return wording.fail(context, text, json, exists.code(CONDITION_FAILED)).await;
+        }
+        context.session.respond(text, json).await;
+        Ok(())
     }
 }
 
-impl Find {
-    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+impl Get {
+    pub(super) async fn run(&self, context: &Context<'_>, wording: Wording) -> Result<(), Failure> {
         let key = context.session.bytes(&self.key)?;
         let found = context.client.find(&key, mode(self.path)).await;
-        let found = found.map_err(explain(&format!("find {}", self.key)))?;
+        let found = found.map_err(explain(&self.key))?;
         let (name, node) = (escape(&key), found.owner.id);
         let mut json = object(Some(found.outcome.is_some()), Some(&key), &found);
-        let text = match &found.outcome {
-            Some(value) => {
-                put(&mut json, "value", value);
-                format!("True, {name} is saved in node {node}\n{}", escape(value))
+        let text = match (wording, found.outcome.as_deref().map(escape)) {
+            (Wording::Plain, value) => value.unwrap_or_default(),
+            (Wording::Legacy, Some(value)) => {
+                format!("True, {name} is saved in node {node}\n{value}")
             }
-            None => format!("False, {name} does not exist in node {node}"),
+            (Wording::Legacy, None) => format!("False, {name} does not exist in node {node}"),
         };
-        let text = text + &path(&found, self.path);
-        let is_found = found.outcome.is_some();
+        let text = text + &path(context, &found, self.path);
+        let Some(value) = found.outcome else {
+            return wording.fail(context, text, json, Failure::no_such_key(&self.key)).await;
+        };
+        put(&mut json, "value", &value);
         match self.path {
             true => context.session.respond(text, json).await,
-            false => context.session.value(found.outcome.unwrap_or_default(), text, json).await,
+            false => context.session.value(value, text, json).await,
         }
-        require(is_found)
+        Ok(())
     }
 }
 
-impl Remove {
-    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+impl Delete {
+    pub(super) async fn run(&self, context: &Context<'_>, wording: Wording) -> Result<(), Failure> {
         let key = context.session.bytes(&self.key)?;
         let removed = context.client.remove(&key, mode(self.path)).await;
-        let removed = removed.map_err(explain(&format!("remove {}", self.key)))?;
+        let removed = removed.map_err(explain(&self.key))?;
         let (name, node) = (escape(&key), removed.owner.id);
-        let text = match removed.outcome {
-            true => format!("True, {name} is removed from node {node}"),
-            false => format!("False, {name} does not exist in node {node}"),
+        let text = match (wording, removed.outcome) {
+            (Wording::Plain, true) => {
+                format!("{name} is deleted at {}", context.describe(&removed.owner))
+            }
+            (Wording::Plain, false) => String::new(),
+            (Wording::Legacy, true) => format!("True, {name} is removed from node {node}"),
+            (Wording::Legacy, false) => format!("False, {name} does not exist in node {node}"),
         };
-        let text = text + &path(&removed, self.path);
-        context.session.respond(text, object(Some(removed.outcome), Some(&key), &removed)).await;
-        require(removed.outcome)
+        let text = text + &path(context, &removed, self.path);
+        let json = object(Some(removed.outcome), Some(&key), &removed);
+        if !removed.outcome {
+            return wording.fail(context, text, json, Failure::no_such_key(&self.key)).await;
+        }
+        context.session.respond(text, json).await;
+        Ok(())
     }
 }
 
@@ -175,8 +229,8 @@ impl Locate {
         let located = located.map_err(explain(&format!("locate {subject}")))?;
         let name = key.as_ref().map(|key| format!(", key {}", escape(key))).unwrap_or_default();
         let (node, id) = (&located.owner, located.id);
-        let text = format!("Node {} at {} is responsible for {id}{name}", node.id, node.address);
-        let text = text + &path(&located, self.path);
+        let text = format!("{} is responsible for id {id}{name}", context.describe(node));
+        let text = text + &path(context, &located, self.path);
         context.session.respond(text, object(None, key.as_deref(), &located)).await;
         Ok(())
     }
@@ -255,19 +309,19 @@ fn reason(reason: Reason) -> String {
 }
 
 /// The path of a lookup as a table, if the user wants it.
-fn path<T>(result: &Reply<T>, is_wanted: bool) -> String {
+fn path<T>(context: &Context<'_>, result: &Reply<T>, is_wanted: bool) -> String {
     if !is_wanted {
         return String::new();
     }
-    let mut table = Table::new(["HOP", "NODE", "ADDRESS", "REASON", "TIME"]);
+    let mut table = Table::new(["HOP", "NODE", "REASON", "TIME"]);
     for (number, hop) in (1..).zip(&result.path) {
         let time = match hop.latency {
             _ if !hop.responded => Cell::painted("no response", Colour::Red),
             Some(latency) => format!("{:.1} ms", latency.as_secs_f64() * 1e3).into(),
             None => "-".into(),
         };
-        let (id, address) = (hop.peer.id, &hop.peer.address);
-        table.row([number.into(), id.into(), address.into(), reason(hop.reason).into(), time]);
+        let node = context.describe(&hop.peer);
+        table.row([number.into(), node.into(), reason(hop.reason).into(), time]);
     }
     format!("\n\n{table}")
 }

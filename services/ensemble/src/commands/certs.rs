@@ -30,7 +30,7 @@ const AUTHORITY_DAYS: u64 = 3650;
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Create a certificate authority, and a certificate for every service of compose.yaml
+/// Create a certificate authority, and a certificate for every service
 ///
 /// Writes ca.crt and ca.key, and a directory with tls.crt, tls.key and ca.crt for every service,
 /// for clients (`client`) and for administrators (`admin`). ENSEMBLE_TLS_DIR names such a
@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
     /// More names and addresses for the certificates
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
-    /// The directory to write to [default: `certs` beside compose.yaml]
+    /// The directory to write to [default: `certs`, where `ensemble up --tls` looks]
     #[arg(long, value_name = "DIRECTORY")]
     out: Option<PathBuf>,
     /// How many days the certificates are valid

@@ -5,10 +5,7 @@ use std::process::ExitCode;
 use std::slice;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use chassis::Tls;
-use chassis::client::channel::Connector;
 use chassis::client::inject::{self, Direction, Injection};
-use chassis::platform::{Signal, send_signal};
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand, value_parser};
 use command::{Node, has_role};
@@ -16,7 +13,9 @@ use fault_test::network::{self, NamedNode};
 
 use super::Context;
 use super::system::frontend::{planned_node, planned_units};
-use crate::supervisor::state::State;
+use super::targets::{Candidate, Candidates};
+use crate::supervisor::control::{self, Request};
+use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::suggest::suggestion;
 
 /// The longest suspension that a process accepts, in milliseconds.
@@ -27,7 +26,7 @@ const EXAMPLES: &str = "Examples:
   ensemble fault partition raft-1 --from raft-2   only this link
   ensemble fault delay raft-3 --max-ms 500
   ensemble fault loss transfer --probability 0.1
-  ensemble fault freeze raft-4
+  ensemble fault freeze raft:leader
   ensemble fault heal
 
 A fault lasts until `heal`, or until its process restarts. Containers need ENSEMBLE_FAULTS=on.
@@ -85,7 +84,7 @@ enum Fault {
 
 #[derive(Debug, Args)]
 struct Group {
-    /// The services, separated by commas; `ensemble ps` lists them
+    /// Services from `ensemble ps`, systems or SYSTEM:leader, separated by commas
     #[arg(value_name = "SERVICES", value_delimiter = ',', required = true)]
     services: Vec<String>,
 }
@@ -100,6 +99,7 @@ fn probability(text: &str) -> Result<f64, &'static str> {
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let services = Services::find(context)?;
+    let resolve = async |targets: &[String]| services.resolve(targets).await;
     let outcome = match &arguments.fault {
         Fault::Partition { group, from, one_way } => {
             let direction = match one_way.as_deref() {
@@ -107,22 +107,28 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
                 Some("in") => Direction::In,
                 Some(_) => Direction::Out,
             };
-            services.partition(&group.services, from, direction).await?
+            services
+                .partition(&resolve(&group.services).await?, &resolve(from).await?, direction)
+                .await?
         }
         Fault::Delay { group, min_ms, max_ms } => {
             let (min_ms, max_ms) = (*min_ms, max_ms.unwrap_or((min_ms + 200).min(60_000)));
             ensure!(min_ms <= max_ms, "--max-ms {max_ms} is less than --min-ms {min_ms}");
-            let names =
-                services.inject(&group.services, Injection::Delay { min_ms, max_ms }).await?;
+            let names = services
+                .inject(&resolve(&group.services).await?, Injection::Delay { min_ms, max_ms })
+                .await?;
             format!("{names}: messages are delayed by {min_ms} to {max_ms} ms")
         }
         Fault::Loss { group, probability } => {
             let names = services
-                .inject(&group.services, Injection::Drop { probability: *probability })
+                .inject(
+                    &resolve(&group.services).await?,
+                    Injection::Drop { probability: *probability },
+                )
                 .await?;
             format!("{names}: messages are lost with probability {probability}")
         }
-        Fault::Freeze(group) => services.freeze(&group.services).await?,
+        Fault::Freeze(group) => services.freeze(&resolve(&group.services).await?).await?,
         Fault::Heal { services: names } => services.heal(names, context).await?,
     };
     writeln!(io::stdout(), "{outcome}")?;
@@ -133,27 +139,41 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
 struct Services {
     /// Each node, and the name of its system.
     nodes: Vec<(&'static str, Node)>,
+    directory: StateDirectory,
     state: Option<State>,
-    connector: Connector,
+    candidates: Candidates,
 }
 
 impl Services {
     fn find(context: &Context) -> Result<Self> {
-        let (state, topology) = (context.directory()?.running()?, context.topology().ok());
-        let mut nodes = Vec::new();
+        let directory = context.running_directory()?;
+        let (state, topology) = (directory.running()?, context.topology().ok());
+        let (mut nodes, mut candidates) = (Vec::new(), Candidates::of(state.as_ref())?);
         for system in catalog::WORKLOADS.iter().map(|workload| workload.system) {
             let mut found = state.as_ref().map(|state| state.nodes(system)).unwrap_or_default();
             if found.is_empty() {
                 let units = planned_units(topology.as_ref(), system, context);
                 let units = units.iter().filter(|unit| has_role(unit.role.name, system));
+                candidates.services.extend(units.clone().map(Candidate::planned));
                 found = units.map(planned_node).collect();
             }
             found.sort();
             nodes.extend(found.into_iter().map(|node| (system, node)));
         }
-        let certs = state.as_ref().and_then(|state| state.client_certs.as_deref());
-        let connector = Connector::new(certs.map(Tls::read).transpose()?);
-        Ok(Self { nodes, state, connector })
+        Ok(Self { nodes, directory, state, candidates })
+    }
+
+    /// Returns the services that the targets name. A system means those that are not down.
+    async fn resolve(&self, targets: &[String]) -> Result<Vec<String>> {
+        let mut names = self.candidates.resolve(targets).await?;
+        let local = |name: &str| self.state.as_ref().and_then(|state| state.service(name));
+        names.retain(|it| targets.contains(it) || local(it).is_none_or(|it| it.state.runs()));
+        let list = targets.join(" ");
+        ensure!(
+            targets.is_empty() || !names.is_empty(),
+            "{list} is not running; start it with `ensemble start {list}`"
+        );
+        Ok(names)
     }
 
     /// Returns the nodes with these names, each once.
@@ -169,14 +189,16 @@ impl Services {
     /// Like [`Self::named`], but first checks that each accepts faults, so that a fault is injected
     /// into all or none.
     async fn accepting(&self, names: &[String]) -> Result<Vec<NamedNode>> {
-        network::named(&self.connector, &self.named(names)?).await.map_err(|reason| {
+        network::named(&self.candidates.connector, &self.named(names)?).await.map_err(|reason| {
             anyhow!("{reason}; it must run with ENSEMBLE_FAULTS=on, and not be frozen")
         })
     }
 
     async fn inject(&self, names: &[String], fault: Injection) -> Result<String> {
         let nodes: Vec<_> = self.accepting(names).await?.into_iter().map(|it| it.0).collect();
-        network::inject(&self.connector, &nodes, &fault).await.map_err(anyhow::Error::msg)?;
+        network::inject(&self.candidates.connector, &nodes, &fault)
+            .await
+            .map_err(anyhow::Error::msg)?;
         Ok(list(&nodes))
     }
 
@@ -204,7 +226,7 @@ impl Services {
         let rest =
             self.nodes.iter().filter(|(other, node)| *other == system && !of_either_side(node));
         for (_, node) in rest.filter(|_| from.is_empty()) {
-            match inject::peer_name(&self.connector, &node.address).await {
+            match inject::peer_name(&self.candidates.connector, &node.address).await {
                 Ok(name) => others.extend(name.is_some().then(|| (node.clone(), name))),
                 Err(reason) if reason == inject::FAULTS_ARE_OFF => (),
                 Err(_) => {
@@ -216,7 +238,8 @@ impl Services {
             true => "everything".to_owned(),
             false => list(side.iter().map(|(node, _)| node)),
         });
-        let partition = network::partition(&self.connector, group, others, direction).await;
+        let partition =
+            network::partition(&self.candidates.connector, group, others, direction).await;
         partition.map_err(anyhow::Error::msg)?;
         let [group, others] = sides;
         Ok(match direction {
@@ -226,15 +249,18 @@ impl Services {
         })
     }
 
-    /// Sends a signal to a local process. Returns false if it runs elsewhere.
-    fn signal(&self, node: &Node, signal: Signal) -> bool {
-        let service = self.state.as_ref().and_then(|state| state.service(&node.service));
-        service.and_then(|service| service.pid).is_some_and(|pid| send_signal(pid, signal).is_ok())
+    /// Sends a request about a node to the supervisor. Returns false if it has no such process.
+    async fn signal(&self, node: &Node, request: fn(String) -> Request) -> bool {
+        self.state.is_some()
+            && control::send(&self.directory, &request(node.service.clone())).await.is_ok()
     }
 
     async fn freeze(&self, names: &[String]) -> Result<String> {
         let nodes = self.named(names)?;
-        for node in nodes.iter().filter(|node| !self.signal(node, Signal::Stop)) {
+        for node in &nodes {
+            if self.signal(node, Request::Freeze).await {
+                continue;
+            }
             self.inject(
                 slice::from_ref(&node.service),
                 Injection::Suspend { for_ms: SUSPENSION_MS },
@@ -246,20 +272,27 @@ impl Services {
 
     /// Heals the named services, or else all that run. Under `ensemble up`, the port of a service
     /// that it has not started may belong to another directory's topology.
-    async fn heal(&self, names: &[String], context: &Context) -> Result<String> {
+    async fn heal(&self, targets: &[String], context: &Context) -> Result<String> {
         let is_ours = |node: &Node| {
             self.state.as_ref().is_none_or(|state| state.service(&node.service).is_some())
         };
         let all = || self.nodes.iter().map(|(_, node)| node.clone()).filter(is_ours).collect();
-        let nodes = if names.is_empty() { all() } else { self.named(names)? };
-        let is_local: Vec<_> =
-            nodes.iter().map(|node| self.signal(node, Signal::Continue)).collect();
+        let nodes = match targets {
+            [] => all(),
+            _ => self.named(&self.resolve(targets).await?)?,
+        };
+        let mut is_local = Vec::new();
+        for node in &nodes {
+            is_local.push(self.signal(node, Request::Resume).await);
+        }
         let mut healed = Vec::new();
         for (node, is_local) in nodes.into_iter().zip(is_local) {
-            match inject::heal(&self.connector, &node.address).await {
+            match inject::heal(&self.candidates.connector, &node.address).await {
                 Ok(_) => healed.push(node),
                 Err(reason) if reason == inject::FAULTS_ARE_OFF => healed.push(node),
-                Err(reason) if is_local || !names.is_empty() => bail!("{}: {reason}", node.service),
+                Err(reason) if is_local || !targets.is_empty() => {
+                    bail!("{}: {reason}", node.service)
+                }
                 // It is not running.
                 Err(_) => (),
             }

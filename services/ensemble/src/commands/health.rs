@@ -4,9 +4,11 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::slice;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use chassis::client::channel::is_address;
 use chassis::client::health::{READINESS, Status, check};
 use command::{Cell, Colour, Table};
 use serde_json::json;
@@ -15,7 +17,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Context;
+use super::targets::Candidates;
 use crate::compose::topology::Selection;
+use crate::supervisor::state::State;
 use crate::terminal::suggest::suggestion;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,8 +31,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
   ensemble health overlay-a overlay-b
   ensemble health 10.0.0.2:50053 --tls-dir certs/client")]
 pub(crate) struct Arguments {
-    /// Names of services, or addresses as HOST:PORT [default: all running services]
-    #[arg(value_name = "SERVICE|ADDRESS")]
+    /// Services, systems, or addresses as HOST:PORT [default: all running services]
+    #[arg(value_name = "TARGET|ADDRESS")]
     targets: Vec<String>,
     /// Use mutual TLS with the tls.crt, tls.key and ca.crt in this directory
     #[arg(long, value_name = "DIRECTORY")]
@@ -77,10 +81,20 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         targets.extend_from_slice(services.known()?);
     }
     for target in &arguments.targets {
-        targets.push((target.clone(), services.address(target).await?));
+        let names = match &services.state {
+            Some(state) if !is_address(target) => {
+                Candidates::of(Some(state))?.resolve(slice::from_ref(target)).await?
+            }
+            Some(_) | None => vec![target.clone()],
+        };
+        for name in names {
+            let address = services.address(&name).await?;
+            targets.push((name, address));
+        }
     }
     ensure!(!targets.is_empty(), "there are no services to check");
-    let certs = arguments.tls_dir.as_deref().or(services.client_certs.as_deref());
+    let certs =
+        arguments.tls_dir.as_deref().or_else(|| services.state.as_ref()?.client_certs.as_deref());
     let results = check_all(targets.iter().map(|(_, address)| *address), certs).await;
     let mut out = io::stdout();
     if arguments.json {
@@ -108,21 +122,21 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
 struct Services {
     /// An error matters only if the user names a service, or no target at all.
     known: Result<Vec<(String, SocketAddr)>>,
-    client_certs: Option<PathBuf>,
+    state: Option<State>,
 }
 
 impl Services {
     fn load(context: &Context) -> Result<Self> {
-        if let Some(state) = context.directory()?.running()? {
+        if let Some(state) = context.running_directory()?.running()? {
             let known =
-                state.services.into_iter().map(|service| (service.service, service.address));
-            return Ok(Self { known: Ok(known.collect()), client_certs: state.client_certs });
+                state.services.iter().map(|service| (service.service.clone(), service.address));
+            return Ok(Self { known: Ok(known.collect()), state: Some(state) });
         }
         let known = context.topology().and_then(|topology| {
             let plan = topology.preview(&Selection::default(), &context.environment)?;
             Ok(plan.units.into_iter().map(|unit| (unit.service, unit.address)).collect())
         });
-        Ok(Self { known, client_certs: None })
+        Ok(Self { known, state: None })
     }
 
     fn known(&self) -> Result<&[(String, SocketAddr)]> {

@@ -11,12 +11,12 @@ use anyhow::{Context as _, Result, bail};
 use command::paint;
 use tokio::time::sleep;
 
-use super::Context;
+use super::targets::{Candidate, Candidates};
+use super::{Context, containers};
 use crate::supervisor::SUPERVISOR_NAME;
-use crate::supervisor::state::StateDirectory;
+use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::log_line::{render, timestamp};
 use crate::terminal::palette::{Palette, service_colour};
-use crate::terminal::suggest::suggestion;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DEFAULT_TAIL: &str = "100";
@@ -27,13 +27,14 @@ const DEFAULT_TAIL: &str = "100";
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble logs                            the last lines of all services, by time
+  ensemble logs raft                       of one system
   ensemble logs overlay-a --follow
   ensemble logs overlay-a --tail all --raw | jq .message
   ensemble logs ensemble                   restarts, and why")]
 pub(crate) struct Arguments {
-    /// The services [default: all]
-    #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
+    /// A service, a system, or SYSTEM:leader [default: all services]
+    #[arg(value_name = "TARGET")]
+    targets: Vec<String>,
     /// Follow new lines until Ctrl-C
     #[arg(long, short)]
     follow: bool,
@@ -53,8 +54,16 @@ fn tail(text: &str) -> Result<usize, String> {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let directory = context.directory()?;
-    let names = select(&directory, &arguments.services)?;
+    let directory = context.running_directory()?;
+    let state = directory.running()?;
+    let names = select(&directory, state.as_ref(), &arguments.targets).await;
+    let is_running = |name: &String| state.as_ref().is_some_and(|it| it.service(name).is_some());
+    if !names.iter().flatten().any(is_running) {
+        // The files of an earlier run would pass for the logs of the containers.
+        let verb = if arguments.follow { "logs --follow" } else { "logs" };
+        containers::reject(context, verb, &arguments.targets).await?;
+    }
+    let names = names?;
     let mut logs = open(&directory, &names)?;
     let mut last = Vec::new();
     for log in &mut logs {
@@ -103,7 +112,12 @@ pub(crate) fn show(lines: Vec<(String, String)>, raw: bool, palette: Palette) ->
     out.flush()
 }
 
-fn select(directory: &StateDirectory, wanted: &[String]) -> Result<Vec<String>> {
+/// Returns the names of the logs of the targets, also of those that no longer run.
+async fn select(
+    directory: &StateDirectory,
+    state: Option<&State>,
+    targets: &[String],
+) -> Result<Vec<String>> {
     let mut existing = BTreeSet::new();
     if let Ok(entries) = fs::read_dir(directory.logs()) {
         for entry in entries.flatten() {
@@ -114,17 +128,14 @@ fn select(directory: &StateDirectory, wanted: &[String]) -> Result<Vec<String>> 
     if existing.is_empty() {
         bail!("there are no logs in {}; `ensemble up` creates them", directory.logs().display());
     }
-    for name in wanted {
-        if !existing.contains(name) {
-            let hint = suggestion(name, existing.iter().map(String::as_str));
-            bail!("there is no log of {name}{hint}");
-        }
-    }
-    if wanted.is_empty() {
+    if targets.is_empty() {
         existing.remove(SUPERVISOR_NAME);
         return Ok(existing.into_iter().collect());
     }
-    Ok(wanted.to_vec())
+    let mut candidates = Candidates::of(state)?;
+    existing.retain(|name| state.is_none_or(|state| state.service(name).is_none()));
+    candidates.services.extend(existing.iter().map(|name| Candidate::named(name)));
+    candidates.resolve(targets).await
 }
 
 pub(crate) struct Log {
@@ -191,22 +202,25 @@ mod tests {
         assert_eq!(log.read_new().expect("read"), ["five"]);
     }
 
-    #[test]
-    fn misspelled_service_gets_a_suggestion() {
+    #[tokio::test]
+    async fn misspelled_service_gets_a_suggestion() {
         let temporary = tempfile::tempdir().expect("a directory");
         let directory = StateDirectory::at(temporary.path());
-        let error = select(&directory, &[]).expect_err("nothing").to_string();
+        let error = select(&directory, None, &[]).await.expect_err("nothing").to_string();
         assert!(error.contains("`ensemble up` creates them"), "{error}");
         directory.create().expect("created");
         for name in ["overlay-a", SUPERVISOR_NAME] {
             fs::write(directory.log(name), "").expect("written");
         }
-        assert_eq!(select(&directory, &[]).expect("there"), ["overlay-a"]);
+        assert_eq!(select(&directory, None, &[]).await.expect("there"), ["overlay-a"]);
         assert_eq!(
-            select(&directory, &[SUPERVISOR_NAME.to_owned()]).expect("there"),
+            select(&directory, None, &[SUPERVISOR_NAME.to_owned()]).await.expect("there"),
             [SUPERVISOR_NAME]
         );
-        let error = select(&directory, &["overlay-s".to_owned()]).expect_err("none").to_string();
-        assert_eq!(error, "there is no log of overlay-s: did you mean overlay-a?");
+        let error = select(&directory, None, &["overlay-s".to_owned()])
+            .await
+            .expect_err("none")
+            .to_string();
+        assert_eq!(error, "there is no service or system overlay-s here: did you mean overlay-a?");
     }
 }

@@ -8,8 +8,8 @@ use anyhow::Result;
 use command::{Cell, Colour, Table, watch};
 use serde_json::json;
 
-use super::Context;
 use super::health::{Health, check_all};
+use super::{Context, containers, services};
 use crate::supervisor::state::{Phase, ServiceState, State};
 use crate::terminal::time::{rfc3339, short};
 
@@ -17,8 +17,12 @@ use crate::terminal::time::{rfc3339, short};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble ps
+  ensemble ps raft
   ensemble ps --json | jq '.services[].address'")]
 pub(crate) struct Arguments {
+    /// A service, a system, or SYSTEM:leader [default: all services]
+    #[arg(value_name = "TARGET")]
+    targets: Vec<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -26,11 +30,20 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let mut out = io::stdout();
-    let Some(mut state) = context.directory()?.running()? else {
+    let directory = context.running_directory()?;
+    let state = match &arguments.targets[..] {
+        [] => directory.running()?,
+        targets => Some(services::select(context, &directory, "ps", targets).await?),
+    };
+    let Some(mut state) = state else {
+        let advice = containers::advice(context, "ps", &[]).await;
         if arguments.json {
+            if let Some(advice) = advice {
+                eprintln!("ensemble: {advice}");
+            }
             writeln!(out, "{}", json!({ "running": false, "services": [] }))?;
         } else {
-            writeln!(out, "{}", context.nothing_runs_message())?;
+            writeln!(out, "{}", advice.unwrap_or_else(|| context.nothing_runs_message()))?;
         }
         return Ok(ExitCode::SUCCESS);
     };

@@ -1,46 +1,48 @@
-//! `ensemble stop`, `start`, `restart` and `kill`: control single services.
+//! `ensemble stop`, `start`, `restart` and `kill`: control services and systems.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use chassis::platform::{Signal, send_signal};
 use tokio::time::{Instant, sleep};
 
-use super::Context;
+use super::targets::Candidates;
 use super::up::detach;
+use super::{Context, containers};
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{Phase, State, StateDirectory};
-use crate::terminal::suggest::suggestion;
 use crate::terminal::time::short;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The services; `ensemble ps` lists them
-    #[arg(value_name = "SERVICE", required = true)]
-    services: Vec<String>,
+    /// A service from `ensemble ps`, a system, or SYSTEM:leader
+    ///
+    /// If a service has the name of its system, SYSTEM:all is the whole system.
+    #[arg(value_name = "TARGET", required = true)]
+    targets: Vec<String>,
     /// How many seconds to wait
     #[arg(long, value_name = "SECONDS", default_value_t = detach::DEFAULT_TIMEOUT_S)]
     timeout: u64,
 }
 
 pub(crate) async fn stop(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let target = Target::new(arguments, context)?;
+    let target = Target::new("stop", arguments, context).await?;
     target.stop().await?;
     target.print_outcome("stopped")
 }
 
 pub(crate) async fn start(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let target = Target::new(arguments, context)?;
+    let target = Target::new("start", arguments, context).await?;
     target.start().await?;
     target.print_outcome("healthy")
 }
 
 pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let target = Target::new(arguments, context)?;
+    let target = Target::new("restart", arguments, context).await?;
     target.stop().await?;
     target.start().await?;
     target.print_outcome("healthy again")
@@ -48,16 +50,23 @@ pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<
 
 /// Kills services and waits until the supervisor has noticed.
 pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let target = Target::new(arguments, context)?;
+    let mut target = Target::new("kill", arguments, context).await?;
+    if target.state.services.iter().any(|service| service.pid.is_some()) {
+        // A system can be killed although some of its services are down already.
+        target
+            .state
+            .services
+            .retain(|it| it.pid.is_some() || arguments.targets.contains(&it.service));
+        target.names = target.state.names();
+    }
     let mut killed = Vec::new();
     for service in &target.state.services {
         let (name, phase) = (&service.service, service.state.name());
         let pid = service.pid.with_context(|| format!("{name} is not running: it is {phase}"))?;
         killed.push((name, pid));
     }
-    for &(name, pid) in &killed {
-        send_signal(pid, Signal::Kill).with_context(|| format!("cannot kill {name}"))?;
-    }
+    let request = Request::Kill { names: target.names.clone(), downtime: Duration::ZERO };
+    control::send(&target.directory, &request).await?;
     for (name, pid) in killed {
         while target.state()?.service(name).is_some_and(|now| now.pid == Some(pid)) {
             target.sleep_or_fail(|| format!("{name} is still running")).await?;
@@ -66,41 +75,73 @@ pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<Exi
     target.print_outcome("killed")
 }
 
-struct Target<'a> {
+/// Returns the state of the services that the targets name. If they run under Docker Compose
+/// instead, the error has its command for `verb`.
+pub(super) async fn select(
+    context: &Context,
+    directory: &StateDirectory,
+    verb: &str,
+    targets: &[String],
+) -> Result<State> {
+    let selected = async {
+        let state = directory.running()?.with_context(|| context.nothing_runs_message())?;
+        let names = Candidates::of(Some(&state))?.resolve(targets).await?;
+        Ok(state.only(&names))
+    };
+    let selected = selected.await;
+    if selected.is_err() {
+        containers::reject(context, verb, targets).await?;
+    }
+    selected
+}
+
+/// Stops services, and makes the supervisor forget them and release their ports.
+pub(super) async fn remove(
     directory: StateDirectory,
-    names: &'a [String],
+    state: State,
+    timeout: u64,
+) -> Result<ExitCode> {
+    let target = Target::of(directory, state, timeout);
+    target.stop().await?;
+    control::send(&target.directory, &Request::Remove(target.names.clone())).await?;
+    target.print_outcome("stopped")
+}
+
+/// Resumes services that `ensemble fault freeze` has paused, so that they can shut down.
+pub(super) fn resume(state: &State) {
+    for pid in state.services.iter().filter_map(|service| service.pid) {
+        let _ = send_signal(pid, Signal::Continue);
+    }
+}
+
+struct Target {
+    directory: StateDirectory,
+    names: Vec<String>,
     /// The state when the command started.
     state: State,
     started: Instant,
     timeout: u64,
 }
 
-impl<'a> Target<'a> {
-    fn new(arguments: &'a Arguments, context: &Context) -> Result<Self> {
-        let directory = context.directory()?;
-        let state = directory.running()?.with_context(|| context.nothing_runs_message())?;
-        for name in &arguments.services {
-            if state.service(name).is_none() {
-                let all = state.services.iter().map(|service| service.service.as_str());
-                bail!("there is no service {name} here{}", suggestion(name, all));
-            }
-        }
-        Ok(Self {
-            directory,
-            names: &arguments.services,
-            state: state.only(&arguments.services),
-            started: Instant::now(),
-            timeout: arguments.timeout,
-        })
+impl Target {
+    async fn new(verb: &str, arguments: &Arguments, context: &Context) -> Result<Self> {
+        let directory = context.running_directory()?;
+        let state = select(context, &directory, verb, &arguments.targets).await?;
+        Ok(Self::of(directory, state, arguments.timeout))
+    }
+
+    fn of(directory: StateDirectory, state: State, timeout: u64) -> Self {
+        Self { directory, names: state.names(), state, started: Instant::now(), timeout }
     }
 
     async fn stop(&self) -> Result<()> {
-        control::send(&self.directory, &Request::Stop(self.names.to_vec())).await?;
+        resume(&self.state);
+        control::send(&self.directory, &Request::Stop(self.names.clone())).await?;
         self.wait(Phase::is_over).await
     }
 
     async fn start(&self) -> Result<()> {
-        control::send(&self.directory, &Request::Start(self.names.to_vec())).await?;
+        control::send(&self.directory, &Request::Start(self.names.clone())).await?;
         self.wait(|phase| phase == Phase::Healthy).await
     }
 
@@ -118,7 +159,7 @@ impl<'a> Target<'a> {
 
     fn state(&self) -> Result<State> {
         let state = self.directory.running()?.context("the topology has stopped")?;
-        Ok(state.only(self.names))
+        Ok(state.only(&self.names))
     }
 
     /// Waits briefly. After the timeout, fails with the message that `problem` returns.

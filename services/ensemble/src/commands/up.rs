@@ -24,28 +24,29 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Start systems and follow their logs until Ctrl-C
 ///
-/// Every service of the profiles runs as a child process on 127.0.0.1, with the ports of
-/// compose.yaml. Services that exit are restarted by their restart policies. When this command
-/// exits, all of its services stop too.
+/// Every service runs as a child process on 127.0.0.1. Services that exit are restarted by their
+/// restart policies. When this command exits, all of its services stop too.
 ///
 /// Every setting in `ensemble role ROLE --help` can be set in the environment or in `.env`.
 ///
 /// If a topology is already running, the services are added to it, and Ctrl-C stops only them.
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = "Examples:
-  ensemble up                             the default profile (COMPOSE_PROFILES)
+  ensemble up                             the default system
   ensemble up overlay --detach            in the background
   ensemble up raft                        the replicated store as well
+  ensemble up console                     only the web page, which can start systems
+  ensemble up chord-7                     one service, and those that it depends on
   OVERLAY_A_PORT=40051 ensemble up        with another port
   GOSSIP_K=2 ensemble up gossip           with a setting of the role
   ensemble certs && ensemble up --tls     with mutual TLS
   HOST_1=10.0.0.1 HOST_2=10.0.0.2 ensemble up --host 1
                                           the processes of host 1; use --host 2 on the other")]
 pub(crate) struct Arguments {
-    /// The profiles of compose.yaml to run [default: $COMPOSE_PROFILES]
-    #[arg(value_name = "PROFILE")]
-    pub(crate) profiles: Vec<String>,
-    /// Run only the processes of this host, at the addresses in compose.yaml (HOST_1, …)
+    /// Systems from `ensemble list`, other profiles, or services [default: $COMPOSE_PROFILES]
+    #[arg(value_name = "SYSTEM|SERVICE")]
+    pub(crate) names: Vec<String>,
+    /// Run only the processes of this host, at its address (HOST_1, …)
     #[arg(long, value_name = "NUMBER")]
     pub(crate) host: Option<u32>,
     /// Run in the background, and return when all are healthy
@@ -55,7 +56,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "SECONDS", default_value_t = detach::DEFAULT_TIMEOUT_S,
         requires = "detach")]
     pub(crate) timeout: u64,
-    /// Use mutual TLS with the certificates in the directory `certs` beside compose.yaml
+    /// Use mutual TLS with the certificates that `ensemble certs` has created
     #[arg(long)]
     pub(crate) tls: bool,
     /// Use mutual TLS with the certificates in this directory
@@ -70,8 +71,8 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
     let topology = context.topology()?;
     let certs = certs(&arguments, &topology)?;
     let directory = context.directory()?;
-    let profiles = arguments.profiles.clone();
-    let selection = Selection { profiles, host: arguments.host, certs: certs.clone() };
+    let names = arguments.names.clone();
+    let selection = Selection { names, host: arguments.host, certs: certs.clone() };
     if !arguments.background && directory.holder()?.is_some() {
         return add::run(&arguments, &context, &topology, &directory, selection).await;
     }
@@ -98,7 +99,7 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
         host: arguments.host,
         directory,
         lock,
-        launcher: Launcher::new(&topology.project_directory)?,
+        launcher: Launcher::new(&topology.project_directory, context.file.clone())?,
         palette: context.palette,
         background: arguments.background,
         started,

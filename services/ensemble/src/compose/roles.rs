@@ -2,6 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use chassis::Role;
+use command::is_of_system;
 
 use crate::terminal::suggest::suggestion;
 
@@ -18,6 +19,16 @@ pub(crate) fn find(name: &str) -> Result<&'static Role> {
     all().find(|role| role.name == name).ok_or_else(|| {
         anyhow!("there is no role {name}{}", suggestion(name, all().map(|role| role.name)))
     })
+}
+
+/// Returns the names of all systems.
+pub(crate) fn systems() -> impl Iterator<Item = &'static str> {
+    catalog::PANELS.iter().map(|panel| panel.system)
+}
+
+/// Returns the system with whose name a role, a service or a profile begins. The console has none.
+pub(crate) fn system_of(name: &str) -> Option<&'static str> {
+    systems().find(|system| is_of_system(name, system))
 }
 
 /// Serializes a role as its name.

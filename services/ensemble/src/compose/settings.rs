@@ -128,8 +128,8 @@ fn check_replaceable(name: &str, units: &[&mut Unit], conflict: Conflict) -> Res
     let Some((first, value)) = set.next() else { return Ok(()) };
     if let Some((second, _)) = set.find(|(_, other)| *other != value) {
         bail!(
-            "{name} is set, but {} and {} each need their own value; unset it, and change the \
-             compose file or start one process with `ensemble role {}`",
+            "{name} is set, but {} and {} each need their own value; unset it, or start one \
+             process with `ensemble role {}`",
             first.service,
             second.service,
             first.role.name

@@ -16,10 +16,12 @@ use crate::compose::plan::{MountedPath, Plan, Unit};
 use crate::compose::roles;
 use crate::compose::settings::UserSettings;
 use crate::compose::substitute::{LOOPBACK, to_addresses, to_source, to_tls};
-use crate::terminal::suggest::suggestion;
+use crate::terminal::suggest::{nearest, suggestion};
 
 /// Searched for in the current directory and its parents.
 const FILE: &str = "compose.yaml";
+/// The name in errors of the file in the binary, which its user has never seen.
+const EMBEDDED_NAME: &str = "the built-in topology";
 /// Contains locks, state, logs and volumes.
 pub(crate) const STATE_DIRECTORY: &str = ".ensemble";
 /// The variable with the default profiles.
@@ -60,8 +62,8 @@ pub(crate) struct Topology {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Selection {
-    /// If empty, the default profiles are used.
-    pub(crate) profiles: Vec<String>,
+    /// Profiles and single services. If empty, the default profiles are used.
+    pub(crate) names: Vec<String>,
     /// Selects only the services of this host, with their real addresses.
     pub(crate) host: Option<u32>,
     /// Contains a directory with certificates for each service.
@@ -83,7 +85,7 @@ impl Topology {
         let Some(file) = file else {
             let directory = project.join(STATE_DIRECTORY).join("topology");
             let text = embedded::text(FILE).context("the binary contains no topology")?;
-            let mut topology = Self::parse(FILE, &project, text, &dotenv, caller)?;
+            let mut topology = Self::parse(EMBEDDED_NAME, &project, text, &dotenv, caller)?;
             if topology.default_profiles.is_empty() {
                 let defaults = dotenv::parse(embedded::text(".env").unwrap_or_default(), |_| None)?;
                 topology.default_profiles = names(&defaults[PROFILES]);
@@ -157,14 +159,14 @@ impl Topology {
 
     /// Selects the services to run and prepares their settings.
     pub(crate) fn plan(&self, selection: &Selection, caller: &Environment) -> Result<Plan> {
-        let profiles = self.selected_profiles(&selection.profiles)?;
+        let (profiles, active) = self.select(&selection.names)?;
         let host = selection.host.map(|number| self.host(number)).transpose()?;
         let mut chosen = BTreeMap::new();
         let mut skipped = Vec::new();
         for (name, service) in &self.services {
             let on_host = host.as_deref().is_none_or(|host| self.runs_on(service, host, &profiles));
             match service.role() {
-                _ if !is_active(service, &profiles) || !on_host => (),
+                _ if !active.contains(name.as_str()) || !on_host => (),
                 Some(roles::HOST) => (),
                 Some(role) => _ = chosen.insert(name.as_str(), (role, service)),
                 None => skipped.push(name.clone()),
@@ -172,6 +174,11 @@ impl Topology {
         }
         if chosen.is_empty() {
             let (file, profile, available) = (&self.file, profiles.join(","), self.list_profiles());
+            if let Some(service) = selection.names.iter().find(|name| skipped.contains(name))
+                && profiles.is_empty()
+            {
+                bail!("{file}: only Docker can run {service}: `docker compose up {service}`");
+            }
             ensure!(
                 skipped.is_empty(),
                 "{file}: only Docker can run profile {profile}: \
@@ -179,7 +186,7 @@ impl Topology {
             );
             bail!("{file}: nothing to run; choose one of its profiles {available}");
         }
-        let order = self.order(&chosen, &profiles)?;
+        let order = self.order(&chosen, &active)?;
         let mut units = Vec::with_capacity(order.len());
         for name in &order {
             let (role, service) = chosen[name];
@@ -220,17 +227,33 @@ impl Topology {
         }
     }
 
-    /// Returns the named profiles, or the default ones.
-    fn selected_profiles(&self, named: &[String]) -> Result<Vec<String>> {
+    /// Returns the profiles among these names, and the services that the names select. A named
+    /// service brings its dependencies, whatever their profiles. A name of both means the profile.
+    fn select(&self, names: &[String]) -> Result<(Vec<String>, BTreeSet<&str>)> {
         let known = self.profiles();
-        let selected = if named.is_empty() { &self.default_profiles } else { named };
-        for profile in selected {
-            if profile != "*" && !known.contains(profile.as_str()) {
-                let hint = suggestion(profile, known.iter().copied());
-                bail!("{} has no profile {profile}{hint}", self.file);
+        let names = if names.is_empty() { &self.default_profiles } else { names };
+        let (profiles, mut pending): (Vec<_>, Vec<_>) =
+            names.iter().cloned().partition(|name| name == "*" || known.contains(name.as_str()));
+        if let Some(name) = pending.iter().find(|name| !self.services.contains_key(*name)) {
+            let all: Vec<_> = known.iter().copied().chain(self.role_services()).collect();
+            let hint = suggestion(name, nearest(name, &all).map_or(known, |it| [it].into()));
+            bail!("{} has no profile or service {name}{hint}", self.file);
+        }
+        let has_only_services = profiles.is_empty() && !pending.is_empty();
+        let mut active = BTreeSet::new();
+        while let Some(name) = pending.pop() {
+            if let Some((name, service)) = self.services.get_key_value(&name)
+                && active.insert(name.as_str())
+            {
+                let required = service.depends_on.0.iter().filter(|(_, it)| it.required);
+                pending.extend(required.map(|(other, _)| other.clone()));
             }
         }
-        Ok(selected.to_vec())
+        if !has_only_services {
+            let of_profiles = self.services.iter().filter(|(_, it)| is_active(it, &profiles));
+            active.extend(of_profiles.map(|(name, _)| name.as_str()));
+        }
+        Ok((profiles, active))
     }
 
     fn list_profiles(&self) -> String {
@@ -260,14 +283,13 @@ impl Topology {
     fn order<'a>(
         &self,
         chosen: &BTreeMap<&'a str, (&str, &'a Service)>,
-        profiles: &[String],
+        active: &BTreeSet<&str>,
     ) -> Result<Vec<&'a str>> {
         let mut order: Vec<&str> = Vec::with_capacity(chosen.len());
         let mut remaining: Vec<&str> = chosen.keys().copied().collect();
         for (name, (_, service)) in chosen {
             for (other, dependency) in &service.depends_on.0 {
-                let found = self.services.get(other);
-                if dependency.required && !found.is_some_and(|found| is_active(found, profiles)) {
+                if dependency.required && !active.contains(other.as_str()) {
                     let file = &self.file;
                     bail!("{file}: service {name} depends on {other}, which is not in its profile");
                 }

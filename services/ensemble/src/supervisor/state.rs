@@ -1,5 +1,6 @@
 //! The directory `.ensemble`: the supervisor's lock, its state and the logs.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use chassis::platform::{make_private, replace_file};
 use command::{Node, has_role};
 use serde::{Deserialize, Serialize};
 
+use crate::compose::roles::system_of;
 use crate::compose::topology::STATE_DIRECTORY;
 
 /// How long `ensemble ps` may hold the lock while it checks for a supervisor.
@@ -102,6 +104,15 @@ impl State {
 
     pub(crate) fn service(&self, name: &str) -> Option<&ServiceState> {
         self.services.iter().find(|service| service.service == name)
+    }
+
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.services.iter().map(|service| service.service.clone()).collect()
+    }
+
+    /// Returns the systems that have a service here.
+    pub(crate) fn systems(&self) -> BTreeSet<&'static str> {
+        self.services.iter().filter_map(|service| system_of(&service.role)).collect()
     }
 
     pub(crate) fn only(mut self, names: &[String]) -> Self {

@@ -47,9 +47,9 @@ fn suggestions(state: &State) -> Vec<String> {
         state.services.iter().any(|service| is_of_system(&service.role, &system))
     };
     let examples = catalog::COMMANDS.iter().find(runs).map(|commands| commands.examples());
-    let mut suggestions = examples.unwrap_or_default();
+    let mut suggestions = examples.unwrap_or_else(|| vec!["ensemble list".to_owned()]);
     suggestions.truncate(2);
-    let last = state.services.last();
+    let last = state.services.iter().rfind(|service| service.role != "console");
     suggestions.extend(last.map(|service| format!("ensemble kill {}", service.service)));
     suggestions.iter().map(|line| line.replacen("ensemble", &program, 1)).collect()
 }

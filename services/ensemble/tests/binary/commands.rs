@@ -88,7 +88,7 @@ fn help_of_every_command_has_examples() {
     let sandbox = Sandbox::new();
     let commands =
         ["up", "ps", "logs", "down", "stop", "start", "restart", "kill", "health", "certs"];
-    for command in commands.into_iter().chain(["raft", "chord", "role", "completions"]) {
+    for command in commands.into_iter().chain(["list", "raft", "chord", "role", "completions"]) {
         let help = sandbox.succeed(&[command, "--help"]);
         assert!(help.contains("Examples:\n  "), "{command}: {help}");
         assert!(help.contains(&format!("ensemble {command}")), "{command}: {help}");
@@ -148,5 +148,15 @@ fn dotenv_is_read_without_a_compose_file() {
         sandbox.write(".env", line);
         let error = sandbox.fail(&["up", "raft", "--detach"], 1);
         assert!(error.contains(expected), "{line}: {error}");
+    }
+}
+
+#[test]
+fn binary_alone_never_mentions_a_compose_file() {
+    let sandbox = Sandbox::empty();
+    for line in ["--help", "up --help", "certs --help", "up rft", "up --host 3", "up jaeger"] {
+        let output = sandbox.run(&line.split(' ').collect::<Vec<_>>());
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+        assert!(!text.is_empty() && !text.contains("compose.yaml"), "{line}: {text}");
     }
 }

@@ -6,6 +6,7 @@ mod faults;
 // Tests start in the order of their names, and these take longest.
 mod guarantees;
 mod histories;
+mod keys;
 mod maelstrom;
 mod overlay;
 mod processes;
@@ -19,3 +20,4 @@ mod simulate;
 mod tasks;
 mod tokenring;
 mod traces;
+mod transfer;

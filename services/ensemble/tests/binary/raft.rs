@@ -50,7 +50,7 @@ fn output_for_scripts_has_raw_values_json_lines_and_exit_codes() {
     let items = items.collect::<Vec<Value>>();
     assert_eq!([&items[0]["key"], &items[1]["key_hex"]], ["all", "ff0a"]);
 
-    let error = sandbox.fail(&["raft", "get", "none"], 1);
+    let error = sandbox.fail(&["raft", "get", "none"], 3);
     assert_eq!(error, "ensemble: none: there is no such key\n");
     assert_eq!(text(&sandbox.run(&["raft", "get", "none", "--json"]).stdout), "null\n");
     sandbox.fail(&["raft", "cas", "none", "a", "b"], 3);
@@ -86,7 +86,7 @@ fn shell_runs_the_commands_of_the_legacy_client() {
     assert_eq!(last.flatten(), Some(json!({ "success": true, "value": "v" })));
 
     let script = format!(
-        "getleader\nconnect {}\ngetleader\nsetval greeting hello world\ngetval greeting\n\n\
+        "getleader\nsetval greeting hello world\nconnect {}\ngetval greeting\n\n\
          getval none\nsetvall a b\nsuspend 1\nquit\ngetval greeting\n",
         address.replace(':', " ")
     );
@@ -97,7 +97,6 @@ fn shell_runs_the_commands_of_the_legacy_client() {
     assert!(leader.split_once(' ').is_some_and(|(_, address)| address.starts_with("127.0.0.1:")));
     assert_eq!(others, "done\nhello world\nNone\nsuspended for 1 s\n");
     let errors = text(&output.stderr);
-    assert!(errors.starts_with("ensemble: not connected; first: connect HOST:PORT\n"), "{errors}");
     assert!(errors.contains("'setval'"), "{errors}");
     assert_eq!(output.status.code(), Some(1), "a command failed");
 }

@@ -101,7 +101,7 @@ impl Sandbox {
         let console = [ports.remove(0), ports.remove(0)];
         // Stopped services get unused ports, so that no service of another test is found there.
         let names = (1..=5).map(|id| format!("RAFT_{id}_PORT"));
-        let names = names.chain((1..=6).map(|number| format!("CHORD_{number}_PORT")));
+        let names = names.chain((1..=9).map(|number| format!("CHORD_{number}_PORT")));
         let names = names.chain(["CHORD_REGISTRY_PORT".to_owned()]).collect::<Vec<_>>();
         let others = free_ports(names.len());
         let variables = names.into_iter().zip(others.iter().map(u16::to_string)).collect();
@@ -122,6 +122,8 @@ impl Sandbox {
         command.env("CONSOLE_PORT", page).env("CONSOLE_TRACES_PORT", traces);
         // Hides the topologies of other tests.
         command.env("XDG_RUNTIME_DIR", self.path());
+        // Hides the containers of this machine.
+        command.env("DOCKER_HOST", "unix:///nowhere");
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command
     }

@@ -1,10 +1,11 @@
-//! Adds, stops, starts and kills single services of a running topology.
+//! Adds, stops, starts and kills the services and systems of a running topology.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use rustix::process::Signal;
 
-use crate::sandbox::{Sandbox, eventually, is_alive, send};
+use crate::sandbox::{Sandbox, eventually, free_ports, is_alive, send};
 
 /// Two overlay workers, each in its own profile.
 fn two_profiles() -> Sandbox {
@@ -55,7 +56,7 @@ fn stopped_service_stays_down_until_start() {
     sandbox.succeed(&["stop", "green", "pink"]);
     sandbox.succeed(&["start", "green"]);
     let error = sandbox.fail(&["stop", "pinkk"], 1);
-    assert_eq!(error, "ensemble: there is no service pinkk here: did you mean pink?\n");
+    assert_eq!(error, "ensemble: there is no service or system pinkk here: did you mean pink?\n");
     sandbox.succeed(&["down"]);
     assert_eq!(sandbox.wait_for_exit(), Some(0));
     let error = sandbox.fail(&["start", "green"], 1);
@@ -89,24 +90,96 @@ fn up_adds_services_to_a_running_topology() {
 }
 
 #[test]
-fn down_names_a_topology_in_another_directory() {
-    let (mut sandbox, mut other) = (two_profiles(), Sandbox::new());
-    let registry = sandbox.path().display().to_string();
-    other.variables.push(("XDG_RUNTIME_DIR".to_owned(), registry.clone()));
-    let supervisor = sandbox.up(&[]);
-    let file = sandbox.path().join("compose.yaml");
+fn down_finds_the_only_topology_from_another_directory() {
+    let (mut first, mut second, mut other) = (two_profiles(), two_profiles(), Sandbox::new());
+    let registry = ("XDG_RUNTIME_DIR".to_owned(), first.path().display().to_string());
+    second.variables.push(registry.clone());
+    other.variables.push(registry);
+    first.up(&[]);
+    let supervisor = second.up(&[]);
     let error = other.fail(&["down"], 1);
-    let expected = format!(
-        "ensemble: nothing is running here; a topology (one) is running in {registry}; \
-         stop it with `ensemble --file {} down`\n",
-        file.display()
-    );
-    assert_eq!(error, expected);
+    for sandbox in [&first, &second] {
+        assert!(error.contains(&format!("{} (one)", sandbox.path().display())), "{error}");
+    }
     // A killed topology is no longer listed.
     send(supervisor, Signal::KILL);
-    assert_eq!(sandbox.wait_for_exit(), None);
-    assert_eq!(other.succeed(&["down"]), "nothing is running here\n");
-    sandbox.up(&[]);
-    other.succeed(&["--file", &file.display().to_string(), "down"]);
+    assert_eq!(second.wait_for_exit(), None);
+    other.fail(&["--file", "compose.yaml", "down"], 1);
+    assert!(other.succeed(&["status"]).contains("green"));
+    other.succeed(&["down"]);
+    assert_eq!(first.wait_for_exit(), Some(0));
+}
+
+#[test]
+fn systems_are_controlled_by_name_and_the_last_one_stops_everything() {
+    let mut sandbox = Sandbox::empty();
+    sandbox.variables.push(("TEXT_PORT".to_owned(), free_ports(1)[0].to_string()));
+    sandbox.up(&["console"]);
+    assert_eq!(Vec::from_iter(sandbox.pids().keys()), ["console"]);
+    sandbox.succeed(&["up", "raft", "text", "--detach"]);
+    let logs = sandbox.succeed(&["logs", "raft", "--tail", "1"]);
+    assert_eq!(logs.lines().map(|line| &line[..5]).collect::<Vec<_>>(), ["raft-"; 5]);
+    // A busy machine may cause an election between the two commands.
+    let agrees = || {
+        let leader =
+            format!("raft-{}: killed", sandbox.succeed(&["raft", "leader", "--timeout=60"]).trim());
+        sandbox.succeed(&["kill", "raft:leader"]).starts_with(&leader)
+    };
+    assert!(agrees() || agrees(), "another node than the leader was killed");
+    let all = "raft-1, raft-2, raft-3, raft-4, raft-5";
+    assert!(sandbox.succeed(&["restart", "raft"]).starts_with(&format!("{all}: healthy again")));
+    assert_eq!(sandbox.succeed(&["fault", "freeze", "raft"]), format!("{all}: frozen\n"));
+
+    sandbox.succeed(&["down", "raft"]);
+    assert_eq!(Vec::from_iter(sandbox.pids().keys()), ["console", "text"]);
+    assert_eq!(sandbox.ps()["profiles"], serde_json::json!(["text"]));
+    assert_eq!(sandbox.succeed(&["down", "raft"]), "raft is not running\n");
+    let list = sandbox.succeed(&["list"]).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(list.contains("raft not running") && list.contains("text 1 of 1 healthy"), "{list}");
+    // This service came after those that are gone.
+    sandbox.succeed(&["restart", "text"]);
+    let pids = sandbox.pids();
+    sandbox.succeed(&["down", "text"]);
     assert_eq!(sandbox.wait_for_exit(), Some(0));
+    sandbox.assert_all_stopped(&pids);
+}
+
+#[test]
+fn commands_for_containers_name_the_command_of_compose() {
+    let mut sandbox = Sandbox::empty();
+    sandbox.write(
+        "docker",
+        "#!/bin/sh
+        echo lab raft-1 ensemble/raft-node running
+        echo lab raft-2 ensemble/raft-node exited
+        echo old chord-1 ensemble/chord-node exited
+        echo shop broker rabbitmq running",
+    );
+    let executable = fs::Permissions::from_mode(0o755);
+    fs::set_permissions(sandbox.path().join("docker"), executable).expect("set");
+    sandbox.variables.push(("PATH".to_owned(), sandbox.path().display().to_string()));
+    let advice = |it| format!("raft runs under Docker Compose; use `docker compose -p lab {it}`\n");
+    // The script cannot run while a new process of another test has a copy of its open file.
+    eventually("ps names Compose", || (sandbox.succeed(&["ps"]) == advice("ps")).then_some(()));
+    for (line, command) in [
+        ("logs raft --follow", "logs --follow raft-1 raft-2"),
+        ("kill raft-1", "kill raft-1"),
+        ("start raft-2", "start raft-2"),
+        ("down raft", "down"),
+    ] {
+        let error = sandbox.fail(&line.split(' ').collect::<Vec<_>>(), 1);
+        assert_eq!(error, format!("ensemble: {}", advice(command)));
+    }
+}
+
+#[test]
+fn debug_log_has_lines_of_a_library_only_if_it_is_named() {
+    for (filter, has_frames) in [("debug", false), ("debug,h2=debug", true)] {
+        let mut sandbox = two_profiles();
+        sandbox.variables.push(("ENSEMBLE_LOG".to_owned(), filter.to_owned()));
+        sandbox.up(&[]);
+        sandbox.succeed(&["down"]);
+        let logs = sandbox.succeed(&["logs", "--raw", "--tail", "all"]);
+        assert_eq!(logs.contains(r#""target":"h2"#), has_frames, "{filter}: {logs}");
+    }
 }

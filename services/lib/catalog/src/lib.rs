@@ -4,7 +4,7 @@
 //! the commands out of the roles' binaries.
 
 use chassis::{Environment, Role};
-use command::{Commands, Panel};
+use command::{Commands, Leader, Panel};
 use fault_test::Workload;
 use stepper::Simulation;
 
@@ -30,6 +30,14 @@ pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
 
 /// The systems that have warnings.
 pub static WARNINGS: &[Warnings] = &[tasks::warnings];
+
+/// The systems that have a leader.
+pub static LEADERS: &[&Leader] = &[
+    &raft::LEADER_TARGET,
+    &overlay::LEADER_TARGET,
+    &pipeline::LEADER_TARGET,
+    &tasks::LEADER_TARGET,
+];
 
 /// The systems whose algorithm can be stepped through in the simulator.
 pub static SIMULATIONS: &[&Simulation] = &[

@@ -9,6 +9,8 @@ pub mod bytes;
 mod check;
 pub mod checks;
 mod execution;
+mod leader;
+mod load;
 mod output;
 mod panel;
 mod program;
@@ -23,6 +25,8 @@ use clap::{Arg, ArgMatches, Command, Parser};
 
 pub use self::check::{Check, INCONCLUSIVE, VIOLATED, report};
 pub use self::execution::Execution;
+pub use self::leader::Leader;
+pub use self::load::{Load, LoadClient};
 pub use self::output::{Failure, Output, OutputStream, Response};
 pub use self::panel::Panel;
 pub use self::program::{Program, exit_result};
@@ -84,11 +88,12 @@ impl Commands {
         (self.usage)(arguments)
     }
 
-    /// The command lines under "Examples" in the help.
+    /// The command lines in the first paragraph after the help. The console offers them, so they
+    /// are harmless, need no terminal, and end by themselves.
     pub fn examples(&self) -> Vec<String> {
         let help = self.definition().get_after_help().map(ToString::to_string).unwrap_or_default();
-        let lines = help.lines().map(str::trim).filter(|line| line.starts_with("ensemble "));
-        lines.map(str::to_owned).collect()
+        let lines = help.lines().map(str::trim).take_while(|line| !line.is_empty());
+        lines.filter(|line| line.starts_with("ensemble ")).map(str::to_owned).collect()
     }
 
     /// Starts the command that `arguments` select.

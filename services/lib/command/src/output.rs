@@ -83,6 +83,12 @@ impl Failure {
         Self { reason: reason.into(), remedy: String::new(), code: 1, unreachable: false }
     }
 
+    /// The failure of `get` and `delete` in every store. Its exit code is 3, so that a script can
+    /// tell a missing key from a store that does not respond.
+    pub fn no_such_key(key: &str) -> Self {
+        Self::new(format!("{key}: there is no such key")).code(3)
+    }
+
     /// A failure without a message, for a command whose responses already report the error.
     pub fn silent(code: u8) -> Self {
         Self { code, ..Self::new("") }

@@ -46,7 +46,7 @@ pub(super) enum Keys {
         #[command(flatten)]
         flags: ConditionFlags,
     },
-    /// Show the value of a key; exit with 1 if it does not exist
+    /// Show the value of a key; exit with 3 if it does not exist
     #[command(after_help = "Examples:
   ensemble raft get greeting
   ensemble raft get picture --value > picture.png
@@ -62,7 +62,7 @@ pub(super) enum Keys {
         #[arg(long)]
         stale: bool,
     },
-    /// Delete a key; exit with 1 if it does not exist, with 3 if its condition does not hold
+    /// Delete a key; exit with 3 if it does not exist, or if its condition does not hold
     Delete {
         /// The key
         key: String,
@@ -84,13 +84,16 @@ pub(super) enum Keys {
         new: String,
     },
     /// List keys in order, all at one revision
-    #[command(after_help = "Examples:
-  ensemble raft range
-  ensemble raft range users/ --limit 10
-  ensemble raft range users/ --after users/carol --json
+    #[command(
+        visible_alias = "range",
+        after_help = "Examples:
+  ensemble raft list
+  ensemble raft list users/ --limit 10
+  ensemble raft list users/ --after users/carol --json
 
-Long values are shortened, except with --json.")]
-    Range {
+Long values are shortened, except with --json."
+    )]
+    List {
         /// The prefix of the keys [default: all keys]
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
@@ -179,13 +182,13 @@ impl Keys {
                 let Some(item) = read(client, request).await.map_err(failure(&key))?.kvs.pop()
                 else {
                     session.data(Value::Null).await;
-                    return Err(missing(&key));
+                    return Err(Failure::no_such_key(&key));
                 };
                 let (text, json) = (table(std::slice::from_ref(&item)), to_json(&item));
                 session.value(item.value, text, json).await;
                 Ok(())
             }
-            Self::Range { prefix, limit, after, revision, stale } => {
+            Self::List { prefix, limit, after, revision, stale } => {
                 let (mut key, range_end) = prefix_range(session.bytes(&prefix)?);
                 if let Some(after) = after {
                     key = key.max(successor(&session.bytes(&after)?));
@@ -215,10 +218,6 @@ pub(super) fn prefix_range(prefix: Vec<u8>) -> (Bytes, Bytes) {
 /// The first possible key after this one.
 fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
-}
-
-fn missing(key: &str) -> Failure {
-    Failure::new(format!("{key}: there is no such key"))
 }
 
 async fn put(
@@ -256,7 +255,7 @@ async fn delete(
         write_if(session, client, key, flags, Operation::RequestDeleteRange(request)).await?;
     if written.previous.is_none() {
         session.data(json!({ "done": false, "current": null })).await;
-        return Err(missing(key));
+        return Err(Failure::no_such_key(key));
     }
     print_write(session, key, "deleted", written).await;
     Ok(())
@@ -343,7 +342,7 @@ async fn list(
     loop {
         // To the store, 0 means no limit.
         request.limit = page_keys.min(remaining).max(1) as i64;
-        let mut page = read(client, request.clone()).await.map_err(failure("range"))?;
+        let mut page = read(client, request.clone()).await.map_err(failure("list"))?;
         if request.revision == 0 {
             request.revision = revision_of(page.header);
         }
@@ -386,7 +385,7 @@ async fn watch(
             }
             Err(error @ Error::Compacted { earliest }) => {
                 let remedy =
-                    format!("`range --revision {earliest}`, then `watch --after {earliest}`");
+                    format!("`list --revision {earliest}`, then `watch --after {earliest}`");
                 return Err(failure("watch")(error).remedy(remedy));
             }
             Err(error) => return Err(failure("watch")(error)),

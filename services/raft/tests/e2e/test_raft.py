@@ -79,6 +79,12 @@ def cluster(module_containers) -> None:
 
 def test_five_nodes_elect_a_leader(cluster):
     assert leader() in NODES
+    command = f"docker compose -p {topology.PROJECT} ps"
+    advice = cli.ensemble("--file", "compose.yaml", "ps")
+    assert f"under Docker Compose; use `{command}`" in advice
+    assert "raft-1" in topology.run(*command.split())
+    # Without this type, grpcurl prints the details of an error as base64.
+    assert rpc.schema(port(NODES[0])).pool.FindMessageTypeByName("google.rpc.ErrorInfo")
 
 
 def test_profile_uses_only_the_default_network():

@@ -42,7 +42,7 @@ async fn keys_are_set_read_and_deleted() {
     assert_eq!([&second["done"], &second["previous"]], [&json!(true), &item["mod_revision"]]);
     shell.succeed("delete greeting").await;
     for command in ["get greeting", "delete greeting"] {
-        assert_eq!(shell.fail(command, 1).await, "greeting: there is no such key");
+        assert_eq!(shell.fail(command, 3).await, "greeting: there is no such key");
     }
     // Conditions.
     let revision = &shell.succeed("put k 1 --if-absent").await.json[0]["revision"];
@@ -167,7 +167,6 @@ async fn members_and_leadership_change() {
     shell.succeed(&format!("suspend {other} 1")).await;
     let error = shell.fail("suspend 9 7", 1).await;
     assert_eq!(error, "there is no node 9; use HOST:PORT or one of 1, 2, 3");
-    assert_eq!(shell.fail("suspend 7", 1).await, "not connected; first: connect HOST:PORT");
 }
 
 #[tokio::test]

@@ -52,7 +52,7 @@ pub(super) async fn with_topology<T>(
     let (_claim, ports) = claim_ports()?;
     let context = prepare(project, settings, context, ports)?;
     let (topology, directory) = (context.topology()?, context.directory()?);
-    let selection = Selection { profiles: vec![system.to_owned()], ..Selection::default() };
+    let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
     let mut plan = topology.plan(&selection, &context.environment)?;
     plan.units.retain(|unit| is_of_system(unit.role.name, system));
     for warning in topology.settings.apply(&mut plan.units, Conflict::Reject)? {
@@ -68,7 +68,7 @@ pub(super) async fn with_topology<T>(
         host: None,
         directory: directory.clone(),
         lock,
-        launcher: Launcher::new(&topology.directory)?,
+        launcher: Launcher::new(&topology.directory, None)?,
         client_certs: None,
         palette: context.palette,
         background: true,

@@ -171,7 +171,7 @@ pub(crate) fn planned_units(
     system: &str,
     context: &Context,
 ) -> Vec<Unit> {
-    let selection = Selection { profiles: vec![system.to_owned()], ..Selection::default() };
+    let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
     let plan = topology.and_then(|it| it.preview(&selection, &context.environment).ok());
     plan.map(|plan| plan.units).unwrap_or_default()
 }

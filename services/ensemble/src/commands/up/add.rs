@@ -47,16 +47,22 @@ pub(crate) async fn run(
     let running: Vec<_> = plan.units.extract_if(.., |unit| runs(&unit.service)).collect();
     check_settings(directory, &running, plan.units.is_empty()).await?;
     if plan.units.is_empty() {
-        let profiles = plan.profiles.join(", ");
-        writeln!(io::stdout(), "{profiles} is already running; see `ensemble ps`")?;
+        let names = if selection.names.is_empty() { plan.profiles } else { selection.names };
+        writeln!(io::stdout(), "{} is already running; see `ensemble ps`", names.join(", "))?;
         return Ok(ExitCode::SUCCESS);
     }
     preflight::check(&plan, running_certs, Duration::ZERO).await?;
     let names = plan.units.iter().map(|unit| unit.service.clone()).collect();
     let signals = stop_signals()?;
-    let request = Request::Add { profiles: plan.profiles, units: plan.units };
+    let request = Request::Add { profiles: plan.profiles.clone(), units: plan.units };
     control::send(directory, &request).await?;
-    let added = AddedServices { directory, names, context, started: Instant::now() };
+    let added = AddedServices {
+        directory,
+        profiles: plan.profiles,
+        names,
+        context,
+        started: Instant::now(),
+    };
     if arguments.detach { added.wait(arguments.timeout).await } else { added.follow(signals).await }
 }
 
@@ -100,6 +106,7 @@ async fn wait_for_state(directory: &StateDirectory) -> Result<State> {
 /// The services that this command has added.
 struct AddedServices<'a> {
     directory: &'a StateDirectory,
+    profiles: Vec<String>,
     names: Vec<String>,
     context: &'a Context,
     started: Instant,
@@ -108,7 +115,8 @@ struct AddedServices<'a> {
 impl AddedServices<'_> {
     /// Returns the state of the services, or `None` if the supervisor has exited.
     fn state(&self) -> Result<Option<State>> {
-        Ok(self.directory.running()?.map(|state| state.only(&self.names)))
+        let profiles = self.profiles.clone();
+        Ok(self.directory.running()?.map(|state| State { profiles, ..state.only(&self.names) }))
     }
 
     fn print_summary(&self, state: &State) -> io::Result<()> {

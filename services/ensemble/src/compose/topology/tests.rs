@@ -25,7 +25,7 @@ fn parse(text: &str) -> Topology {
 
 fn profiles(names: &[&str]) -> Selection {
     Selection {
-        profiles: names.iter().map(|name| (*name).to_owned()).collect(),
+        names: names.iter().map(|name| (*name).to_owned()).collect(),
         ..Selection::default()
     }
 }
@@ -148,8 +148,10 @@ fn host_selects_three_roles_with_real_addresses() {
     let error = plan_error(&topology, &selection);
     assert_eq!(error, "compose.yaml has no service host-3: its hosts are 1, 2");
     let profiles = vec!["raft".to_owned()];
-    let error =
-        plan_error(&topology, &Selection { profiles, host: Some(1), ..Selection::default() });
+    let error = plan_error(
+        &topology,
+        &Selection { names: profiles, host: Some(1), ..Selection::default() },
+    );
     assert!(error.contains("nothing to run"), "{error}");
 }
 
@@ -288,11 +290,24 @@ fn unknown_profile_error_lists_known_ones() {
     let topology = repository_topology(&environment(&[]));
     let error = plan_error(&topology, &profiles(&["overlai"]));
     assert!(
-        error.starts_with("compose.yaml has no profile overlai: did you mean overlay?"),
+        error.starts_with("compose.yaml has no profile or service overlai: did you mean overlay?"),
         "{error}"
     );
     let error = plan_error(&parse(TWO_PROFILES), &profiles(&["nothing"]));
     assert!(error.contains("use one of overlay, p"), "{error}");
+}
+
+#[test]
+fn named_service_is_planned_with_its_dependencies_only() {
+    let caller = environment(&[]);
+    for (names, expected) in [
+        (&["console"][..], &["console"][..]),
+        (&["chord-2"], &["chord-registry", "chord-1", "chord-2"]),
+        (&["overlay-a", "text"], &["console", "overlay-a", "text"]),
+    ] {
+        let plan = repository_topology(&caller).plan(&profiles(names), &caller).expect("a plan");
+        assert_eq!(plan.units.iter().map(|unit| &unit.service).collect::<Vec<_>>(), expected);
+    }
 }
 
 #[test]
@@ -324,7 +339,7 @@ fn with_dependencies(graph: &[(&str, &[&str])]) -> Topology {
 /// Returns the order of the services without preparing their settings.
 fn order(topology: &Topology) -> Result<Vec<&str>> {
     let chosen = topology.services.iter().map(|(name, service)| (name.as_str(), ("", service)));
-    topology.order(&chosen.collect(), &[])
+    topology.order(&chosen.collect(), &topology.select(&[])?.1)
 }
 
 #[test]

@@ -1,0 +1,52 @@
+//! `ensemble list`: shows all systems, and which of them are running.
+
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+use anyhow::Result;
+use command::{Cell, Colour, Panel, Table, is_of_system};
+use serde_json::json;
+
+use super::{Context, containers};
+use crate::supervisor::state::Phase;
+
+/// List the systems, and which of them are running
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  ensemble list
+  ensemble list --json | jq -r .system")]
+pub(crate) struct Arguments {
+    /// Print JSON, one object per line
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
+    let state = context.running_directory()?.running()?;
+    let services = state.map(|state| state.services).unwrap_or_default();
+    let projects = containers::projects().await;
+    let (mut out, mut table) = (io::stdout(), Table::new(["SYSTEM", "STATE", "DESCRIPTION"]));
+    for Panel { system, about, .. } in catalog::PANELS {
+        let members = services.iter().filter(|service| is_of_system(&service.role, system));
+        let count = members.clone().count();
+        let healthy = members.filter(|service| service.state == Phase::Healthy).count();
+        let (state, cell) = if count > 0 {
+            let colour = if healthy == count { Colour::Green } else { Colour::Yellow };
+            ("running", Cell::painted(format!("{healthy} of {count} healthy"), colour))
+        } else if projects.values().any(|project| project.systems.contains(system)) {
+            ("compose", "under Docker Compose".into())
+        } else {
+            ("down", Cell::painted("not running", Colour::BrightBlack))
+        };
+        if arguments.json {
+            writeln!(out, "{}", json!({ "system": system, "state": state, "about": about }))?;
+        }
+        let first_sentence = about.split('.').next().unwrap_or_default();
+        table.row([system.into(), cell, first_sentence.into()]);
+    }
+    if !arguments.json {
+        let next = "`ensemble up SYSTEM` starts one; `ensemble SYSTEM --help` lists its commands.";
+        writeln!(out, "{}\n\n{next}", context.palette.apply(table.to_string()))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
