@@ -9,7 +9,8 @@ export class Bar {
     const root = byId("top");
     root.hidden = false;
     this.last = {};
-    [this.range, this.errorText] = [byId("scrubber"), byId("history-error")];
+    this.range = byId("scrubber");
+    this.errorText = byId("history-error");
     this.tabs = new Keyed(
       byId("tabs"),
       (key) =>
@@ -168,7 +169,7 @@ export class Bar {
     const ago = recording && !live ? recording.to - at : 0;
     setText(
       byId("moment"),
-      recording ? `${clock(at)}${ago > 500 ? ` · ${age(ago)} back` : ""}` : "–",
+      recording ? `${clock(at, !live)}${ago > 500 ? ` · ${age(ago)} back` : ""}` : "–",
     );
     const iconName = history.mode === "paused" ? "play" : "pause";
     if (this.last.iconName !== iconName) {

@@ -1,18 +1,15 @@
-// The commands of a system, from the same definitions as in a terminal: a command line that can be
-// edited, a form that fills it, and examples.
+// A form for every command of a system, from the same definitions as in a terminal, and examples.
+// Both fill the command line; neither runs it.
 
-import { element, field, setText } from "./dom.js";
-import { span } from "./format.js";
-import { joined, run, split } from "./run.js";
+import { element, field } from "./dom.js";
+import { joined, split } from "./run.js";
 import { list, record, text } from "./values.js";
 
-/** The most lines of output that are kept. */
-const LINES_LIMIT = 500;
-
 export class Commands {
-  constructor(app, system, commands, examples) {
-    this.app = app;
-    this.system = system;
+  /** @param {import("./terminal.js").Terminal} terminal */
+  constructor(terminal, commands, examples) {
+    this.terminal = terminal;
+    this.commands = commands;
     this.choice = element(
       "select#command",
       { onchange: () => this.show() },
@@ -22,53 +19,30 @@ export class Commands {
         return element("option", { value: index }, parts.join(": "));
       }),
     );
-    this.commands = commands;
     this.fields = element("div.row.fields");
-    this.line = element("input#command-line", {
-      required: true,
-      autocomplete: "off",
-      spellcheck: "false",
-    });
-    this.button = element("button#run.primary", { type: "submit" }, "Run");
-    this.output = element("pre#command-output", { role: "status", tabindex: "0" });
-    this.footer = element("p.soft.numbers");
+    const example = (line) =>
+      element(
+        "button.example",
+        { title: line, onclick: () => this.showExample(line) },
+        line.split(" ").slice(2).join(" "),
+      );
+    const fill = () => terminal.fill(this.words());
     this.element = element(
-      "form",
+      "div#command-form",
       {
-        class: "command",
-        id: "commands",
-        // A command line can be run while the fields of the form are empty.
-        novalidate: true,
-        oninput: (event) => event.target !== this.line && this.fill(),
-        onsubmit: (event) => {
-          event.preventDefault();
-          this.submit();
+        oninput: fill,
+        onchange: fill,
+        onkeydown: ({ key, target }) => {
+          if (key === "Enter" && target.type === "text") terminal.submit();
         },
       },
-      element("h3", "Commands"),
+      element("div.chips", { role: "group", "aria-label": "Examples" }, examples.map(example)),
       field("Command", this.choice),
       this.fields,
-      field("Command line, as in a terminal", this.line),
-      element(
-        "div.row",
-        this.button,
-        examples.map((example) =>
-          element(
-            "button.quiet",
-            { type: "button", onclick: () => this.try(example) },
-            example.split(" ").slice(2).join(" "),
-          ),
-        ),
-      ),
-      this.output,
-      this.footer,
     );
+    terminal.files = async () =>
+      Object.assign({}, ...(await Promise.all(this.inputs.map((input) => input.files()))));
     this.show();
-  }
-
-  try(example) {
-    this.line.value = example;
-    if (!this.running) this.submit();
   }
 
   /** Shows the fields of the chosen command. */
@@ -76,72 +50,51 @@ export class Commands {
     const command = record(this.commands[this.choice.value]);
     this.inputs = list(command.arguments).map((each) => new Input(record(each)));
     this.fields.replaceChildren(...this.inputs.map((each) => each.element));
-    this.output.replaceChildren();
-    setText(this.footer, "");
-    this.fill();
+  }
+
+  /** The command that these words select. A subcommand is listed after its parent. */
+  indexOf(words) {
+    return this.commands.findLastIndex(({ path }) =>
+      list(path).every((word, at) => word === words[at]),
+    );
+  }
+
+  /** Removes `--`, unless the command requires it or a later word would be taken for an option. */
+  simplify(words) {
+    const at = words.indexOf("--");
+    const isNeeded =
+      words.slice(at + 1).some((word) => word.startsWith("-")) ||
+      list(this.commands[this.indexOf(words)]?.arguments).some((each) => each.last);
+    return at < 0 || isNeeded ? words : words.toSpliced(at, 1);
+  }
+
+  /** Chooses the command of an example, and puts its arguments into the fields. */
+  showExample(line) {
+    const words = split(line).slice(2);
+    const index = this.indexOf(words);
+    this.choice.value = String(index);
+    this.show();
+    const rest = words.slice(list(this.commands[index]?.path).length);
+    const positionals = this.inputs.filter((each) => !each.option);
+    let options = this.inputs.filter((each) => each.option);
+    while (rest.length > 0) {
+      const word = rest.shift();
+      const option = options.find((each) => each.option === word);
+      if (word === "--") options = [];
+      else if (option) option.add(option.kind === "flag" ? "" : rest.shift());
+      else (positionals[0]?.many ? positionals[0] : positionals.shift())?.add(word);
+    }
+    this.terminal.line.value = line;
+    this.terminal.line.focus();
   }
 
   words() {
     const command = record(this.commands[this.choice.value]);
-    const options = this.inputs.filter((each) => each.option);
-    const rest = this.inputs.filter((each) => !each.option).flatMap((each) => each.words());
-    // Arguments after `--` are never parsed as options.
-    const positionals = rest.some((word) => word.startsWith("-")) ? ["--", ...rest] : rest;
-    return [...list(command.path), ...options.flatMap((each) => each.words()), ...positionals];
-  }
-
-  /** Updates the command line from the form. */
-  fill() {
-    this.line.value = joined(["ensemble", this.system, ...this.words()]);
-  }
-
-  async submit() {
-    if (this.running) {
-      this.running.abort();
-      return;
-    }
-    if (!this.app.live) {
-      setText(this.output, "The page shows past data. Go live to run commands.");
-      return;
-    }
-    this.output.replaceChildren();
-    setText(this.footer, "");
-    this.running = new AbortController();
-    setText(this.button, "Cancel");
-    try {
-      const files = {};
-      for (const input of this.inputs) Object.assign(files, await input.files());
-      const { signal } = this.running;
-      const [, system, ...words] = split(this.line.value);
-      await run(system, words, { files, signal, onOutput: (output) => this.printOutput(output) });
-    } catch (error) {
-      if (error.name !== "AbortError") this.print(error.message, "error");
-    } finally {
-      this.running = null;
-      setText(this.button, "Run");
-    }
-  }
-
-  printOutput(output) {
-    if (text(output.text)) this.print(output.text);
-    if (typeof output.progress === "string") this.print(output.progress, "soft");
-    if (!output.done) return;
-    const { took_us, trace_id } = record(output.done);
-    this.footer.replaceChildren(`took ${span(took_us)} `);
-    if (text(trace_id)) {
-      const href = `#/traces/${encodeURIComponent(trace_id)}`;
-      this.footer.append(element("a", { href, "data-trace": trace_id }, "Show the trace"));
-    }
-  }
-
-  print(line, kind) {
-    this.output.append(element("span", { class: kind }, `${line}\n`));
-    while (this.output.childNodes.length > LINES_LIMIT) this.output.firstChild.remove();
-  }
-
-  /** Cancels the running command. */
-  close() {
-    this.running?.abort();
+    const hasLast = this.inputs.some((each) => each.last);
+    const isAfterSeparator = (each) => (hasLast ? each.last : !each.option);
+    const wordsOf = (wanted) => this.inputs.filter(wanted).flatMap((each) => each.words());
+    const before = wordsOf((each) => !isAfterSeparator(each));
+    return this.simplify([...list(command.path), ...before, "--", ...wordsOf(isAfterSeparator)]);
   }
 }
 
@@ -150,6 +103,8 @@ class Input {
   constructor(argument) {
     this.kind = text(argument.kind);
     this.option = text(argument.option);
+    /** Whether it must follow `--`. */
+    this.last = argument.last === true;
     this.many = argument.many === true;
     const label = this.option || text(argument.name).toUpperCase();
     this.input = this.create(argument);
@@ -180,11 +135,21 @@ class Input {
     });
   }
 
+  /** Enters a value, after the earlier ones if the argument takes several. */
+  add(value) {
+    const { input } = this;
+    if (this.kind === "flag") input.checked = true;
+    else if (!this.many) input.value = value;
+    else if (this.option) input.value += `${value}\n`;
+    else input.value = `${input.value} ${joined([value])}`.trim();
+  }
+
   words() {
     if (this.kind === "flag") return this.input.checked ? [this.option] : [];
     const value = this.input.files ? this.input.files[0]?.name : this.input.value;
     if (!value) return [];
-    const values = this.many ? value.split(this.option ? "\n" : /\s+/).filter(Boolean) : [value];
+    const several = this.option ? value.split("\n").filter(Boolean) : split(value);
+    const values = this.many && !this.input.files ? several : [value];
     return this.option ? values.flatMap((each) => [this.option, each]) : values;
   }
 

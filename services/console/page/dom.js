@@ -37,7 +37,10 @@ export const element = (selector, ...rest) =>
 export const svg = (selector, ...rest) =>
   build((tag) => document.createElementNS(SVG, tag), selector, rest);
 
-/** An element of index.html. */
+/**
+ * An element of index.html.
+ * @returns {any} Its type depends on the id.
+ */
 export const byId = (id) => document.getElementById(id);
 
 /** Sets text only if it differs. */
@@ -65,8 +68,17 @@ export function set(target, attributes) {
  * order.
  */
 export class Keyed {
+  /**
+   * @param {Element} parent
+   * @param {(key: any, item: any) => any} make Returns an element, or an object with one as `node`.
+   * @param {(child: any, item: any, key: any) => void} update
+   */
   constructor(parent, make, update = () => {}, leave = (target) => target.remove()) {
-    Object.assign(this, { parent, make, update, leave, elements: new Map() });
+    this.parent = parent;
+    this.make = make;
+    this.update = update;
+    this.leave = leave;
+    this.elements = new Map();
   }
 
   show(items) {
@@ -155,9 +167,22 @@ export const page = (heading, ...below) =>
 /** The description of a view. */
 export const lead = (...words) => element("p.lead", words);
 
-/** The placeholder for a system without running nodes. */
-export const noNodes = (system, command) =>
-  element("p.empty", `No node of ${system} is running. Start it with:`, element("code", command));
+/** A view whose two columns fill the window, and whose further content follows below. */
+export const screen = ({ heading, beside, left, right, below = null }) =>
+  element(
+    "section.view",
+    { "aria-labelledby": "view-title" },
+    element(
+      "div.screen",
+      element(
+        "div.screen-left",
+        element("div.screen-head", element("h1#view-title", heading), beside),
+        left,
+      ),
+      element("div.screen-right", right),
+    ),
+    below,
+  );
 
 /** A labelled form field. */
 export function field(label, input) {
@@ -170,7 +195,9 @@ export const reduced = () => motionQuery.matches;
 
 // Sizes are cached and read only on resize, because reading one after any other change forces the
 // browser to compute styles and layout.
-const widths = new WeakMap();
+const sizes = new WeakMap();
+const measure = (target) =>
+  sizes.set(target, { width: target.clientWidth, height: target.clientHeight });
 const ruler = element("div", {
   "aria-hidden": "true",
   style: { position: "absolute", width: "1rem", visibility: "hidden" },
@@ -179,7 +206,7 @@ let rem = null;
 const observer = new ResizeObserver((changed) => {
   for (const { target } of changed) {
     if (target === ruler) rem = null;
-    else widths.set(target, target.clientWidth);
+    else measure(target);
   }
   // Views already listen for this event.
   window.dispatchEvent(new Event("resize"));
@@ -193,14 +220,19 @@ export function unit() {
   return rem;
 }
 
-/** The inner width of an element in whole px. */
-export function widthOf(target) {
-  if (!widths.has(target)) {
+function sizeOf(target) {
+  if (!sizes.has(target)) {
     observer.observe(target);
-    widths.set(target, target.clientWidth);
+    measure(target);
   }
-  return widths.get(target);
+  return sizes.get(target);
 }
+
+/** The inner width of an element in whole px. */
+export const widthOf = (target) => sizeOf(target).width;
+
+/** The inner height of an element in whole px. */
+export const heightOf = (target) => sizeOf(target).height;
 
 const PATHS = {
   pause: "M6 4h4v16H6zM14 4h4v16h-4z",

@@ -1,7 +1,7 @@
-// The fault menu of a node: suspend, crash, partition, delay, drop, heal. Active faults are listed
+// The fault menu of a node: suspend, partition, delay, drop, heal. Active faults are listed
 // above it. Nodes accept faults only if they were started with faults enabled.
 
-import { postJson } from "./http.js";
+import { faultsUnavailable, injectFault } from "./control.js";
 import { byId, element, icon, setText } from "./dom.js";
 import { activeFaults, nodesOf } from "./state.js";
 import { list, record, text } from "./values.js";
@@ -12,9 +12,8 @@ const value = (name) => Number(part(name).value);
 /** Reads the request fields of each fault from its form. */
 const REQUESTS = {
   suspend: () => ({ for_ms: Math.round(value("seconds") * 1000) }),
-  crash: () => ({}),
   partition: () => ({
-    peers: [...document.querySelectorAll("#fault-peers :checked")].map((box) => box.value),
+    peers: [...part("peers").querySelectorAll(":checked")].map((box) => box.value),
     direction: part("direction").value,
   }),
   delay: () => ({
@@ -29,26 +28,19 @@ export class FaultMenu {
     part("heal").onclick = () => this.send({ fault: "heal" });
     part("menu").onsubmit = (event) => {
       event.preventDefault();
-      part("confirm").hidden = true;
       const { fault } = event.target.parentNode.dataset;
       const request = { fault, ...REQUESTS[fault]() };
-      if (request.peers?.length === 0) this.showResult("Choose at least one peer.", "error");
+      if (this.hasPeers && request.peers?.length === 0)
+        this.showResult("Choose at least one peer.", "error");
       else this.send(request);
-    };
-    part("crash").onclick = () => {
-      part("confirm").hidden = false;
-      part("crash-yes").focus();
-    };
-    part("crash-no").onclick = () => {
-      part("confirm").hidden = true;
     };
   }
 
   async send(body) {
-    const node = this.key;
+    const node = this.service;
     this.showResult("…");
     try {
-      await postJson("/faults", { node, ...body });
+      await injectFault(this.key, body);
       if (body.fault === "heal") this.names = null;
       this.showResult(
         body.fault === "heal"
@@ -72,6 +64,9 @@ export class FaultMenu {
       this.showResult("");
       this.names = null;
     }
+    this.service = node.service;
+    this.hasPeers = node.has_peers;
+    part("peers").parentNode.hidden = !node.has_peers;
     const faults = activeFaults(node, now);
     const shown = faults.map(([, words]) => words).join("|");
     if (shown !== this.shown) {
@@ -85,14 +80,9 @@ export class FaultMenu {
     part("heal").hidden = faults.length === 0 || !isEnabled;
     part("menu").hidden = !isEnabled;
     part("note").hidden = isEnabled;
-    setText(
-      part("note"),
-      !app.live
-        ? "The page shows past data. Go live to inject faults."
-        : "Fault injection is off for this node. Restart it with ENSEMBLE_FAULTS=on.",
-    );
+    setText(part("note"), faultsUnavailable(app, node));
     const peers = nodesOf(app.state, node.system).filter(
-      (each) => each.key !== node.key && !each.role.includes("registry"),
+      (each) => each.key !== node.key && each.has_peers && node.has_peers,
     );
     const names = peers.map((each) => each.name).join("|");
     if (names !== this.names) {
@@ -110,7 +100,7 @@ export class FaultMenu {
               "data-peer": each.name,
               checked: blocked.includes(each.name),
             }),
-            each.name,
+            each.service,
           ),
         ),
       );

@@ -1,70 +1,130 @@
-// Lists the events of nodes and the actions of all users, newest first unless shown beside a log.
+// Lists the events of nodes, their causes, and the commands of all users. A click on an event moves
+// the replay there.
 
-import { Keyed, element } from "./dom.js";
-import { clock, title } from "./format.js";
+import { Keyed, element, icon, set, setText } from "./dom.js";
+import { clock } from "./format.js";
 
-/** A list of events; `wanted` selects nodes and systems. */
 export class Feed {
-  constructor({
-    heading = "Events",
-    empty = "Nothing yet.",
-    max = 12,
-    id = "feed",
-    newestLast = false,
-  } = {}) {
-    Object.assign(this, { max, newestLast });
-    this.list = element("ol.feed", { id });
-    this.empty = element("p.soft", empty);
+  constructor(app, { heading = "Events", max = 200, id = "feed", newestLast = false } = {}) {
+    this.app = app;
+    this.max = max;
+    this.newestLast = newestLast;
+    /** From the oldest to the newest. */
+    this.items = [];
+    this.list = element("ol.events", { id, tabindex: 0, "aria-label": heading });
+    this.empty = element("p.soft", "Nothing has happened yet.");
+    const step = (name, label, by) =>
+      element(
+        "button.quiet",
+        { "data-step": name, "aria-label": label, title: label, onclick: () => this.step(by) },
+        icon(name),
+      );
+    this.previous = step("previous", "Previous event", -1);
+    this.next = step("next", "Next event", 1);
+    this.live = element("button.link", { onclick: () => app.history.goLive() }, "Go live");
     this.element = element(
-      "section.feed-section",
+      "section.box.feed-section",
       { "aria-label": heading },
-      element("h3", heading),
+      element("div.row", element("h2", heading), this.live, this.previous, this.next),
       this.empty,
       this.list,
     );
-    this.keyed = new Keyed(this.list, row).inOrder();
+    this.rows = new Keyed(
+      this.list,
+      (item) => row(item, () => this.show(item)),
+      (line, item) =>
+        setText(line.querySelector(".words"), describe(item, app.history.latest.nodes)),
+    ).inOrder();
   }
 
-  update(state, wanted = () => true) {
-    if (state.events === this.events && state.actions === this.actions && wanted.id === this.wanted)
-      return;
-    Object.assign(this, { events: state.events, actions: state.actions, wanted: wanted.id });
-    const all = [
-      ...state.events.filter((event) => wanted(event.node, event.node.split("/")[0])),
-      ...state.actions.filter((action) => wanted(null, action.system)),
-    ]
-      .reverse()
-      .sort((a, b) => b.at - a.at)
-      .slice(0, this.max);
-    if (this.newestLast) all.reverse();
-    this.empty.hidden = all.length > 0;
-    this.keyed.show(all.map((item) => [item, item]));
+  /** The index of the event that the page shows, or the number of events while it is live. */
+  get position() {
+    const { history } = this.app;
+    if (this.app.live) return this.items.length;
+    const clicked = this.items.indexOf(history.event);
+    return clicked >= 0 ? clicked : this.items.findLastIndex((it) => it.started <= history.at);
+  }
+
+  step(by) {
+    const item = this.items[this.position + by];
+    if (item) this.show(item);
+    else if (by > 0 && !this.app.history.file) this.app.history.goLive();
+  }
+
+  show(item) {
+    this.app.history.seekEvent(item);
+    this.rows.elements.get(item)?.scrollIntoView({ block: "nearest" });
+  }
+
+  /** Shows the events of a system, of the node with a key, or else all. */
+  update(scope = "") {
+    const { events, actions, nodes } = this.app.history.latest;
+    const isChanged =
+      events !== this.events ||
+      actions !== this.actions ||
+      scope !== this.scope ||
+      nodes.size !== this.nodeCount;
+    if (isChanged) {
+      this.nodeCount = nodes.size;
+      this.events = events;
+      this.actions = actions;
+      this.scope = scope;
+      this.items = [...actions, ...events]
+        .filter((item) => ["", item.system, item.node].includes(scope))
+        .sort((a, b) => a.started - b.started || b.isCause - a.isCause)
+        .slice(-this.max);
+      this.empty.hidden = this.items.length > 0;
+      const listed = this.newestLast ? this.items : this.items.toReversed();
+      this.rows.show(listed.map((item) => [item, item]));
+    }
+    const { position } = this;
+    this.live.hidden = this.app.live;
+    set(this.previous, { "aria-disabled": position <= 0 ? "true" : null });
+    set(this.next, { "aria-disabled": this.app.live ? "true" : null });
+    if (!isChanged && position === this.marked) return;
+    this.marked = position;
+    this.items.forEach((item, at) =>
+      set(this.rows.elements.get(item), {
+        "aria-current": at === position ? "time" : null,
+        "data-future": at > position,
+      }),
+    );
   }
 }
 
-function row(item) {
-  const time = element("time.numbers.soft", clock(item.at));
-  if (item.system === undefined) {
-    const [system, ...name] = item.node.split("/");
-    return element(
-      "li",
-      { "data-kind": "event" },
-      time,
-      element("span", element("b", `${title(system)} ${name.join("/")} `), item.text),
-    );
-  }
+/** The text of an item. A node that knows a peer only by its address writes "ADDRESS (id 2)". */
+function describe({ text, system }, nodes) {
+  return text.replace(
+    /(?<!\S)\S+:\d+(?= \(id (\d+)\))/g,
+    (address, id) => nodes.get(`${system}/${id}`)?.service ?? address,
+  );
+}
+
+function row(item, onclick) {
+  const isCommand = item.node === undefined;
+  const kind = isCommand
+    ? item.ok
+      ? "action"
+      : "action-failed"
+    : item.isCause
+      ? "cause"
+      : "event";
+  const href = item.traceId && `#/traces/${encodeURIComponent(item.traceId)}`;
   return element(
     "li",
-    { "data-kind": item.ok ? "action" : "action-failed" },
-    time,
+    { "data-kind": kind },
+    // The keyboard reaches an event by the buttons for the previous and the next one.
     element(
-      "span",
-      element("b", "A user: "),
-      item.text,
-      item.ok ? "" : " (failed)",
-      item.traceId
-        ? [" ", element("a", { href: `#/traces/${encodeURIComponent(item.traceId)}` }, "trace")]
-        : null,
+      "button",
+      { tabindex: -1, onclick },
+      element("time.numbers.soft", clock(item.started, true)),
+      element(
+        "span",
+        element("b", isCommand ? "A user: " : `${item.service} `),
+        element("span.words"),
+        item.ok === false ? " (failed)" : "",
+      ),
     ),
+    href ? element("a", { href }, "trace") : null,
   );
 }

@@ -34,11 +34,7 @@ export function age(ms, digits = 0) {
 export function count(value) {
   const whole = number(value);
   if (Math.abs(whole) >= 1e15) return whole.toExponential(1);
-  for (const [size, letter] of [
-    [1e12, "T"],
-    [1e9, "G"],
-    [1e6, "M"],
-  ]) {
+  for (const [letter, size] of Object.entries({ T: 1e12, G: 1e9, M: 1e6 })) {
     if (Math.abs(whole) >= size) return `${(whole / size).toFixed(1)} ${letter}`;
   }
   const shown = Number.isInteger(whole) ? String(whole) : whole.toFixed(1);

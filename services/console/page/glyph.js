@@ -3,11 +3,11 @@
 
 import { badge, iconPath, setText, set, svg, unit } from "./dom.js";
 import { truncate, short, words } from "./format.js";
-import { HEALTH, leads, activeFaults, roleOf } from "./state.js";
+import { conditionOf, leads, activeFaults, roleOf } from "./state.js";
 
 export class NodeGlyph {
   /** `open(key)` is called when the node is selected; `gap` is the distance of the text in rem. */
-  constructor(node, open, { radius, label = true, detail = false, gap = 0 } = {}) {
+  constructor(node, open, { radius, label = true, detail = false, gap = 0 }) {
     this.radius = radius;
     const size = unit();
     const below = radius + size * gap;
@@ -86,17 +86,22 @@ export class NodeGlyph {
       this.roleText === role &&
       this.detailText === detail;
     if (same) return;
-    Object.assign(this, { shown: node, faultText, chosen, roleText: role, detailText: detail });
-    setText(this.name, short(node.name, 8));
-    set(this.name, { "data-long": [...node.name].length > 3 ? "" : null });
+    this.shown = node;
+    this.faultText = faultText;
+    this.chosen = chosen;
+    this.roleText = role;
+    this.detailText = detail;
+    const label = node.label ?? node.name;
+    setText(this.name, short(label, 8));
+    set(this.name, { "data-long": [...label].length > 3 ? "" : null });
     setText(this.role, short(words(role), 16));
     setText(this.detail, short(detail, 20));
     setText(
       this.fault,
       faults.length > 1 ? `${faults.length} faults` : truncate(faults[0]?.[1] ?? "", 24),
     );
-    const name = `${node.system} ${node.name}`;
-    const facts = [name, words(role), HEALTH[node.health], node.address, faultText].filter(Boolean);
+    const name = node.service ?? `${node.system} ${node.name}`;
+    const facts = [name, words(role), conditionOf(node), node.address, faultText].filter(Boolean);
     set(this.node, {
       "data-health": node.health,
       "data-role": role,

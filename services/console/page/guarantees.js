@@ -2,6 +2,7 @@
 
 import { Keyed, element, icon, lead, page, setText, set } from "./dom.js";
 import { age, clock, some, title } from "./format.js";
+import { systems } from "./state.js";
 
 const STATES = {
   passed: ["check", "Passed"],
@@ -9,20 +10,23 @@ const STATES = {
   inconclusive: ["dots", "Inconclusive"],
 };
 
-/** The guarantees for which `wanted` is true, failed ones first. */
+/** The guarantees for which `wanted` is true: failed ones, those of running systems, the rest. */
 export class Guarantees {
   constructor(id = "system-guarantees") {
     this.element = element("ul.guarantees", { id });
     this.rows = new Keyed(this.element, (key) => make(key), draw).inOrder();
   }
 
-  update(app, wanted = () => true) {
+  update(app, wanted = (_guarantee) => true) {
     const all = [...app.state.guarantees.values()].filter(wanted);
-    const weight = (each) => (each.passed === false ? 0 : 1);
+    const running = new Set(systems(app.state));
+    const weight = (each) => (each.passed === false ? 0 : running.has(each.system) ? 1 : 2);
     all.sort(
       (a, b) => weight(a) - weight(b) || (a.system < b.system ? -1 : a.system > b.system ? 1 : 0),
     );
-    this.rows.show(all.map((each) => [each.id, { each, now: app.now }]));
+    this.rows.show(
+      all.map((each) => [each.id, { each, now: app.now, runs: running.has(each.system) }]),
+    );
   }
 }
 
@@ -62,7 +66,7 @@ function make(key) {
   return { node, ...parts };
 }
 
-function draw(row, { each, now }) {
+function draw(row, { each, now, runs }) {
   const state = each.passed === null ? "inconclusive" : each.passed ? "passed" : "failed";
   const since =
     each.passed === false
@@ -70,7 +74,9 @@ function draw(row, { each, now }) {
       : `checked for ${age(now - each.since)}`;
   setText(
     row.checked,
-    `${STATES[state][1]} · ${some(each.checked, "observation")}${each.since > 0 ? ` · ${since}` : ""}`,
+    !runs && each.passed !== false
+      ? "Not checked now: the system is not running"
+      : `${STATES[state][1]} · ${some(each.checked, "observation")}${each.since > 0 ? ` · ${since}` : ""}`,
   );
   if (row.shown === each) return;
   row.shown = each;

@@ -21,6 +21,8 @@ export class History {
     this.at = 0;
     this.speed = 1;
     this.next = 0;
+    /** The event to which the user has moved the replay. */
+    this.event = null;
     this.offset = 0;
     this.stream = new Stream({
       snapshot: (data) => this.snapshot(data),
@@ -31,6 +33,14 @@ export class History {
 
   get state() {
     return this.mode === "live" ? this.live : (this.past ?? this.live);
+  }
+
+  /** The state with the events to list. A replay lists later events too, and does not grow. */
+  get latest() {
+    if (this.mode === "live") return this.live;
+    if (this.file) return this.file.last;
+    if (this.at > this.pausedState.at) this.pausedState = this.live;
+    return this.pausedState;
   }
 
   /**
@@ -82,7 +92,7 @@ export class History {
   async backfill() {
     const start = this.recording.from;
     const from = Math.max(number(this.live.oldest, start), start - BACKFILL_MS);
-    if (start - from < 1000) return;
+    if (from >= start) return;
     try {
       const past = record(
         await fetchJson(`/history?from=${Math.floor(from)}&to=${Math.floor(start)}`),
@@ -119,13 +129,23 @@ export class History {
   seek(at) {
     const recording = this.shown;
     if (!recording) return;
+    if (this.mode === "live") this.pausedState = this.live;
+    this.event = null;
     this.mode = this.mode === "playing" ? "playing" : "paused";
     this.at = clamp(at, recording.from, recording.to);
     this.past = recording.stateAt(this.at);
     this.changed(true);
   }
 
+  /** Pauses at the first moment that shows an event. */
+  seekEvent(event) {
+    this.seek(this.shown.momentOf(event));
+    this.mode = "paused";
+    this.event = event;
+  }
+
   pause() {
+    if (!this.shown) return;
     if (this.mode === "live") this.seek(this.live.at);
     this.mode = "paused";
     this.changed(true);
@@ -136,6 +156,7 @@ export class History {
     if (this.mode === "live") return;
     if (this.at >= this.shown.to) this.seek(this.shown.from);
     this.mode = "playing";
+    this.event = null;
     let last = performance.now();
     const step = (time) => {
       if (this.mode !== "playing") return;
@@ -168,7 +189,7 @@ export class History {
   /** Opens the recording in a file; throws when the file is invalid. */
   open(name, content) {
     const recording = parseRecording(content);
-    this.file = { name, recording };
+    this.file = { name, recording, last: recording.stateAt(Infinity) };
     this.mode = "paused";
     for (const [Observer, follower] of this.followers)
       follower.past = this.replay(Observer, recording);

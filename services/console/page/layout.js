@@ -71,7 +71,7 @@ function groupOf(system, nodes, unit, widest) {
     nodes.forEach((node, index) => places.set(node.key, spots[index]));
     height = spots.at(-1).y + unit * 3.6;
   }
-  return { system, width, height, places, total: nodes.length };
+  return { system, x: 0, y: 0, width, height, places };
 }
 
 /** Wraps boxes into lines. Sets the x and y of each, and returns the total size. */
@@ -109,7 +109,7 @@ export function overview(state, width, unit) {
           ),
         );
       const size = flow(groups, width, gap, gap, unit * 3.4);
-      return { host, groups, width: size.width, height: size.height + gap, total: nodes.length };
+      return { host, groups, x: 0, y: 0, width: size.width, height: size.height + gap };
     });
   const whole = flow(hostBoxes, width, gap * 1.4, 0, 0);
   stretch(hostBoxes, width, gap);

@@ -96,13 +96,13 @@ function make(id) {
 
 /** Describes a link in a sentence. */
 function describe({ one, other, forward, backward }, partitioned, dead) {
-  const flow = (rate, from, to) => `${count(rate)} from ${from.name} to ${to.name}`;
+  const flow = (rate, from, to) => `${count(rate)} from ${from.label} to ${to.label}`;
   const traffic =
     forward + backward === 0
       ? "no messages"
       : `messages per second: ${flow(forward, one, other)}, ${flow(backward, other, one)}`;
   return [
-    `${one.name} – ${other.name}: ${traffic}`,
+    `${one.label} – ${other.label}: ${traffic}`,
     partitioned ? "partitioned" : "",
     dead ? "one end is unreachable" : "",
   ]

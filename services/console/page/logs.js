@@ -53,7 +53,11 @@ export class LogView {
   /** Clears the log for another node. */
   forget() {
     this.abort?.abort();
-    Object.assign(this, { abort: null, lines: [], requested: -1, after: 0, moment: null });
+    this.abort = null;
+    this.lines = [];
+    this.requested = -1;
+    this.after = 0;
+    this.moment = null;
     this.rows.reset();
     setText(this.note, "");
   }

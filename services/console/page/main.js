@@ -9,10 +9,13 @@ import { login } from "./login.js";
 import { Panel } from "./panel.js";
 import { GuaranteesView } from "./guarantees.js";
 import { OverviewView } from "./overview.js";
+import { fetchDefinitions } from "./run.js";
 import { SystemView } from "./system.js";
 import { TracesView } from "./traces.js";
 import { systems } from "./state.js";
 
+/** Time between two attempts to load the definitions of the systems. */
+const RETRY_MS = 2000;
 const main = byId("main");
 /** All other routes are names of systems. */
 const VIEWS = { overview: OverviewView, traces: TracesView, guarantees: GuaranteesView };
@@ -21,6 +24,10 @@ class App {
   constructor() {
     this.chosen = null;
     this.view = null;
+    /** The title, panel and commands of each system, by name. */
+    this.definitions = new Map();
+    /** The height in px that the drawing of a system may use. */
+    this.drawingHeight = 0;
     this.due = false;
     this.jumped = false;
     this.dialog = login(() => this.history.stream.start());
@@ -54,8 +61,9 @@ class App {
     });
     window.addEventListener("resize", () => this.draw(false));
     window.addEventListener("keydown", (event) => {
-      if (event.key === "Escape" && this.chosen !== null && !event.defaultPrevented)
-        this.choose(null);
+      if (event.key !== "Escape" || event.defaultPrevented) return;
+      if (this.panel.isOpen) this.panel.close();
+      else this.choose(null);
     });
     byId("skip").onclick = (event) => {
       event.preventDefault();
@@ -73,6 +81,8 @@ class App {
     const rest = decode(id);
     if (!this.view || this.view.name !== wanted) {
       this.view?.close?.();
+      this.panel.close();
+      this.chosen = null;
       const View = Object.hasOwn(VIEWS, wanted) ? VIEWS[wanted] : SystemView;
       this.view = new View(this, wanted);
       this.view.name = wanted;
@@ -93,22 +103,47 @@ class App {
       this.due = false;
       const jump = this.jumped;
       this.jumped = false;
+      // After the first snapshot, because the console may require a login.
+      if (this.state.at > 0) this.loading ??= this.loadDefinitions();
+      this.followSelection();
       this.bar.update(this, systems(this.state));
       this.view?.update(this, jump);
       this.panel.update(this);
     });
   }
 
-  /** Selects a node and opens its panel; null closes it. */
-  choose(key, byKeyboard = false) {
-    const before = this.chosen;
-    this.chosen = key;
-    if (key !== null) {
-      this.panel.open(this, byKeyboard);
-    } else {
-      this.panel.close();
-      if (before !== null) main.querySelector(`[data-node="${CSS.escape(before)}"]`)?.focus();
+  /** Keeps a service selected that restarts under another key, as a node of a hash ring may. */
+  followSelection() {
+    if (this.chosen === null) return;
+    const { nodes } = this.state;
+    const isSame = (node) => node.service === this.chosenService;
+    const node = nodes.get(this.chosen) ?? [...nodes.values()].find(isSame);
+    if (!node) return;
+    this.chosen = node.key;
+    this.chosenService = node.service;
+  }
+
+  async loadDefinitions() {
+    try {
+      this.definitions = await fetchDefinitions();
+      this.draw(true);
+    } catch {
+      setTimeout(() => (this.loading = null), RETRY_MS);
     }
+  }
+
+  /** Selects a node, or none. A view without fault buttons opens the panel of the node. */
+  choose(key) {
+    if (key !== null && !this.view.nemesis) return this.inspect(key);
+    this.chosen = key;
+    if (key === null) this.panel.close();
+    this.draw(false);
+  }
+
+  /** Opens the panel of a node. */
+  inspect(key = this.chosen) {
+    this.chosen = key;
+    this.panel.open(this);
     this.draw(false);
   }
 

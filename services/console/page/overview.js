@@ -1,11 +1,14 @@
-// The overview: hosts with their systems and nodes, the links between peers, and recent events.
+// The overview: hosts with their systems and nodes, the links between peers, recent events, and
+// the systems that can be started.
 
-import { Keyed, element, page, setText, set, svg, unit, widthOf } from "./dom.js";
+import { Keyed, element, screen, setText, set, svg, unit, widthOf } from "./dom.js";
 import { Feed } from "./feed.js";
 import { truncate, some, title } from "./format.js";
 import { overview } from "./layout.js";
 import { Links } from "./links.js";
-import { HEALTH, links } from "./state.js";
+import { Nemesis } from "./nemesis.js";
+import { Starter } from "./starter.js";
+import { HEALTH, links, roleOf } from "./state.js";
 import { NodeGlyph, enter, leave, walk } from "./glyph.js";
 
 /** The drawing alone, which the traces view also uses. */
@@ -37,7 +40,9 @@ export class OverviewPicture {
         }),
       (glyph, node) => {
         glyph.place(this.layout.places.get(node.key));
-        glyph.update(node, app.now, app.chosen === node.key);
+        glyph.update(node, app.now, app.chosen === node.key, {
+          role: node.health === "unreachable" ? "down" : roleOf(node),
+        });
       },
       leave,
     );
@@ -78,7 +83,8 @@ export class OverviewPicture {
       this.drawn = null;
     }
     if (this.drawn !== state.nodes || this.chosen !== app.chosen) {
-      Object.assign(this, { drawn: state.nodes, chosen: app.chosen });
+      this.drawn = state.nodes;
+      this.chosen = app.chosen;
       this.links.show(links(state), this.layout.places, app.chosen);
     }
     this.keyed.show(state.nodes);
@@ -121,46 +127,38 @@ export function legend() {
 export class OverviewView {
   constructor(app) {
     this.overview = new OverviewPicture(app);
-    this.feed = new Feed({
-      max: 14,
-      empty: "Elections, crashes and the actions of users appear here.",
-    });
+    this.feed = new Feed(app);
+    this.nemesis = new Nemesis(app, { hasList: false });
+    this.starter = new Starter(app);
     this.summary = element("p.lead#overview-summary");
-    this.empty = element(
-      "div.empty#overview-empty",
-      element("h2", "No nodes are running"),
-      element("p", "Start a system in a terminal, and it appears here:"),
-      element("pre", "ensemble up"),
-      element(
-        "p.soft",
-        element("code", "ensemble up --help"),
-        " lists the systems. Several can run together.",
-      ),
-    );
-    this.content = element("div.stack", this.overview.element, legend(), this.feed.element);
-    this.element = page("Overview", this.summary, this.empty, this.content);
+    this.element = screen({
+      heading: "Overview",
+      beside: this.summary,
+      left: [element("div.stack#drawing", this.overview.element, legend()), this.starter.element],
+      right: [this.nemesis.element, this.feed.element],
+    });
   }
 
   update(app) {
     const nodes = [...app.state.nodes.values()];
-    this.empty.hidden = nodes.length > 0 || app.state.at === 0;
-    this.content.hidden = nodes.length === 0;
+    set(this.element, { "data-empty": nodes.length === 0 && app.live });
     const serving = nodes.filter((each) => each.health === "serving").length;
     const hosts = new Set(nodes.map((each) => each.host)).size;
     const faulty = nodes.filter((each) => Object.keys(each.faults).length > 0).length;
-    const canInject = nodes.some((each) => each.faults_on);
     setText(
       this.summary,
       app.state.at === 0
         ? "Waiting for the console…"
         : nodes.length === 0
-          ? ""
+          ? "No system is running."
           : `${some(nodes.length, "node")} on ${some(hosts, "host")}, ` +
             (serving === nodes.length ? "all serving" : `${serving} serving`) +
             `${faulty > 0 ? `, ${faulty} with injected faults` : ""}. ` +
-            `Select a node to see its state${canInject ? " or to inject faults" : ""}.`,
+            "The tab of a system lets you use it.",
     );
-    if (nodes.length > 0) this.overview.update(app);
-    this.feed.update(app.state);
+    this.overview.update(app);
+    this.starter.update(app);
+    this.nemesis.update(nodes);
+    this.feed.update();
   }
 }

@@ -5,7 +5,7 @@ import { byId, icon, setText, set } from "./dom.js";
 import { Feed } from "./feed.js";
 import { age, count, truncate, title, words } from "./format.js";
 import { LogView } from "./logs.js";
-import { HEALTH, roleOf } from "./state.js";
+import { conditionOf, roleOf } from "./state.js";
 import { Tree } from "./tree.js";
 import { byName, number } from "./values.js";
 
@@ -17,14 +17,13 @@ export class Panel {
   constructor(app) {
     this.root = byId("panel");
     part("close").append(icon("close", "1.25em"));
-    part("close").onclick = () => app.choose(null);
+    part("close").onclick = () => this.close();
     this.faultMenu = new FaultMenu();
     this.tree = new Tree();
-    this.feed = new Feed({
+    this.feed = new Feed(app, {
       heading: "Recent events",
       max: 8,
       id: "panel-events",
-      empty: "No events yet.",
       newestLast: true,
     });
     this.lines = new LogView(app);
@@ -32,18 +31,23 @@ export class Panel {
     part("body").append(this.feed.element, this.lines.element);
   }
 
-  open(app, byKeyboard) {
+  get isOpen() {
+    return !this.root.hidden;
+  }
+
+  open(app) {
+    this.opener = /** @type {HTMLElement} */ (document.activeElement);
     this.root.hidden = false;
-    document.body.dataset.panel = "open";
     this.drawn = 0;
     this.root.scrollTop = 0;
     this.update(app);
-    if (byKeyboard) part("title").focus();
+    part("title").focus();
   }
 
   close() {
+    if (!this.isOpen) return;
     this.root.hidden = true;
-    delete document.body.dataset.panel;
+    this.opener?.focus({ preventScroll: true });
   }
 
   update(app) {
@@ -57,9 +61,9 @@ export class Panel {
       setText(part("role"), "Not running at this time");
       return;
     }
-    setText(part("title"), `${title(node.system)} ${node.name}`);
+    setText(part("title"), node.service);
     setText(part("role"), `${words(roleOf(node))} · ${node.role} on ${node.host}`);
-    setText(part("health"), title(HEALTH[node.health]));
+    setText(part("health"), title(conditionOf(node)));
     set(part("health"), { "data-health": node.health });
     setText(part("since"), node.since > 0 ? `for ${age(now - node.since)}` : "");
     setText(part("address"), node.address || "unknown");
@@ -67,7 +71,7 @@ export class Panel {
       part("started"),
       node.started === null ? "start unknown" : `running for ${age(now - node.started)}`,
     );
-    setText(part("traffic"), describeTraffic(node.traffic));
+    setText(part("traffic"), describeTraffic(app.state, node));
     const query = new URLSearchParams({ service: node.role, node: node.name });
     set(part("traces"), { href: `#/traces/?${query}` });
     this.faultMenu.update(app, node, now);
@@ -76,23 +80,21 @@ export class Panel {
       this.drawn = performance.now();
       this.tree.update(node.view ?? { view: "not received yet" });
     }
-    const key = node.key;
-    const wanted = (from) => from === key;
-    wanted.id = key;
-    this.feed.update(app.state, wanted);
+    this.feed.update(node.key);
     this.lines.update(app, node);
   }
 }
 
 /** The traffic of a node by peer. */
-function describeTraffic(traffic) {
+function describeTraffic(state, { system, traffic }) {
+  const serviceOf = (name) => state.nodes.get(`${system}/${name}`)?.service ?? name;
   const peers = Object.entries(traffic)
     .filter(([, rate]) => number(rate) > 0)
     .sort(([a], [b]) => byName(a, b));
   if (peers.length === 0) return "no messages to peers";
   const shown = peers
     .slice(0, PEERS_LIMIT)
-    .map(([name, rate]) => `${count(rate)} to ${truncate(name, 20)}`);
+    .map(([name, rate]) => `${count(rate)} to ${truncate(serviceOf(name), 20)}`);
   const more = peers.length - shown.length;
   return `messages per second: ${shown.join(", ")}${more > 0 ? `, and to ${more} more` : ""}`;
 }

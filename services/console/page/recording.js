@@ -7,6 +7,8 @@ import { list, number, record } from "./values.js";
 /** The version of saved files. */
 const VERSION = 3;
 const RETENTION_MS = 15 * 60_000;
+/** The view of a node follows its event within this time, unless it has not changed. */
+const VIEW_DELAY_MS = 150;
 const CHECKPOINT_INTERVAL = 200;
 /** The most frames, nodes and events, which bounds the memory. */
 const WEIGHT_LIMIT = 60_000;
@@ -93,6 +95,13 @@ export class Recording {
       else high = middle;
     }
     return low;
+  }
+
+  /** The time of the frame with the effect of an event on its node, or of a command on all nodes. */
+  momentOf({ at, node }) {
+    const frames = this.frames.slice(this.countAt(at - 1), this.countAt(at + VIEW_DELAY_MS));
+    const hasNode = (frame) => list(frame.nodes).some((each) => record(each).key === node);
+    return number((node ? (frames.find(hasNode) ?? frames[0]) : frames.at(-1))?.at, at);
   }
 
   /** The state at a time, replayed from the last stored state before it. */

@@ -3,23 +3,10 @@
 import { fetchJson, stream } from "./http.js";
 import { list, record, text } from "./values.js";
 
-let known = null;
-
 /** Every system with its title, its script and the forms of its commands, by name. */
-export function systems() {
-  known ??= fetchJson("/systems").then(
-    (found) =>
-      new Map(
-        list(found)
-          .map(record)
-          .map((each) => [text(each.system), each]),
-      ),
-    (error) => {
-      known = null;
-      throw error;
-    },
-  );
-  return known;
+export async function fetchDefinitions() {
+  const found = list(await fetchJson("/systems")).map(record);
+  return new Map(found.map((each) => [text(each.system), each]));
 }
 
 /**
@@ -44,8 +31,8 @@ export const joined = (words) =>
     .map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`))
     .join(" ");
 
-/** Splits a command line as a shell does. */
+/** Splits a command line as a shell does, but keeps a quote without a partner, as in "don't". */
 export const split = (line) =>
-  [...line.matchAll(/(?:'[^']*'|"[^"]*"|\\.|[^\s'"\\])+/g)].map(([word]) =>
+  [...line.matchAll(/(?:'[^']*'|"[^"]*"|\\.|\S)+/g)].map(([word]) =>
     word.replaceAll(/'([^']*)'|"([^"]*)"|\\(.)/g, (_all, one, two, three) => one ?? two ?? three),
   );

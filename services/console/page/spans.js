@@ -15,6 +15,7 @@ export function tree(rawSpans) {
     .map((raw, index) => ({
       id: text(raw.span_id, `#${index}`),
       parent: text(raw.parent_id) || null,
+      orphan: false,
       name: text(raw.name, "?"),
       kind: text(raw.kind),
       service: text(raw.service, "?"),

@@ -4,8 +4,8 @@
 
 import { byName, list, number, record, text } from "./values.js";
 
-export const EVENTS_LIMIT = 400;
-export const ACTIONS_LIMIT = 40;
+export const EVENTS_LIMIT = 2000;
+export const ACTIONS_LIMIT = 200;
 
 /** The states of health in words. */
 export const HEALTH = {
@@ -20,6 +20,7 @@ export const emptyState = () => ({
   at: 0,
   number: 0,
   oldest: 0,
+  supervised: false,
   nodes: new Map(),
   guarantees: new Map(),
   logs: new Map(),
@@ -35,11 +36,19 @@ export function node(raw) {
   if (key === "") return null;
   const [system, ...rest] = key.split("/");
   const health = Object.hasOwn(HEALTH, text(given.health)) ? given.health : "unknown";
+  const name = text(given.name, rest.join("/") || key);
+  const service = text(given.service, `${system}-${name}`);
+  const suffix = service.startsWith(`${system}-`) ? service.slice(system.length + 1) : service;
   return {
     key,
     system: text(given.system, system || "?"),
     role: text(given.role),
-    name: text(given.name, rest.join("/") || key),
+    name,
+    service,
+    // The short form of the service, for drawings.
+    label: suffix === name.toLowerCase() ? name : suffix,
+    process: text(given.process),
+    has_peers: given.has_peers === true,
     address: text(given.address),
     host: text(given.host, "unknown host"),
     health,
@@ -71,20 +80,34 @@ function guarantee(raw) {
 }
 
 const put = (map, item) => {
-  if (item !== null) map.set(item.key ?? item.id, item);
+  if (item !== null) map.set(item.id, item);
 };
+
+/** Adds nodes. The peers of their partitions get the labels that the page shows. */
+function putNodes(nodes, changed) {
+  const added = changed.map(node).filter(Boolean);
+  for (const each of added) nodes.set(each.key, each);
+  for (const each of added.filter(({ faults }) => faults.partitions)) {
+    const label = (peer) => nodes.get(`${each.system}/${text(peer)}`)?.label ?? peer;
+    const partitions = list(each.faults.partitions)
+      .map(record)
+      .map((it) => ({ ...it, labels: list(it.peers).map(label) }));
+    each.faults = { ...each.faults, partitions };
+  }
+}
 
 /** The state after a snapshot. Earlier events are kept. */
 export function applySnapshot(state, raw) {
   const given = record(raw);
   const nodes = new Map();
-  for (const each of list(given.nodes)) put(nodes, node(each));
+  putNodes(nodes, list(given.nodes));
   const guarantees = new Map();
   for (const each of list(given.guarantees)) put(guarantees, guarantee(each));
   return {
     ...state,
     at: number(given.at, state.at),
     oldest: number(given.oldest, number(given.at)),
+    supervised: given.supervised === true,
     nodes,
     guarantees,
     logs: newest(given.logs),
@@ -108,7 +131,7 @@ export function applyFrame(state, raw) {
   const gone = list(given.gone);
   if (changed.length > 0 || gone.length > 0) {
     next.nodes = new Map(state.nodes);
-    for (const each of changed) put(next.nodes, node(each));
+    putNodes(next.nodes, changed);
     for (const key of gone) next.nodes.delete(text(key));
   }
   if (list(given.guarantees).length > 0) {
@@ -120,7 +143,12 @@ export function applyFrame(state, raw) {
       .map(record)
       .map((event) => ({
         at: number(event.at, next.at),
+        started: number(event.at, next.at),
         node: text(event.node),
+        system: text(event.node).split("/")[0],
+        service:
+          (next.nodes.get(event.node) ?? state.nodes.get(event.node))?.service ?? text(event.node),
+        isCause: event.is_cause === true,
         text: text(event.text),
       }));
     next.events = [...state.events, ...events].slice(-EVENTS_LIMIT);
@@ -130,6 +158,8 @@ export function applyFrame(state, raw) {
       .map(record)
       .map((action) => ({
         at: number(action.at, next.at),
+        started: number(action.started, number(action.at, next.at)),
+        isCause: true,
         text: text(action.text),
         ok: action.ok !== false,
         traceId: text(action.trace_id) || null,
@@ -162,6 +192,14 @@ export function roleOf(each) {
   return each.role.replace(`${each.system}-`, "");
 }
 
+/** The health of a node in words, or the reason why its process does not run. */
+export const conditionOf = (each) =>
+  new Map([
+    ["stopped", "stopped"],
+    ["restarting", "down, restarts soon"],
+    ["finished", "has exited"],
+  ]).get(each.process) ?? HEALTH[each.health];
+
 /** Whether a node is a leader or an entry point for requests. */
 export const leads = (each) => ["leader", "active"].includes(record(each.view).role);
 
@@ -169,13 +207,14 @@ export const leads = (each) => ["leader", "active"].includes(record(each.view).r
 export function activeFaults(each, now) {
   const faults = each.faults;
   const all = [];
+  if (each.process === "frozen") all.push(["pause", "frozen"]);
   const until = number(faults.suspended_until);
   if (until > now) {
     all.push(["pause", `suspended for ${Math.ceil((until - now) / 1000)} s`]);
   }
   for (const partition of list(faults.partitions).map(record)) {
     const peers =
-      list(partition.peers)
+      list(partition.labels ?? partition.peers)
         .map((peer) => text(peer, "?"))
         .join(", ") || "all";
     const effect =
@@ -197,7 +236,7 @@ export function isPartitioned(one, other) {
   const blocks = (from, to) =>
     list(from.faults.partitions).some((each) => {
       const peers = list(record(each).peers).map((peer) => text(peer));
-      return peers.includes(to.name) || peers.includes(to.key);
+      return peers.length === 0 || peers.includes(to.name) || peers.includes(to.key);
     });
   return blocks(one, other) || blocks(other, one);
 }

@@ -9,7 +9,11 @@ const BACKOFF_MS = [300, 700, 1500, 3000, 6000, 10_000];
 export class Stream {
   /** `on` has snapshot(data), frame(data), locked(). */
   constructor(on) {
-    Object.assign(this, { on, lastEventAt: 0, connected: false, attempt: 0, locked: false });
+    this.on = on;
+    this.lastEventAt = 0;
+    this.connected = false;
+    this.attempt = 0;
+    this.locked = false;
     setInterval(() => {
       if (this.connected && this.silence() > STALE_MS + 3000) this.start();
     }, 1000);
@@ -37,12 +41,10 @@ export class Stream {
     const source = (this.source = new EventSource("/events"));
     for (const kind of ["snapshot", "frame", "alive"]) {
       source.addEventListener(kind, (event) => {
-        Object.assign(this, {
-          lastEventAt: Date.now(),
-          connected: true,
-          locked: false,
-          attempt: 0,
-        });
+        this.lastEventAt = Date.now();
+        this.connected = true;
+        this.locked = false;
+        this.attempt = 0;
         this.on[kind]?.(JSON.parse(event.data));
       });
     }

@@ -1,18 +1,29 @@
-// The page of a system: its drawing, a table of its nodes, and its guarantees, commands and events.
+// The page of a system. One screen has its drawing, a command line, its main actions, the fault
+// buttons and its events. Its guarantees and the state of its nodes follow below.
+//
+// The first script of a system's panel exports `actions` (see actions.js) and a class `Drawing`:
+//
+//     constructor(app)
+//     element               fits the width of its parent and `app.drawingHeight`
+//     more                  optional: an element that is shown below the screen
+//     update(app, jumped)   draws `app.state`; `jumped` is true after a jump in time
+//     close()               optional
 
+import { ActionForm } from "./actions.js";
 import { Commands } from "./commands.js";
-import { Keyed, element, page, setText, set, noNodes } from "./dom.js";
+import { element, heightOf, screen, set, setText, unit } from "./dom.js";
 import { Feed } from "./feed.js";
-import { truncate, title, words } from "./format.js";
+import { truncate, title } from "./format.js";
 import { Guarantees } from "./guarantees.js";
-import { systems } from "./run.js";
+import { Nemesis } from "./nemesis.js";
+import { Starter } from "./starter.js";
 import { nodesOf } from "./state.js";
-import { list, record, text } from "./values.js";
+import { Table } from "./table.js";
+import { Terminal } from "./terminal.js";
+import { list, text } from "./values.js";
 
-/** The most columns of the table; the panel of a node shows everything. */
-const COLUMNS_LIMIT = 10;
-/** Time between two attempts to load a system's commands and drawing. */
-const RETRY_MS = 2000;
+/** Matches while the parts of the screen stand side by side, as in style.css. */
+const WIDE = window.matchMedia("(min-width: 62rem)");
 
 export class SystemView {
   constructor(app, system) {
@@ -22,129 +33,114 @@ export class SystemView {
     this.simulator = element(
       "a.button#simulate",
       { href: `/simulate/${system}`, hidden: true },
-      "Step through it in the simulator",
+      "Step through it",
     );
-    this.drawn = element("div.stack");
-    this.commands = element("div");
+    this.drawn = element("div#drawing", element("h2.unseen", "Drawing"));
+    this.terminal = new Terminal(app, system);
+    this.actions = [];
+    this.loading = null;
+    this.actionList = element("div#actions");
+    this.toggle = element("button.link#all-commands", {
+      onclick: () => this.showCommands(this.commands.element.hidden),
+      hidden: true,
+    });
+    this.use = element(
+      "section.box#use",
+      { "aria-label": "Use it" },
+      element("div.row.between", element("h2", "Use it"), this.toggle),
+      this.actionList,
+    );
+    this.nemesis = new Nemesis(app);
+    this.feed = new Feed(app, { id: `${system}-feed` });
+    this.starter = new Starter(app, (name) => name === system);
     this.table = new Table(app);
-    this.guarantees = new Guarantees();
-    this.feed = new Feed({ heading: "Events", max: 12, id: `${system}-feed` });
-    this.empty = noNodes(title(system), `ensemble up ${system}`);
-    this.content = element(
-      "div.stack",
-      this.drawn,
+    this.state = element(
+      "details#raw-state",
+      { ontoggle: () => app.draw(false) },
+      element("summary", "State of the nodes"),
       this.table.element,
-      element("div.halves", this.commands, this.guarantees.element),
-      this.feed.element,
     );
-    this.element = page(
-      truncate(title(system), 60),
-      element("div.row.between", this.about, this.simulator),
-      this.empty,
-      this.content,
-    );
-    this.load();
+    this.guarantees = new Guarantees();
+    this.below = element("div.stack.below", this.guarantees.element, this.state);
+    this.element = screen({
+      heading: truncate(title(system), 60),
+      beside: [this.about, this.simulator],
+      left: [this.starter.element, this.drawn, this.terminal.element],
+      right: [this.use, this.nemesis.element, this.feed.element],
+      below: this.below,
+    });
   }
 
-  /** Loads the system's definition and its drawing. */
-  async load() {
-    let definition;
-    try {
-      definition = record((await systems()).get(this.system));
-      const script = text(definition.script);
-      if (script) {
-        const { Drawing } = await import(`/panel/${this.system}/${script}`);
-        this.drawing = new Drawing(this.app);
-        this.drawn.append(this.drawing.element);
-      }
-    } catch (error) {
-      setText(this.about, error.message);
-      if (!this.closed) setTimeout(() => this.load(), RETRY_MS);
-      return;
+  /** Loads the system's drawing and styles, and creates its forms. */
+  async load(definition) {
+    const path = (file) => `/panel/${this.system}/${text(file)}`;
+    const styles = list(definition.styles).map((file) => loadStyle(path(file)));
+    const script = text(definition.script) ? import(path(definition.script)) : {};
+    const [{ Drawing, actions = [] }] = await Promise.all([script, ...styles]);
+    if (this.closed) return;
+    if (Drawing) {
+      this.drawing = new Drawing(this.app);
+      this.drawn.append(this.drawing.element);
+      if (this.drawing.more) this.below.prepend(this.drawing.more);
+    } else {
+      this.drawn.append(this.state);
+      this.state.open = true;
     }
-    setText(this.about, text(record(definition).about));
+    this.commands = new Commands(
+      this.terminal,
+      list(definition.commands),
+      list(definition.examples),
+    );
+    this.actions = actions.map((action) => new ActionForm(this.commands, action));
+    this.actionList.append(...this.actions.map((action) => action.element));
+    this.use.append(this.commands.element);
+    this.toggle.hidden = actions.length === 0;
+    this.showCommands(actions.length === 0);
+    set(setText(this.about, text(definition.about)), { title: text(definition.about) });
     this.simulator.hidden = definition.has_simulation !== true;
-    const commands = list(record(definition).commands);
-    if (commands.length > 0) {
-      this.form = new Commands(this.app, this.system, commands, list(definition.examples));
-      this.commands.append(this.form.element);
-    }
     this.app.draw(true);
   }
 
+  /** Switches between the main actions and the form for all commands. */
+  showCommands(isShown) {
+    this.commands.element.hidden = !isShown;
+    this.actionList.hidden = isShown;
+    setText(this.toggle, isShown ? "Main actions" : "Examples, all commands");
+  }
+
   update(app, jumped) {
+    const definition = app.definitions.get(this.system);
     const nodes = nodesOf(app.state, this.system);
-    this.empty.hidden = nodes.length > 0;
-    this.content.hidden = nodes.length === 0;
-    this.drawing?.update(app, jumped);
-    this.table.update(nodes);
+    if (definition) {
+      this.loading ??= this.load(definition).catch((error) => {
+        setText(this.about, `The drawing cannot be loaded (${error.message}). Reload the page.`);
+      });
+    } else if (app.definitions.size > 0 && nodes.length === 0) {
+      setText(this.about, "There is no such system. The overview lists all.");
+    }
+    set(this.element, { "data-empty": nodes.length === 0 && app.live });
+    this.starter.update(app);
+    app.drawingHeight = Math.max(22 * unit(), WIDE.matches ? heightOf(this.drawn) : 34 * unit());
+    for (const action of this.actions) action.update(app);
+    this.nemesis.update(nodes);
+    this.feed.update(this.system);
     this.guarantees.update(app, (each) => each.system === this.system);
-    const wanted = (_key, system) => system === this.system;
-    wanted.id = this.system;
-    this.feed.update(app.state, wanted);
+    if (this.state.open) this.table.update(nodes);
+    this.drawing?.update(app, jumped);
   }
 
   close() {
     this.closed = true;
     this.drawing?.close?.();
-    this.form?.close();
+    this.terminal.close();
   }
 }
 
-/** The nodes with the scalar fields of their views. */
-class Table {
-  constructor(app) {
-    this.head = element("tr");
-    const body = element("tbody");
-    this.element = element("div.frame", element("table#nodes", element("thead", this.head), body));
-    this.rows = new Keyed(
-      body,
-      (key) => {
-        const button = element("button", { "data-node": key, onclick: () => app.choose(key) });
-        return { node: element("tr", element("th", { scope: "row" }, button)), button };
-      },
-      (row, node) => this.draw(row, node),
-    ).inOrder();
-  }
-
-  update(nodes) {
-    const names = new Set(
-      nodes.flatMap((node) => Object.keys(record(node.view)).filter(isScalar(node))),
-    );
-    const columns = [...names].slice(0, COLUMNS_LIMIT);
-    if (columns.join() !== this.columns?.join()) {
-      this.columns = columns;
-      const heads = ["node", "health", ...columns];
-      this.head.replaceChildren(
-        ...heads.map((name) => element("th", { scope: "col" }, words(name))),
-      );
-      this.rows.reset();
-    }
-    this.rows.show(nodes.map((node) => [node.key, node]));
-  }
-
-  draw(row, node) {
-    if (row.shown === node) return;
-    row.shown = node;
-    setText(row.button, node.name);
-    set(row.button, { "data-health": node.health });
-    const view = record(node.view);
-    const cells = [words(node.health), ...this.columns.map((name) => cell(view[name]))];
-    row.node.replaceChildren(
-      row.node.firstChild,
-      ...cells.map((value) => element("td.numbers", value)),
-    );
-  }
-}
-
-/** Whether a field of a view fits into a table cell. */
-const isScalar = (node) => (name) => {
-  const value = node.view[name];
-  return value === null || typeof value !== "object";
-};
-
-/** A field that is null at one node may be an object at another. */
-function cell(value) {
-  if (value === null || value === undefined) return "–";
-  return truncate(typeof value === "object" ? JSON.stringify(value) : String(value), 24);
+/** Adds a style sheet to the page once, and waits until it applies. */
+function loadStyle(href) {
+  if ([...document.styleSheets].some((sheet) => sheet.href?.endsWith(href))) return null;
+  return new Promise((onload, reject) => {
+    const onerror = () => reject(new Error(`${href} is missing`));
+    document.head.append(element("link", { rel: "stylesheet", href, onload, onerror }));
+  });
 }

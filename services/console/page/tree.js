@@ -2,7 +2,7 @@
 // neither flicker nor close open branches.
 
 import { element, setText } from "./dom.js";
-import { span, words } from "./format.js";
+import { bytes, clock, count, span, words } from "./format.js";
 
 const DEPTH_LIMIT = 6;
 const ITEMS_LIMIT = 60;
@@ -33,7 +33,25 @@ function isFlat(value, depth = 0) {
   );
 }
 
-function format(value) {
+/** The name of a field without its unit, which `formatField` writes after the value. */
+export const fieldLabel = (name) => words(name.replace(/(_unix)?_(ms|us)$/, "")) || name;
+
+/** A number in the unit that the name of its field implies. */
+function formatNumber(name, value) {
+  const parts = name.split("_");
+  const has = (...wanted) => wanted.some((word) => parts.includes(word));
+  if (has("id", "port", "pid")) return String(value);
+  if (has("bytes")) return bytes(value);
+  // Milliseconds since 1970, in the years 2020 to 2096.
+  if (1.58e12 < value && value < 4e12) return clock(value, true);
+  if (has("ms", "us")) return span(has("ms") ? value * 1000 : value);
+  if (!Number.isInteger(value)) return String(Number(value.toPrecision(4)));
+  return value < 1e6 ? count(value) : value.toLocaleString("en").replaceAll(",", "\u202f");
+}
+
+/** The value of a field on one line. */
+export function formatField(name, value) {
+  if (typeof value === "number") return formatNumber(name, value);
   if (value === null || value === undefined) return "none";
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (typeof value !== "object") return String(value);
@@ -41,9 +59,11 @@ function format(value) {
     return span(value.secs * 1e6 + value.nanos / 1000);
   }
   const parts = Array.isArray(value)
-    ? value.map(format)
+    ? value.map((each) => formatField(name, each))
     : Object.entries(value).map(([key, each]) =>
-        key === "id" || key === "address" ? format(each) : `${words(key)} ${format(each)}`,
+        key === "id" || key === "address"
+          ? formatField(key, each)
+          : `${fieldLabel(key)} ${formatField(key, each)}`,
       );
   return parts.join(" · ") || "none";
 }
@@ -67,7 +87,7 @@ export class Tree {
     for (const [path, leaf] of this.leaves) {
       let at = value;
       for (const step of path) at = at?.[step];
-      setText(leaf, format(at));
+      setText(leaf, formatField(path.at(-1), at));
     }
   }
 
@@ -77,7 +97,7 @@ export class Tree {
       "dl",
       entries.map(([key, each]) => {
         const childPath = [...path, key];
-        const name = words(key) || key;
+        const name = fieldLabel(key);
         if (isFlat(each) || depth >= DEPTH_LIMIT) {
           const leaf = element("dd");
           this.leaves.push([childPath, leaf]);

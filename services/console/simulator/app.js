@@ -15,14 +15,16 @@ const HEALTH = { up: "serving", paused: "not_serving", down: "unreachable" };
 
 export class App {
   /** `module` is the stage.js of the system. `onMove(isNewRun)` is called after each change. */
-  constructor(simulation, module, onMove = () => {}) {
-    Object.assign(this, { simulation, onMove, selection: null, lesson: null, chapters: [] });
-    Object.assign(this, {
-      runNumber: 0,
-      nodes: new Map(),
-      isDue: false,
-      actions: Promise.resolve(),
-    });
+  constructor(simulation, module, onMove = (_isNewRun) => {}) {
+    this.simulation = simulation;
+    this.onMove = onMove;
+    this.selection = null;
+    this.lesson = null;
+    this.chapters = [];
+    this.runNumber = 0;
+    this.nodes = new Map();
+    this.isDue = false;
+    this.actions = Promise.resolve();
     setText(byId("title"), simulation.title);
     document.title = `${simulation.title} · Ensemble simulator`;
     this.player = new Player(() => this.draw(), showError);

@@ -14,7 +14,11 @@ const COLOURS = ["ink", "soft", "line-strong", "surface", "bad", "fault"];
 
 export class Diagram {
   constructor(app, canvas) {
-    Object.assign(this, { app, canvas, zoom: 1, colours: null, frames: 0 });
+    this.app = app;
+    this.canvas = canvas;
+    this.zoom = 1;
+    this.colours = null;
+    this.frames = 0;
     new ResizeObserver(([{ contentRect }]) => {
       this.size = contentRect;
       app.draw();
@@ -64,7 +68,15 @@ export class Diagram {
       scene.nodes.map((node, at) => [node.name, rem * 0.6 + (at + 0.5) * laneHeight]),
     );
     const x = (time) => left + ((time - from) / span) * (width - left - rem * 0.5);
-    Object.assign(this, { pen, scene, rem, lanes, laneHeight, x, from, isViolated, dots: [] });
+    this.pen = pen;
+    this.scene = scene;
+    this.rem = rem;
+    this.lanes = lanes;
+    this.laneHeight = laneHeight;
+    this.x = x;
+    this.from = from;
+    this.isViolated = isViolated;
+    this.dots = [];
     this.drawAxes({ left, width, height, span });
     pen.beginPath();
     pen.rect(left - rem * 0.3, 0, width, height - rem * 1.1);

@@ -11,7 +11,10 @@ export const milliseconds = (time) =>
 
 export class Inspector {
   constructor(app, root) {
-    Object.assign(this, { app, root, tree: new Tree(), request: app.simulation.requests[0] });
+    this.app = app;
+    this.root = root;
+    this.tree = new Tree();
+    this.request = app.simulation.requests[0];
   }
 
   update(scene) {

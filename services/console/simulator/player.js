@@ -25,8 +25,15 @@ const FRAME_LIMIT_MS = 100;
 export class Player {
   /** `onChange()` is called when the position changes, and `onError(error)` if loading fails. */
   constructor(onChange, onError) {
-    Object.assign(this, { onChange, onError, run: null, index: 0, time: 0 });
-    Object.assign(this, { speed: "events", showsRoutine: false, isPlaying: false });
+    this.onChange = onChange;
+    this.onError = onError;
+    this.run = null;
+    this.index = 0;
+    this.time = 0;
+    /** @type {"events" | number} */
+    this.speed = "events";
+    this.showsRoutine = false;
+    this.isPlaying = false;
     /** The event at which playing stops. */
     this.stop = Infinity;
   }
@@ -84,7 +91,10 @@ export class Player {
   }
 
   play(stop = Infinity) {
-    Object.assign(this, { stop, isPlaying: !this.isAtEnd, glide: null, restUntil: 0 });
+    this.stop = stop;
+    this.isPlaying = !this.isAtEnd;
+    this.glide = null;
+    this.restUntil = 0;
     this.frameAt = performance.now();
     cancelAnimationFrame(this.frame);
     this.frame = requestAnimationFrame(() => this.advance());

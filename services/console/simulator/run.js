@@ -58,7 +58,11 @@ export function progressOf(message, time) {
 export class Run {
   /** `record(script, from, to)` returns a part of the run; it is null for an exported run. */
   constructor(commands, record) {
-    Object.assign(this, { commands, record, events: [], end: null, violation: null });
+    this.commands = commands;
+    this.record = record;
+    this.events = [];
+    this.end = null;
+    this.violation = null;
     /** Each message by its id, and how it ended: {index, at, dropped}. */
     this.messages = new Map();
     this.fates = new Map();
@@ -89,7 +93,7 @@ export class Run {
     }
   }
 
-  append({ events, end, violation, has_spare_nodes: hasSpareNodes }) {
+  append({ events, end, violation, has_spare_nodes: hasSpareNodes = false }) {
     for (const event of events) {
       const index = this.events.push(event) - 1;
       for (const message of event.sent ?? []) {
@@ -99,7 +103,10 @@ export class Run {
       for (const [id, dropped] of event.ended ?? [])
         this.fates.set(id, { index, at: event.at, dropped });
     }
-    Object.assign(this, { end, violation, hasSpareNodes, marked: new Set(violation?.marked) });
+    this.end = end;
+    this.violation = violation;
+    this.hasSpareNodes = hasSpareNodes;
+    this.marked = new Set(violation?.marked);
   }
 
   /** The state after an event. The next call may change it. */

@@ -23,12 +23,10 @@ const SWARM = 40;
 
 export class Stage {
   constructor(app, frame, module) {
-    Object.assign(this, {
-      app,
-      frame,
-      module,
-      backdrop: module.Backdrop && new module.Backdrop(app),
-    });
+    this.app = app;
+    this.frame = frame;
+    this.module = module;
+    this.backdrop = module.Backdrop && new module.Backdrop(app);
     const [walls, nodes, messages] = [svg("g"), svg("g"), svg("g")];
     this.picture = svg("svg.picture#picture", this.backdrop?.element, walls, nodes, messages);
     this.swarm = new Keyed(

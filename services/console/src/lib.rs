@@ -6,6 +6,7 @@
 //! | `role` | the settings, start and shutdown of the process |
 //! | `fleet` | watches the health, view, events and log of every process |
 //! | `state` | the observed state of the cluster, its changes, guarantees and history |
+//! | [`supervisor`] | starts, stops and kills processes under `ensemble up` |
 //! | `messages` | the JSON that the page receives |
 //! | `logs` | the last log lines of each process |
 //! | `traces` | receives, stores, searches and forwards spans |
@@ -21,6 +22,7 @@ mod logs;
 mod messages;
 mod role;
 mod state;
+pub mod supervisor;
 mod traces;
 mod web;
 

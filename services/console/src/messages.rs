@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::supervisor::Process;
 use crate::traces::Stats;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -30,7 +31,16 @@ pub(crate) struct Node {
     pub(crate) system: String,
     /// Such as `raft-node`.
     pub(crate) role: String,
+    /// The name that its peers use, such as `1`.
     pub(crate) name: String,
+    /// The name that people use, such as `raft-1`.
+    pub(crate) service: String,
+    /// The name of its entry in `CONSOLE_NODES`, which may stand for several nodes.
+    #[serde(skip)]
+    pub(crate) target: String,
+    /// Known only under `ensemble up`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) process: Option<Process>,
     /// `host:port`.
     pub(crate) address: String,
     /// The page groups nodes by host.
@@ -40,6 +50,8 @@ pub(crate) struct Node {
     pub(crate) since: u64,
     pub(crate) started: Option<u64>,
     pub(crate) faults_on: bool,
+    /// Whether it can be partitioned from single peers, and not only from everything.
+    pub(crate) has_peers: bool,
     pub(crate) faults: ActiveFaults,
     /// Messages per second to each peer.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -95,11 +107,16 @@ pub(crate) struct Event {
     pub(crate) at: u64,
     pub(crate) node: String,
     pub(crate) text: String,
+    /// Whether it was done to the node, such as a kill or a partition.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_cause: bool,
 }
 
-/// A command or fault that a user ran through the console.
+/// A command that a user ran through the console.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Action {
+    pub(crate) started: u64,
+    /// When it ended.
     pub(crate) at: u64,
     pub(crate) system: &'static str,
     pub(crate) text: String,
@@ -119,6 +136,8 @@ pub(crate) struct Snapshot<'a> {
     pub(crate) logs: BTreeMap<String, u64>,
     /// The start of the history.
     pub(crate) oldest: u64,
+    /// Whether the page can start and stop processes.
+    pub(crate) supervised: bool,
 }
 
 /// The changes since the previous frame.

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -11,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use crate::fleet::{self, Report, Target};
+use crate::supervisor::{self, Request, Status};
 use crate::traces::{DEADLINE, Forwarder};
 use crate::web::{self, Console, Session};
 
@@ -19,6 +21,8 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between two frames. Nodes check their view every 50 ms, so that viewers see a change in
 /// less than 100 ms.
 const FRAME_INTERVAL: Duration = Duration::from_millis(33);
+/// Time between two requests for the status of the supervisor.
+const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 const MIN_TOKEN_LENGTH: usize = 16;
 
 chassis::settings! {
@@ -39,6 +43,9 @@ chassis::settings! {
         token: Option<String> = "",
         /// Memory for the history, in mebibytes. It covers at most the last ten minutes.
         history_mib: usize = "8",
+        /// The control file of `ensemble up`, which sets this. With it, the page can start, stop
+        /// and kill processes.
+        supervisor: Option<String> = "",
     }
 }
 
@@ -69,6 +76,7 @@ struct Config {
     targets: Vec<Target>,
     token: Option<String>,
     history_bytes: usize,
+    supervisor: Option<PathBuf>,
 }
 
 impl Config {
@@ -100,7 +108,8 @@ impl Config {
         let mebibytes = settings.history_mib;
         ensure!((1..=1024).contains(&mebibytes), "CONSOLE_HISTORY_MIB={mebibytes}: use 1 to 1,024");
         let history_bytes = mebibytes << 20;
-        Ok(Self { address, traces, forward, targets, token, history_bytes })
+        let supervisor = settings.supervisor.map(PathBuf::from);
+        Ok(Self { address, traces, forward, targets, token, history_bytes, supervisor })
     }
 }
 
@@ -169,7 +178,16 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
     let connect = |url: String| chassis.connector.connect_lazily(&url, DEADLINE);
     let forward = config.forward.map(connect).transpose().context("CONSOLE_FORWARD")?;
     let forwarder = forward.map(Forwarder::start);
-    let console = Console::new(&chassis, session, config.history_bytes, forwarder.clone());
+    let console = Console::new(
+        &chassis,
+        session,
+        config.history_bytes,
+        forwarder.clone(),
+        config.supervisor.clone(),
+    );
+    if let Some(file) = config.supervisor {
+        tokio::spawn(watch_supervisor(console.clone(), file));
+    }
     let mut services = Services::default().with_pages(web::pages(&console));
     if let Some(address) = config.traces {
         services = services.with_second_listener(address, console.receiver());
@@ -187,6 +205,20 @@ fn page_url(address: SocketAddr, secure: bool) -> String {
     match address.ip().is_unspecified() {
         true => format!("{scheme}://127.0.0.1:{}/", address.port()),
         false => format!("{scheme}://{address}/"),
+    }
+}
+
+async fn watch_supervisor(console: Console, file: PathBuf) {
+    let mut after = 0;
+    loop {
+        match supervisor::send::<Status>(&file, Request::Status { after }).await {
+            Ok(status) => {
+                after = status.events.last().map_or(after, |event| event.number);
+                console.apply_status(status);
+            }
+            Err(reason) => tracing::debug!(reason, "the status of the processes is unknown"),
+        }
+        tokio::time::sleep(STATUS_INTERVAL).await;
     }
 }
 
@@ -211,7 +243,15 @@ mod tests {
 
     fn settings(address: &str) -> ConsoleSettings {
         let (address, nodes, token) = (address.into(), String::new(), None);
-        ConsoleSettings { address, nodes, traces: None, forward: None, token, history_mib: 8 }
+        ConsoleSettings {
+            address,
+            nodes,
+            traces: None,
+            forward: None,
+            token,
+            history_mib: 8,
+            supervisor: None,
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! This is a plain value. Callers pass the current time.
 
+mod causes;
 mod history;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use crate::logs::Logs;
 use crate::messages::{
     Action, ActiveFaults, EncodedFrame, Event, Frame, Health, Node, Nodes, Snapshot,
 };
+use crate::supervisor::Process;
 use crate::traces::Stats;
 
 const NODES_LIMIT: usize = 1024;
@@ -34,7 +36,7 @@ const NAME_LIMIT: usize = 128;
 pub(crate) const EVENT_LIMIT: usize = 1024;
 /// The most events and the most actions of one frame. More are dropped.
 const FRAME_EVENTS_LIMIT: usize = 1000;
-/// Milliseconds after which an unreachable node is removed.
+/// Milliseconds after which an unreachable node is removed, unless the page can start it.
 const UNREACHABLE_LIMIT_MS: u64 = 60_000;
 /// Milliseconds between two checks of guarantees that depend on time.
 const CHECK_INTERVAL_MS: u64 = 250;
@@ -47,7 +49,10 @@ pub(crate) enum Update {
     Identity(Identity),
     Health(Health),
     /// Whether the process has fault injection enabled.
-    FaultsEnabled(bool),
+    FaultsEnabled {
+        is_on: bool,
+        has_peers: bool,
+    },
     /// The network faults that the process reports, including those from `ensemble fault`.
     Faults(Vec<Injection>),
     View(String),
@@ -64,6 +69,8 @@ pub(crate) enum Update {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
+    /// The name of its entry in `CONSOLE_NODES`.
+    pub(crate) target: String,
     pub(crate) role: String,
     pub(crate) name: String,
     pub(crate) started: Option<u64>,
@@ -81,6 +88,8 @@ pub(crate) enum NextMessage {
 #[derive(Debug, Default)]
 pub(crate) struct ClusterState {
     pub(crate) nodes: Nodes,
+    /// Whether the console runs under `ensemble up`.
+    pub(crate) supervised: bool,
     /// The key of the node at each address.
     keys: BTreeMap<Arc<str>, String>,
     /// The message counts by node key.
@@ -120,13 +129,23 @@ impl ClusterState {
         let mut new_view = None;
         match update {
             Update::Health(health) if node.health != health => {
-                (node.health, node.since) = (health, at);
+                let before = std::mem::replace(&mut node.health, health);
+                node.since = at;
+                if health == Health::Unreachable {
+                    self.add_event(at, key.clone(), "does not respond".to_owned());
+                } else if before == Health::Unreachable {
+                    self.add_event(at, key.clone(), "responds again".to_owned());
+                }
             }
-            Update::FaultsEnabled(on) if node.faults_on != on => node.faults_on = on,
-            Update::Faults(faults) => {
-                let suspended_until = node.faults.suspended_until;
-                node.faults = ActiveFaults { suspended_until, ..ActiveFaults::default() };
-                faults.iter().for_each(|fault| node.faults.apply(fault, at));
+            Update::FaultsEnabled { is_on, has_peers } => {
+                (node.faults_on, node.has_peers) = (is_on, has_peers);
+            }
+            Update::Faults(injections) => {
+                return self.set_faults(at, &key, |faults| {
+                    let suspended_until = faults.suspended_until;
+                    *faults = ActiveFaults { suspended_until, ..ActiveFaults::default() };
+                    injections.iter().for_each(|fault| faults.apply(fault, at));
+                });
             }
             Update::View(view) => match serde_json::from_str::<Value>(&view) {
                 Ok(view) if view.is_object() => {
@@ -145,10 +164,7 @@ impl ClusterState {
             }
             Update::Log(line) => return self.logs.add(&key, line),
             Update::MissedLogs(count) => return self.logs.add_missed(at, &key, count),
-            Update::Health(_)
-            | Update::FaultsEnabled(_)
-            | Update::Identity(_)
-            | Update::Removed => return,
+            Update::Health(_) | Update::Identity(_) | Update::Removed => return,
         }
         self.check_guarantees(at, &key, new_view);
         self.changed.insert(key);
@@ -194,7 +210,15 @@ impl ClusterState {
     fn add_event(&mut self, at: u64, node: String, text: String) {
         if self.events.len() < FRAME_EVENTS_LIMIT {
             let text = truncate_text(text, EVENT_LIMIT);
-            self.events.push(Event { at, node, text });
+            self.events.push(Event { at, node, text, is_cause: false });
+        }
+    }
+
+    fn add_cause(&mut self, at: u64, node: &str, text: String) {
+        // Causes have room of their own, so that a flood of other events cannot hide them.
+        if self.events.len() < 2 * FRAME_EVENTS_LIMIT {
+            let (node, text) = (node.to_owned(), truncate_text(text, EVENT_LIMIT));
+            self.events.push(Event { at, node, text, is_cause: true });
         }
     }
 
@@ -219,12 +243,16 @@ impl ClusterState {
             system,
             role: role.clone(),
             name,
+            service: String::new(),
+            target: String::new(),
+            process: None,
             address: address.to_string(),
             host: host.clone(),
             health: Health::NotServing,
             since: at,
             started: identity.started,
             faults_on: false,
+            has_peers: false,
             faults: ActiveFaults::default(),
             traffic: Rates::new(),
             view: None,
@@ -240,10 +268,26 @@ impl ClusterState {
             node.faults = ActiveFaults::default();
         }
         (node.role, node.address, node.host) = (role, address.to_string(), host);
+        node.target.clone_from(&identity.target);
+        self.name_services(&identity.target);
         // The node has moved: its old address no longer reports on it.
         self.keys.retain(|_, known| *known != key);
         self.keys.insert(address.clone(), key.clone());
         self.changed.insert(key);
+    }
+
+    /// Names the nodes of an entry of `CONSOLE_NODES`. A single one has the name of the entry.
+    fn name_services(&mut self, target: &str) {
+        let nodes: Vec<_> = self.nodes.values_mut().filter(|node| node.target == target).collect();
+        let is_single = nodes.len() == 1;
+        for node in nodes {
+            node.service = match is_single {
+                true => target.to_owned(),
+                false if node.name.starts_with(&node.system) => node.name.clone(),
+                false => format!("{target}-{}", node.name),
+            };
+            self.changed.insert(node.key.clone());
+        }
     }
 
     fn remove_node(&mut self, at: u64, key: &str) {
@@ -256,19 +300,7 @@ impl ClusterState {
             self.logs.forget(key);
             self.changed.remove(key);
             self.gone.push(key.to_owned());
-        }
-    }
-
-    pub(crate) fn set_faults(
-        &mut self,
-        at: u64,
-        key: &str,
-        change: impl FnOnce(&mut ActiveFaults),
-    ) {
-        if let Some(node) = self.nodes.get_mut(key) {
-            change(&mut node.faults);
-            self.check_guarantees(at, key, None);
-            self.changed.insert(key.to_owned());
+            self.name_services(&node.target);
         }
     }
 
@@ -336,6 +368,7 @@ impl ClusterState {
     fn remove_outdated(&mut self, at: u64) {
         let expired = |node: &&Node| {
             node.health == Health::Unreachable
+                && node.process.is_none_or(|process| process == Process::Finished)
                 && node.since.saturating_add(UNREACHABLE_LIMIT_MS) <= at
         };
         let expired = self.nodes.values().filter(expired).map(|node| node.key.clone());
@@ -371,7 +404,8 @@ impl ClusterState {
         let nodes = self.nodes.values().collect();
         let guarantees = self.checkers.values_mut().flat_map(Checker::all).collect();
         let (spans, logs) = (self.spans, self.logs.last());
-        let snapshot = Snapshot { at, nodes, guarantees, spans, logs, oldest };
+        let supervised = self.supervised;
+        let snapshot = Snapshot { at, nodes, guarantees, spans, logs, oldest, supervised };
         EncodedFrame::new("snapshot", self.number, &snapshot)
     }
 

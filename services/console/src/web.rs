@@ -1,5 +1,6 @@
 //! The HTTP interface of the page: its files, the event stream, the history, commands and faults.
 
+mod control;
 pub(crate) mod local;
 mod page;
 mod run;
@@ -9,6 +10,7 @@ mod stream;
 mod traces;
 
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -20,7 +22,6 @@ use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use chassis::client::channel::Connector;
-use chassis::client::inject::Injection;
 use chassis::telemetry::Telemetry;
 use chassis::{Chassis, Environment, Shutdown};
 use command::Cache;
@@ -28,13 +29,13 @@ use command::watch::now;
 use proto::ensemble::observe::v1::LogLevel;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::{Semaphore, watch};
 
 pub(crate) use self::session::Session;
 use crate::fleet::Report;
-use crate::messages::{Action, Node};
 use crate::state::ClusterState;
+use crate::supervisor::Status;
 use crate::traces::{Batch, Forwarder, Receiver, Stats, Traces};
 
 /// The most bytes of a request: a value of 1 MiB as JSON needs this much.
@@ -58,6 +59,10 @@ struct Shared {
     /// Clients that commands reuse.
     cache: Cache,
     session: Session,
+    /// The port of the page.
+    port: u16,
+    /// The control file of `ensemble up`.
+    supervisor: Option<PathBuf>,
     state: Mutex<ClusterState>,
     telemetry: Arc<Telemetry>,
     traces: Arc<Mutex<Traces>>,
@@ -75,13 +80,18 @@ impl Console {
         session: Session,
         history_bytes: usize,
         forwarder: Option<Forwarder>,
+        supervisor: Option<PathBuf>,
     ) -> Self {
+        let mut state = ClusterState::new(history_bytes);
+        state.supervised = supervisor.is_some();
         Self(Arc::new(Shared {
             connector: chassis.connector.clone(),
             environment: chassis.environment.clone(),
             cache: Cache::default(),
             session,
-            state: Mutex::new(ClusterState::new(history_bytes)),
+            port: chassis.address.port(),
+            supervisor,
+            state: Mutex::new(state),
             telemetry: chassis.telemetry.clone(),
             traces: Arc::default(),
             forwarder,
@@ -126,6 +136,10 @@ impl Console {
         self.state().apply(now(), &report.address, report.update);
     }
 
+    pub(crate) fn apply_status(&self, status: Status) {
+        self.state().apply_status(now(), status);
+    }
+
     /// Creates a frame of the latest changes, and notifies the viewers.
     pub(crate) fn publish_frame(&self) {
         let spans = self.stats();
@@ -143,7 +157,8 @@ pub(crate) fn pages(console: &Console) -> Router {
         .route("/events", get(stream::events))
         .route("/history", get(history))
         .route("/logs", get(logs))
-        .route("/faults", post(inject_fault))
+        .route("/faults", post(control::inject_fault))
+        .route("/control", post(control::control))
         .route("/run", post(run::run))
         .route("/systems", get(run::systems))
         .route("/traces", get(traces::list))
@@ -202,43 +217,6 @@ async fn logs(State(console): State<Console>, Query(query): Query<LogQuery>) -> 
     match console.state().log(&node, min_level, after.unwrap_or(0)) {
         Some(lines) => json_response(&lines),
         None => reject(StatusCode::NOT_FOUND, &format!("there is no {node}")),
-    }
-}
-
-#[derive(Debug, Deserialize)]
-struct FaultRequest {
-    node: String,
-    #[serde(flatten)]
-    fault: Injection,
-}
-
-/// `POST /faults`: injects a fault into a node, or heals it.
-async fn inject_fault(State(console): State<Console>, Json(body): Json<FaultRequest>) -> Response {
-    let FaultRequest { node: key, fault } = body;
-    let target = |node: &Node| (node.address.clone(), node.faults_on);
-    let node = console.state().nodes.get(&key).map(target);
-    let Some((address, faults_on)) = node else {
-        return reject(StatusCode::NOT_FOUND, &format!("there is no {key}"));
-    };
-    let result = match faults_on {
-        true => fault
-            .inject(&console.0.connector, &address)
-            .await
-            .map_err(|reason| format!("{key}: {reason}")),
-        false => Err(format!("fault injection is off for {key}; start it with ENSEMBLE_FAULTS=on")),
-    };
-    let response = result.as_ref().err().map_or(Value::Null, |reason| json!({ "error": reason }));
-    let text = format!("{} {key}", fault.name());
-    let mut state = console.state();
-    if result.is_ok() {
-        state.set_faults(now(), &key, |faults| faults.apply(&fault, now()));
-    }
-    let (at, ok) = (now(), result.is_ok());
-    state.add_action(Action { at, system: "console", text, ok, response, trace_id: None });
-    drop(state);
-    match result {
-        Ok(()) => json_response(&json!({ "ok": true })),
-        Err(reason) => reject(StatusCode::BAD_GATEWAY, &reason),
     }
 }
 

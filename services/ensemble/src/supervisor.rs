@@ -2,6 +2,7 @@
 //! can add, stop and start services through the control port.
 
 pub(crate) mod child;
+mod console_requests;
 pub(crate) mod control;
 pub(crate) mod output;
 pub(crate) mod preflight;
@@ -10,7 +11,7 @@ pub(crate) mod runner;
 pub(crate) mod state;
 pub(crate) mod summary;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use chassis::platform::{self, StopSignals};
+use chassis::platform::{self, Signal, StopSignals};
 use command::Colour;
 use command::watch::now;
 use serde_json::json;
@@ -35,7 +36,7 @@ use self::runner::{Change, Report, ServiceRunner, StopMode};
 use self::state::{Phase, ServiceState, State, StateDirectory};
 use self::summary::summary;
 use crate::compose::plan::{Plan, Unit};
-use crate::compose::security;
+use crate::compose::{roles, security};
 use crate::terminal::palette::{Palette, service_colour};
 use crate::terminal::time::{rfc3339, short};
 
@@ -114,7 +115,7 @@ pub(crate) fn forward(mut signals: StopSignals) -> mpsc::Receiver<()> {
     receiver
 }
 
-/// Reserves the ports of a service for as long as the supervisor runs. Otherwise the OS may give
+/// Reserves the ports of a service for as long as the topology has it. Otherwise the OS may give
 /// one to an outgoing connection while the service waits or restarts. The service can still listen,
 /// because these sockets do not.
 fn reserve(unit: &Unit) -> Vec<TcpSocket> {
@@ -129,9 +130,15 @@ struct Services {
     phases: Vec<watch::Sender<Phase>>,
     /// The environment of each service.
     environments: BTreeMap<String, BTreeMap<String, String>>,
-    /// The ports of all services.
-    reserved: Vec<TcpSocket>,
+    /// The ports of each service.
+    reserved: BTreeMap<String, Vec<TcpSocket>>,
     stop_modes: Vec<watch::Sender<StopMode>>,
+    /// The least delay of the next restart of each service.
+    downtimes: BTreeMap<String, watch::Sender<Duration>>,
+    /// The services that are paused by SIGSTOP.
+    frozen: BTreeSet<String>,
+    /// The latest events, for the console.
+    events: VecDeque<console::supervisor::Event>,
     /// The runners of active services.
     runners: JoinSet<ServiceRunner>,
     /// The runners of ended services.
@@ -169,6 +176,9 @@ impl Services {
             phases: Vec::new(),
             environments: BTreeMap::new(),
             stop_modes: Vec::new(),
+            downtimes: BTreeMap::new(),
+            frozen: BTreeSet::new(),
+            events: VecDeque::new(),
             runners: JoinSet::new(),
             ended: Vec::new(),
             reporter,
@@ -177,7 +187,7 @@ impl Services {
             screen,
             started: supervisor.started,
             is_summary_shown: false,
-            reserved: Vec::new(),
+            reserved: BTreeMap::new(),
             stopping: StopMode::No,
         })
     }
@@ -190,10 +200,16 @@ impl Services {
         screen: Option<ScreenHandle>,
     ) -> Result<()> {
         let width = width(&units);
-        for unit in units {
+        for mut unit in units {
+            if unit.role.name == console::CONSOLE.name {
+                let file = self.directory.path().join(control::FILE).display().to_string();
+                unit.environment.insert(console::supervisor::VARIABLE.to_owned(), file);
+            }
             let position = self.state.services.len();
             if let Some(known) = self.position(&unit.service) {
-                if let Some(runner) = self.ended.iter_mut().find(|it| it.position == known) {
+                if let Some(runner) =
+                    self.ended.iter_mut().find(|it| it.unit.service == unit.service)
+                {
                     self.state.services[known] = initial_state(&unit);
                     self.environments.insert(unit.service.clone(), unit.environment.clone());
                     runner.unit = unit;
@@ -202,7 +218,7 @@ impl Services {
                 continue;
             }
             self.environments.insert(unit.service.clone(), unit.environment.clone());
-            self.reserved.extend(reserve(&unit));
+            self.reserved.insert(unit.service.clone(), reserve(&unit));
             let log = LogFile::open(self.directory.log(&unit.service))?;
             let colour = service_colour(position);
             let sink = Sink::new(log, screen.clone(), &unit.service, width, colour);
@@ -215,7 +231,7 @@ impl Services {
             self.phases.push(watch::Sender::new(Phase::Waiting));
             self.stop_modes.push(stop);
             let runner = ServiceRunner {
-                position,
+                downtime: self.downtimes.entry(unit.service.clone()).or_default().clone(),
                 unit,
                 sink: Arc::new(sink),
                 launcher: self.launcher.clone(),
@@ -240,9 +256,11 @@ impl Services {
         self.state.services.iter().position(|service| service.service == name)
     }
 
-    /// Starts a service that has ended.
+    /// Starts a service that has ended, or that waits for its restart.
     fn start(&mut self, position: usize) {
-        let ended = self.ended.iter().position(|runner| runner.position == position);
+        let name = &self.state.services[position].service;
+        self.downtimes[name].send_replace(Duration::ZERO);
+        let ended = self.ended.iter().position(|runner| runner.unit.service == *name);
         if let Some(runner) = ended.map(|index| self.ended.swap_remove(index)) {
             self.set_phase(position, Phase::Waiting);
             self.stop_modes[position].send_replace(StopMode::No);
@@ -252,10 +270,69 @@ impl Services {
 
     /// Stops a service until a user starts it again.
     fn stop(&mut self, position: usize) {
-        if self.ended.iter().any(|runner| runner.position == position) {
+        let ServiceState { service, state, .. } = self.state.services[position].clone();
+        if !state.is_over() {
+            self.add_event(&service, "is stopped by a user");
+        }
+        if self.ended.iter().any(|runner| runner.unit.service == service) {
             self.set_phase(position, Phase::Stopped);
         }
         self.stop_modes[position].send_replace(StopMode::Graceful);
+    }
+
+    /// Forgets services that have ended, and the profiles of systems that have none left.
+    fn remove(&mut self, names: &[String]) -> Result<()> {
+        for name in names {
+            let has_ended = self.ended.iter().any(|runner| runner.unit.service == *name);
+            ensure!(has_ended, "another command has started or removed {name}; try again");
+        }
+        self.log("INFO", format!("removing {}", names.join(", ")));
+        self.ended.retain(|runner| !names.contains(&runner.unit.service));
+        for name in names {
+            let Some(position) = self.position(name) else { continue };
+            self.state.services.remove(position);
+            self.phases.remove(position);
+            self.stop_modes.remove(position);
+            self.environments.remove(name);
+            self.downtimes.remove(name);
+            self.reserved.remove(name);
+        }
+        let systems = self.state.systems();
+        let remains = |name: &String| roles::system_of(name).is_none_or(|it| systems.contains(it));
+        self.state.profiles.retain(remains);
+        self.directory.write(&self.state)
+    }
+
+    fn signal(&self, name: &str, signal: Signal) -> Result<()> {
+        let service = self.state.service(name).with_context(|| format!("there is no {name}"))?;
+        let phase = service.state.name();
+        let pid = service.pid.with_context(|| format!("{name} is not running: it is {phase}"))?;
+        platform::send_signal(pid, signal).with_context(|| format!("cannot signal {name}"))
+    }
+
+    fn kill(&mut self, names: &[String], downtime: Duration) -> Result<()> {
+        for name in names {
+            self.signal(name, Signal::Kill)?;
+            self.downtimes[name].send_replace(downtime);
+            self.add_event(name, "is killed by a user");
+        }
+        Ok(())
+    }
+
+    fn freeze(&mut self, name: &str) -> Result<()> {
+        self.signal(name, Signal::Stop)?;
+        if self.frozen.insert(name.to_owned()) {
+            self.add_event(name, "is frozen by a user");
+        }
+        Ok(())
+    }
+
+    fn resume(&mut self, name: &str) -> Result<()> {
+        self.signal(name, Signal::Continue)?;
+        if self.frozen.remove(name) {
+            self.add_event(name, "is resumed by a user");
+        }
+        Ok(())
     }
 
     fn set_phase(&mut self, position: usize, phase: Phase) {
@@ -281,7 +358,8 @@ impl Services {
         ensure!(self.stopping == StopMode::No, "all services are stopping");
         let (verb, names, action): (_, _, fn(&mut Self, usize)) = match request {
             Request::Add { profiles, units } => {
-                self.log("INFO", format!("adding {}", profiles.join(", ")));
+                let names: Vec<_> = units.iter().map(|unit| unit.service.as_str()).collect();
+                self.log("INFO", format!("adding {}", names.join(", ")));
                 (self.started, self.is_summary_shown) = (Instant::now(), false);
                 // The other command shows their logs.
                 return self.add(profiles, units, None);
@@ -289,6 +367,11 @@ impl Services {
             Request::CheckSettings(settings) => return self.check_settings(&settings),
             Request::Start(names) => ("starting", names, Self::start),
             Request::Stop(names) => ("stopping", names, Self::stop),
+            Request::Remove(names) => return self.remove(&names),
+            Request::Kill { names, downtime } => return self.kill(&names, downtime),
+            Request::Freeze(name) => return self.freeze(&name),
+            Request::Resume(name) => return self.resume(&name),
+            Request::Console(_) => unreachable!("`serve_console` responds to these"),
             Request::Down => {
                 self.request_stop();
                 return Ok(());
@@ -322,9 +405,11 @@ impl Services {
                 }
                 Some(()) = signals.recv() => self.request_stop(),
                 Some((request, responder)) = requests.recv() => {
-                    let done = self.execute(request).map_err(|error| format!("{error:#}"));
-                    // The other command may have been interrupted.
-                    let _ = responder.send(done);
+                    if let Request::Console(request) = request {
+                        self.serve_console(request, responder);
+                    } else {
+                        control::respond(responder, self.execute(request));
+                    }
                 }
                 () = &mut health_timeout, if waiting_for_health => {
                     waiting_for_health = false;
@@ -356,9 +441,10 @@ impl Services {
         }
     }
 
-    fn handle_report(&mut self, Report { position, change }: Report) {
+    fn handle_report(&mut self, Report { service: name, change }: Report) {
+        let position = self.position(&name).expect("only ended services are removed");
+        self.record_change(&name, &change);
         let service = &mut self.state.services[position];
-        let name = service.service.clone();
         let log_line = match change {
             Change::Started { pid } => {
                 service.state = Phase::Starting;

@@ -22,7 +22,10 @@ const isClient = (name) => /^c\d+$/.test(name);
 export class Stage {
   /** `select(name)` is called for a click on a node. */
   constructor(frame, select) {
-    Object.assign(this, { frame, select, glyphs: new Map(), services: new Set() });
+    this.frame = frame;
+    this.select = select;
+    this.glyphs = new Map();
+    this.services = new Set();
     this.places = new Map();
     /** The blocked links, each as `sender destination`. */
     this.blocked = new Set();

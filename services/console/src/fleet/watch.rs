@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector};
 use command::watch::now;
-use proto::ensemble::faults::v1::SuspendRequest;
+use proto::ensemble::faults::v1::DescribeRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
 use proto::ensemble::observe::v1::watch_response::Payload;
@@ -186,9 +186,10 @@ impl Watcher {
         let uptime = Duration::from_micros(response.since_start_us);
         let (role, name) = (response.role.clone(), response.node.clone());
         let started = Some(now().saturating_sub(uptime.as_millis() as u64));
-        self.report(Update::Identity(Identity { role, name, started })).await;
+        let target = self.service.to_string();
+        self.report(Update::Identity(Identity { target, role, name, started })).await;
         self.identified.notify_one();
-        self.report(Update::FaultsEnabled(has_faults(channel).await)).await;
+        self.report(describe_faults(channel).await).await;
     }
 
     /// Identifies a process without an observe service by its service name, such as
@@ -196,7 +197,8 @@ impl Watcher {
     async fn identify_by_service(&self) {
         let name = self.service.split_once('-').map_or(&*self.service, |(_, name)| name);
         let (role, name) = (self.service.to_string(), name.to_owned());
-        self.report(Update::Identity(Identity { role, name, started: None })).await;
+        let target = self.service.to_string();
+        self.report(Update::Identity(Identity { target, role, name, started: None })).await;
         self.identified.notify_one();
     }
 
@@ -228,12 +230,14 @@ fn retry_interval(lost: Option<Duration>) -> Duration {
     }
 }
 
-/// Whether faults are enabled. Probes with a suspension of 0 ms, which only a process with faults
-/// enabled rejects as `InvalidArgument`.
-async fn has_faults(channel: Channel) -> bool {
-    let request = chassis::client::request(SuspendRequest { period_ms: 0 }, TIMEOUT);
-    let response = FaultServiceClient::new(channel).suspend(request).await;
-    response.is_err_and(|status| status.code() == Code::InvalidArgument)
+/// Asks which faults the process accepts. A late response does not mean that it accepts none.
+async fn describe_faults(channel: Channel) -> Update {
+    let request = chassis::client::request(DescribeRequest {}, TIMEOUT);
+    let (is_on, has_peers) = match FaultServiceClient::new(channel).describe(request).await {
+        Ok(response) => (true, response.get_ref().peer_name.is_some()),
+        Err(status) => (status.code() != Code::Unimplemented, false),
+    };
+    Update::FaultsEnabled { is_on, has_peers }
 }
 
 #[cfg(test)]

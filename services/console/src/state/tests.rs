@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use chassis::client::inject::Direction;
+use chassis::client::inject::{Direction, Injection};
 use proto::ensemble::observe::v1::{LogLevel, LogLine};
 use serde_json::{Value, json};
 
@@ -8,6 +8,7 @@ use super::{
     ClusterState, Identity, LAG_LIMIT, NextMessage, UNREACHABLE_LIMIT_MS, Update, history as limits,
 };
 use crate::messages::Health;
+use crate::supervisor::{Event, Process, Service, Status};
 
 const BYTES: usize = 1 << 20;
 
@@ -16,8 +17,9 @@ fn at(port: u16) -> Arc<str> {
 }
 
 fn identity(role: &str, name: &str, started: u64) -> Update {
+    let target = format!("service-{name}");
     let (role, name) = (role.to_owned(), name.to_owned());
-    Update::Identity(Identity { role, name, started: Some(started) })
+    Update::Identity(Identity { target, role, name, started: Some(started) })
 }
 
 /// A cluster with one node that was identified at time 1,000.
@@ -328,4 +330,32 @@ fn viewer_receives_a_snapshot_when_frames_were_dropped() {
     state.frame(1, None);
     assert!(matches!(state.next_after(0), NextMessage::Snapshot));
     assert!(matches!(state.next_after(1), NextMessage::UpToDate));
+}
+
+#[test]
+fn fault_is_one_event_although_the_node_reports_it_too() {
+    let mut state = one_node();
+    state.apply(1_000, &at(2), identity("raft-node", "2", 500));
+    let partition = Injection::Partition { peers: vec!["2".into()], direction: Direction::Both };
+    state.add_fault(1_001, "raft/1", &partition);
+    state.apply(1_002, &at(1), Update::Faults(vec![partition]));
+    state.apply(1_003, &at(1), Update::Faults(Vec::new()));
+    let cause = |at, text| json!({ "at": at, "node": "raft/1", "text": text, "is_cause": true });
+    let expected = [cause(1_001, "is partitioned from service-2"), cause(1_003, "is healed")];
+    assert_eq!(frame(&mut state, 1_004)["events"], json!(expected));
+}
+
+#[test]
+fn stopped_node_stays_until_its_system_is_taken_down() {
+    let mut state = one_node();
+    let (name, text) = ("service-1".to_owned(), "is stopped".to_owned());
+    let events = vec![Event { number: 1, at: 1_990, service: name.clone(), text }];
+    let services = vec![Service { name, process: Process::Stopped }];
+    state.apply(2_000, &at(1), Update::Health(Health::Unreachable));
+    state.apply_status(2_100, Status { services, events });
+    let later = frame(&mut state, 10 * UNREACHABLE_LIMIT_MS);
+    assert_eq!(later["nodes"][0]["process"], "stopped");
+    assert_eq!(later["events"][1]["at"], 1_990);
+    state.apply_status(11 * UNREACHABLE_LIMIT_MS, Status::default());
+    assert!(state.nodes.is_empty());
 }

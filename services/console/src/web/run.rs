@@ -64,8 +64,7 @@ fn reachable(nodes: &Nodes) -> Vec<(String, Node)> {
     let reachable = nodes.values().filter(|node| node.health != Health::Unreachable);
     let node = |node: &crate::messages::Node| {
         let (id, address) = (node.name.clone(), node.address.clone());
-        let service = format!("{}-{}", node.system, node.name.to_lowercase());
-        (node.role.clone(), Node { id, service, address })
+        (node.role.clone(), Node { id, service: node.service.clone(), address })
     };
     reachable.map(node).collect()
 }
@@ -104,11 +103,13 @@ pub(super) async fn systems() -> Response {
         let found = find(panel.system);
         let examples = found.as_ref().map(|(commands, _)| commands.examples());
         let commands = found.map(|(_, definition)| forms(definition));
+        let styles = panel.scripts.iter().map(|it| it.0).filter(|name| name.ends_with(".css"));
         json!({
             "system": panel.system,
             "title": panel.title,
             "about": panel.about,
             "script": panel.scripts.first().map(|(name, _)| name),
+            "styles": styles.collect::<Vec<_>>(),
             "has_simulation": catalog::SIMULATIONS.iter().any(|it| it.system == panel.system),
             "commands": commands.unwrap_or_default(),
             "examples": examples.unwrap_or_default(),
@@ -214,6 +215,7 @@ async fn execute(
     send(json!({ "done": { "took_us": took_us, "trace_id": trace_id } })).await;
     let panel = catalog::PANELS.iter().find(|panel| panel.system == request.system);
     let action = Action {
+        started: now().saturating_sub(took_us.div_ceil(1_000)),
         at: now(),
         system: panel.map_or("", |panel| panel.system),
         text,
@@ -296,6 +298,7 @@ fn field(argument: &Arg) -> Option<Value> {
         "name": name.map_or(argument.get_id().as_str(), |name| name),
         "help": text(argument.get_help()),
         "required": argument.is_required_set(),
+        "last": argument.is_last_set(),
         "many": many || matches!(action, Append),
         "default": argument.get_default_values().first().map(|value| value.to_string_lossy()),
         "choices": choices.iter().map(|choice| choice.get_name()).collect::<Vec<_>>(),

@@ -21,15 +21,17 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// How to start a role: this binary runs `ensemble role ROLE` as a child process.
 #[derive(Clone, Debug)]
 pub(crate) struct Launcher {
-    executable: PathBuf,
+    pub(super) executable: PathBuf,
+    /// The `--file` of `ensemble up`.
+    pub(super) file: Option<PathBuf>,
     /// The working directory, and so the base of relative paths in settings.
     directory: PathBuf,
 }
 
 impl Launcher {
-    pub(crate) fn new(directory: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn new(directory: &Path, file: Option<PathBuf>) -> anyhow::Result<Self> {
         let executable = std::env::current_exe().context("cannot find the path of this binary")?;
-        Ok(Self { executable, directory: directory.to_owned() })
+        Ok(Self { executable, file, directory: directory.to_owned() })
     }
 }
 

@@ -1,4 +1,4 @@
-//! The control port, by which other commands add, start and stop services.
+//! The control port, by which other commands and the console add, start and stop services.
 //!
 //! It is a TCP port on loopback, which works on every operating system. A connection carries one
 //! request and one response in JSON. The request begins with a secret, which only the user who
@@ -6,12 +6,13 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener as Listener};
+use std::net::{Ipv4Addr, TcpListener as Listener};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::platform::OpenOptionsExt as _;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
@@ -21,7 +22,7 @@ use crate::compose::plan::Unit;
 use crate::supervisor::state::StateDirectory;
 
 /// The file with the port and the secret.
-const FILE: &str = "control";
+pub(super) const FILE: &str = "control";
 /// In bytes. Enough for the environments of hundreds of services.
 const REQUEST_LIMIT: u64 = 4 << 20;
 const QUEUE_LIMIT: usize = 16;
@@ -40,6 +41,16 @@ pub(crate) enum Request {
     Start(Vec<String>),
     /// Stops services and does not restart them.
     Stop(Vec<String>),
+    /// Forgets stopped services, and releases their ports.
+    Remove(Vec<String>),
+    /// Kills services with SIGKILL. Their restart policies apply, but not before `downtime`.
+    Kill { names: Vec<String>, downtime: Duration },
+    /// Pauses a service with SIGSTOP.
+    Freeze(String),
+    /// Resumes a service with SIGCONT.
+    Resume(String),
+    /// A request of the console.
+    Console(console::supervisor::Request),
     /// Stops all services and the supervisor.
     Down,
 }
@@ -52,10 +63,15 @@ pub(crate) struct Setting {
     pub(crate) value: String,
 }
 
-type Response = Result<(), String>;
+/// The channel for the response to a request.
+pub(crate) type Responder = oneshot::Sender<Result<Value, String>>;
 
-/// A request and the channel for its response.
-pub(crate) type PendingRequest = (Request, oneshot::Sender<Response>);
+pub(crate) type PendingRequest = (Request, Responder);
+
+pub(crate) fn respond(responder: Responder, result: Result<impl Serialize>) {
+    // The other command may have been interrupted.
+    let _ = responder.send(result.map(|it| json!(it)).map_err(|error| format!("{error:#}")));
+}
 
 /// Opens the port and returns the incoming requests.
 pub(crate) fn listen(directory: &StateDirectory) -> Result<mpsc::Receiver<PendingRequest>> {
@@ -65,7 +81,7 @@ pub(crate) fn listen(directory: &StateDirectory) -> Result<mpsc::Receiver<Pendin
     tokio::spawn(async move {
         loop {
             match listener.accept().await {
-                // Requests are served sequentially, so a hanging client delays the others until
+                // Requests are read sequentially, so a hanging client delays the others until
                 // this timeout.
                 Ok((stream, _)) => {
                     _ = timeout(EXCHANGE_TIMEOUT, serve(stream, &secret, &requests)).await;
@@ -103,36 +119,24 @@ async fn serve(
     ensure!(received == secret.as_bytes(), "another user has connected");
     let mut text = Vec::new();
     (&mut stream).take(REQUEST_LIMIT).read_to_end(&mut text).await?;
-    let response = match serde_json::from_slice(&text) {
-        Ok(request) => {
-            let (responder, response) = oneshot::channel();
-            requests.send((request, responder)).await?;
-            response.await?
-        }
+    let (responder, response) = oneshot::channel();
+    match serde_json::from_slice(&text) {
+        Ok(request) => requests.send((request, responder)).await?,
         // The binary may have been rebuilt while the topology was running.
-        Err(error) => Err(format!("malformed request ({error})")),
-    };
-    stream.write_all(&serde_json::to_vec(&response)?).await?;
-    // Closing is not enough: on Windows, a service that has just started may inherit the socket.
-    Ok(stream.shutdown().await?)
+        Err(error) => respond(responder, Err::<(), _>(anyhow!("malformed request ({error})"))),
+    }
+    // A response may depend on later requests.
+    tokio::spawn(async move {
+        stream.write_all(&serde_json::to_vec(&response.await?)?).await?;
+        // Closing is not enough: on Windows, a new service may have inherited the socket.
+        anyhow::Ok(stream.shutdown().await?)
+    });
+    Ok(())
 }
 
 /// Sends a request to the running supervisor and waits until it is accepted.
 pub(crate) async fn send(directory: &StateDirectory, request: &Request) -> Result<()> {
-    let exchange = async {
-        let file = fs::read_to_string(directory.path().join(FILE))?;
-        let (address, secret) = file.split_once(' ').context("the control file is not complete")?;
-        let mut stream = TcpStream::connect(address.parse::<SocketAddr>()?).await?;
-        stream.write_all(secret.as_bytes()).await?;
-        stream.write_all(&serde_json::to_vec(request)?).await?;
-        stream.shutdown().await?;
-        let mut response = Vec::new();
-        stream.read_to_end(&mut response).await?;
-        anyhow::Ok(serde_json::from_slice::<Response>(&response)?)
-    };
-    let response = timeout(2 * EXCHANGE_TIMEOUT, exchange).await.context("the request timed out");
-    let response = response.flatten();
-    let response =
-        response.context("the supervisor does not respond; stop it with `ensemble down`")?;
+    let file = directory.path().join(FILE);
+    let response = console::supervisor::exchange(&file, request, 2 * EXCHANGE_TIMEOUT).await?;
     response.map_err(|reason| anyhow!("the supervisor rejected the request: {reason}"))
 }

@@ -42,7 +42,7 @@ pub(crate) enum StopMode {
 
 /// A change in the state of a service.
 pub(crate) struct Report {
-    pub(crate) position: usize,
+    pub(crate) service: String,
     pub(crate) change: Change,
 }
 
@@ -69,13 +69,14 @@ pub(crate) enum Change {
 }
 
 pub(crate) struct ServiceRunner {
-    pub(crate) position: usize,
     pub(crate) unit: Unit,
     pub(crate) sink: Arc<Sink>,
     pub(crate) launcher: Launcher,
     /// The client certificates for health checks.
     pub(crate) client_certs: Option<PathBuf>,
     pub(crate) stop: watch::Receiver<StopMode>,
+    /// The least delay of the next restart. A change ends the wait for a restart.
+    pub(crate) downtime: watch::Sender<Duration>,
     pub(crate) reports: mpsc::Sender<Report>,
     /// The dependencies with their current phases and the required conditions.
     pub(crate) after: Vec<(watch::Receiver<Phase>, Condition)>,
@@ -109,7 +110,8 @@ impl ServiceRunner {
                 backoff.reset();
             }
             let restart = should_restart(self.unit.restart, success, restarts);
-            let delay = backoff.next_delay();
+            let delay = backoff.next_delay().max(self.downtime.send_replace(Duration::ZERO));
+            let mut downtime = self.downtime.subscribe();
             let restart_delay = restart.then_some(delay);
             self.report(Change::Ended { reason, success, restart_delay }).await;
             if !restart {
@@ -117,6 +119,7 @@ impl ServiceRunner {
             }
             tokio::select! {
                 () = sleep(delay) => (),
+                _ = downtime.changed() => (),
                 () = stop_requested(&mut self.stop, StopMode::Graceful) => {
                     return self.report(Change::Stopped { killed: false }).await;
                 }
@@ -127,7 +130,7 @@ impl ServiceRunner {
 
     async fn report(&self, change: Change) {
         // The supervisor receives reports until all runners have ended.
-        let _ = self.reports.send(Report { position: self.position, change }).await;
+        let _ = self.reports.send(Report { service: self.unit.service.clone(), change }).await;
     }
 
     /// Waits for the dependencies. Returns false if the service is stopped first.
@@ -196,9 +199,11 @@ async fn stop_requested(stop: &mut watch::Receiver<StopMode>, at_least: StopMode
 
 fn is_met(condition: Condition, phase: Phase) -> bool {
     match condition {
-        Condition::Started => phase.runs() || phase == Phase::Finished,
+        // Otherwise a user could not start a service while an earlier one is down on purpose.
+        _ if matches!(phase, Phase::Stopped | Phase::Finished) => true,
+        Condition::Started => phase.runs(),
         Condition::Healthy => phase == Phase::Healthy,
-        Condition::Completed => phase == Phase::Finished,
+        Condition::Completed => false,
     }
 }
 
@@ -303,6 +308,7 @@ mod tests {
         assert!(!is_met(Condition::Started, Phase::Waiting));
         assert!(!is_met(Condition::Healthy, Phase::Starting));
         assert!(is_met(Condition::Healthy, Phase::Healthy));
+        assert!(is_met(Condition::Healthy, Phase::Stopped));
         assert!(!is_met(Condition::Completed, Phase::Failed));
         assert!(is_met(Condition::Completed, Phase::Finished));
     }

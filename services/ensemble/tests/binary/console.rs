@@ -155,6 +155,31 @@ fn assert_has_log(console: &Console) {
 }
 
 #[test]
+fn page_starts_a_system_and_lists_the_faults_of_the_terminal() {
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["console"]);
+    let console = Console::of(&sandbox);
+    let control = |verb, name| console.post("/control", &json!({ "verb": verb, "name": name }));
+    for (verb, name, reason) in
+        [("up", "raf", "raft"), ("up", "--tls", "--tls"), ("stop", "console", "is not a node")]
+    {
+        let (status, response) = control(verb, name);
+        assert!(status >= 400 && response.to_string().contains(reason), "{name}: {response}");
+    }
+    assert_eq!(control("up", "overlay").0, 200);
+    console.wait_until_all_serve();
+    sandbox.succeed(&["kill", "overlay-e"]);
+    sandbox.succeed(&["fault", "freeze", "overlay-f"]);
+    console.wait_for_node("overlay/F", |node| node["process"] == "frozen");
+    let (_, history) = console.get("/history");
+    for (node, text) in [("E", "is killed by a user"), ("F", "is frozen by a user")] {
+        assert!(history.contains(&format!(r#""overlay/{node}","text":"{text}""#)), "{text}");
+    }
+    assert_eq!(control("resume", "overlay-f").0, 200);
+    sandbox.wait_until_healthy();
+}
+
+#[test]
 fn console_observes_runs_commands_and_injects_faults() {
     let mut sandbox = Sandbox::new();
     sandbox.up(&[]);

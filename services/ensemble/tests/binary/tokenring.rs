@@ -88,6 +88,19 @@ impl Ring {
 }
 
 #[test]
+fn lock_is_held_at_the_chosen_node_for_the_chosen_time() {
+    let ring = Ring::start();
+    let node = &*ring.addresses[2];
+    assert_eq!(Process::start(&mut ring.lock(0, &["--hold", "0"])).exit_code(), Some(0));
+    let words = ["--node", node, "--label", "backup", "--hold", "600"];
+    let _holder = Process::start(&mut ring.lock(0, &words));
+    eventually("the chosen node shows the lock", || {
+        let status = ring.sandbox.run(&["tokenring", "--endpoints", node, "status"]);
+        String::from_utf8_lossy(&status.stdout).contains("backup").then_some(())
+    });
+}
+
+#[test]
 fn command_ends_before_the_next_lock_when_its_node_fails() {
     let rings = [Signal::KILL, Signal::STOP, Signal::TERM].map(|signal| {
         let ring = Ring::start();

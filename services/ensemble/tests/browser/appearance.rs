@@ -1,7 +1,8 @@
-//! Checks layout, contrast and accessible names of every view, on several screens, in light and
+//! Checks layout, contrast and accessibility of every view, on several screens, in light and
 //! dark mode. Saves screenshots only if the scenario is selected by name, because they are slow.
 
 use std::fmt::Write as _;
+use std::fs;
 
 use serde_json::{Value, json};
 
@@ -12,18 +13,8 @@ use crate::sandbox::eventually;
 /// Returns the texts whose contrast is too low. The background of a text in an SVG is the first
 /// shape under its centre.
 const LOW_CONTRAST: &str = include_str!("contrast.js");
-const CONTROLS: [&str; 10] = [
-    "button",
-    "link",
-    "textbox",
-    "searchbox",
-    "combobox",
-    "slider",
-    "checkbox",
-    "spinbutton",
-    "DisclosureTriangle",
-    "radio",
-];
+/// The script of axe-core, which `scripts/tools` installs.
+const AXE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/axe.min.js");
 /// Width and height of a phone, a laptop and a 4K screen.
 const SCREENS: [(u32, u32); 3] = [(360, 740), (1400, 900), (3840, 2160)];
 
@@ -47,9 +38,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
         // The 4K screen has the same colours as the laptop.
         let schemes: &[&str] = if width == 3840 { &["light"] } else { &["light", "dark"] };
         for scheme in schemes {
-            let feature = json!([{ "name": "prefers-color-scheme", "value": scheme },
-                { "name": "prefers-reduced-motion", "value": "reduce" }]);
-            page.chromium("Emulation.setEmulatedMedia", &json!({ "features": feature }));
+            set_scheme(page, scheme);
             for view in
                 ["overview", "overlay", "raft", "chord", "traces", "guarantees", "trace", "panel"]
             {
@@ -64,6 +53,13 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     check_forced_colours(page);
     page.chromium("Emulation.setEmulatedMedia", &json!({ "features": [] }));
     assert!(problems.is_empty(), "{problems}");
+}
+
+/// Chooses `light` or `dark`, and ends the animations, which change colours.
+pub(crate) fn set_scheme(page: &Page, scheme: &str) {
+    let features = json!([{ "name": "prefers-color-scheme", "value": scheme },
+        { "name": "prefers-reduced-motion", "value": "reduce" }]);
+    page.chromium("Emulation.setEmulatedMedia", &json!({ "features": features }));
 }
 
 /// Waits until the first guarantees are checked, and none is violated.
@@ -105,6 +101,7 @@ fn visit(page: &Page, view: &str) {
         "panel" => {
             page.visit("overview");
             page.click("#overview [data-node='raft/1']");
+            page.click("#node-details");
             page.run("document.querySelector('[data-fault=partition]').open = true;", &[]);
             page.expect("#fault-direction");
         }
@@ -155,11 +152,7 @@ pub(crate) fn inspect(page: &Page, name: &str, problems: &mut String) {
         list(&page.run(LOW_CONTRAST, &[]))
             .iter()
             .for_each(|text| report(format!("low contrast: {text}")));
-    }
-    if name.contains("light") && !name.contains("3840") {
-        unnamed_controls(page)
-            .iter()
-            .for_each(|control| report(format!("without a name: {control}")));
+        axe_violations(page).iter().for_each(|violation| report(format!("axe-core: {violation}")));
     }
 }
 
@@ -176,16 +169,17 @@ fn take_screenshot(page: &Page, name: &str, (width, height): (u32, u32)) {
     }
 }
 
-/// Returns the controls without an accessible name.
-fn unnamed_controls(page: &Page) -> Vec<Value> {
-    let tree = page.chromium("Accessibility.getFullAXTree", &json!({}));
-    let mut nodes = list(&tree["nodes"]);
-    nodes.retain(|node| {
-        let role = node["role"]["value"].as_str().unwrap_or_default();
-        let is_named = node["name"]["value"].as_str().is_some_and(|name| !name.trim().is_empty());
-        node["ignored"] == false && CONTROLS.contains(&role) && !is_named
-    });
-    nodes
+fn axe_violations(page: &Page) -> Vec<Value> {
+    if page.run("return window.axe === undefined;", &[]) == true {
+        let source = fs::read_to_string(AXE).expect("scripts/tools has installed axe-core");
+        page.chromium("Runtime.evaluate", &json!({ "expression": source }));
+    }
+    list(&page.run_async(
+        "axe.run({ resultTypes: ['violations'] }).then(({ violations }) => violations.map(
+           ({ id, nodes: [first] }) => `${id}: ${first.html} ${first.failureSummary}`,
+         ), (error) => [String(error)]).then(arguments[0]);",
+        &[],
+    ))
 }
 
 /// Returns the texts that extend beyond their picture.

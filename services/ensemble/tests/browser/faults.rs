@@ -58,15 +58,17 @@ fn open_menu(page: &Page) {
     expect_focus(page, "overlay/B");
     page.press(keys::RIGHT);
     expect_focus(page, "overlay/E");
+    page.press(keys::LEFT);
     page.press(keys::ENTER);
-    page.expect("#panel");
+    page.expect_text("#node-status", "overlay-b: team leader");
+    move_focus(page, keys::TAB, "node-details");
+    page.press(keys::ENTER);
     expect_focus(page, "panel-title");
     page.press(keys::ESCAPE);
     page.expect_gone("#panel");
-    expect_focus(page, "overlay/E");
-    page.press(keys::LEFT);
+    expect_focus(page, "node-details");
     page.press(keys::ENTER);
-    page.expect_text("#panel-title", "Overlay B");
+    page.expect_text("#panel-title", "overlay-b");
 }
 
 fn partition(cluster: &Cluster, page: &Page) {
@@ -76,7 +78,7 @@ fn partition(cluster: &Cluster, page: &Page) {
     page.press(" ");
     move_focus(page, keys::TAB, "fault-partition");
     page.press(keys::ENTER);
-    page.expect_text("#fault-result", "Done: partition overlay/B.");
+    page.expect_text("#fault-result", "Done: partition overlay-b.");
     page.expect_text("#fault-list", "partitioned from C");
     page.expect("#overview [data-node='overlay/B'][data-faulty] .glyph-mark");
     page.expect("#overview [data-link='overlay/B|overlay/C'][data-partitioned]");
@@ -101,12 +103,13 @@ fn delay_and_drop(page: &Page) {
     page.reload();
     page.expect_text("#overview [data-node='overlay/B'] .glyph-fault", "3 faults");
     page.click("#overview [data-node='overlay/B']");
+    page.click("#node-details");
     page.click("#fault-heal");
-    page.expect_text("#fault-result", "All faults of overlay/B are healed.");
+    page.expect_text("#fault-result", "All faults of overlay-b are healed.");
     page.expect_gone("#fault-list li");
     page.expect_gone("#overview [data-faulty]");
     page.expect_gone("#overview [data-partitioned]");
-    page.expect_text("#feed", "heal overlay/B");
+    page.expect_text("#feed", "overlay-b is healed");
     page.click("#fault-partition-open");
     page.click("#fault-partition");
     page.expect_text("#fault-result", "Choose at least one peer");
@@ -116,17 +119,15 @@ fn crash(cluster: &Cluster, page: &Page) {
     let process = || cluster.sandbox.service("overlay-f")["pid"].as_u64();
     let before = process();
     page.click("#overview [data-node='overlay/F']");
-    page.expect_text("#panel-title", "Overlay F");
-    page.click("#fault-crash-open");
-    page.click("#fault-crash");
-    page.click("#fault-crash-no");
-    page.expect_gone("#fault-crash-yes");
-    page.click("#fault-crash");
-    page.click("#fault-crash-yes");
-    eventually("another process runs", || process().filter(|now| Some(*now) != before));
-    page.expect_text("#panel-health", "Serving");
-    page.expect_text("#feed", "crash overlay/F");
+    page.expect_text("#panel-title", "overlay-f");
     page.click("#panel-close");
+    // Without a supervisor, the node itself is asked to crash.
+    page.click("#node-stop");
+    page.expect_text("#node-status", "docker compose stop overlay-f");
+    page.click("#node-kill");
+    eventually("another process runs", || process().filter(|now| Some(*now) != before));
+    page.expect_text("#feed", "overlay-f is killed by a user");
+    page.expect_text("#feed", "overlay-f responds again");
 }
 
 /// The page reports the loss of the console, and reconnects to a new one.

@@ -1,8 +1,9 @@
 //! Tests the console's page in a real browser against real processes.
 //!
-//! All scenarios share one cluster and one Chromium, and run one after another. Each starts its own
-//! console, and all faults are healed before it. `scripts/e2e` runs them. `cargo test` does not,
-//! because they need Chromium and take minutes. To run those whose name contains WORD:
+//! All scenarios share one Chromium, and run one after another. First each system runs alone. The
+//! other scenarios share one cluster: each starts its own console, and all faults are healed before
+//! it. `scripts/e2e` runs them. `cargo test` does not, because they need Chromium and axe-core from
+//! `scripts/tools`, and take minutes. To run those whose name contains WORD:
 //!
 //!     cargo test --workspace --test browser [-- WORD]
 
@@ -19,6 +20,7 @@ mod raft;
 mod sandbox;
 mod session;
 mod simulator;
+mod systems;
 mod tasks;
 mod untrusted;
 
@@ -45,24 +47,34 @@ const SCENARIOS: [(&str, Scenario); 9] = [
 
 fn main() -> ExitCode {
     let word = std::env::args().nth(1).unwrap_or_default();
-    let started = Instant::now();
-    let mut cluster = Cluster::start();
     let mut page = Page::start();
-    println!("started the cluster and the browser in {:.1} s", started.elapsed().as_secs_f64());
-    let (mut passed, mut failed) = (0, 0);
+    let mut results = Vec::new();
+    for system in catalog::PANELS.iter().map(|panel| panel.system) {
+        let name = format!("one_screen_starts_uses_and_breaks_{system}");
+        if name.contains(&word) {
+            results.push(run(&name, || systems::test(&mut page, system)));
+        }
+    }
+    let mut cluster = None;
     for (name, scenario) in SCENARIOS.iter().filter(|(name, _)| name.contains(&word)) {
-        let started = Instant::now();
-        // A panic prints the line of the step that failed.
-        let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
-            scenario(&mut cluster, &mut page);
+        let cluster = cluster.get_or_insert_with(Cluster::start);
+        results.push(run(name, || {
+            scenario(cluster, &mut page);
             page.assert_no_errors();
         }));
         cluster.heal_faults();
-        let (count, word) =
-            if outcome.is_ok() { (&mut passed, "ok") } else { (&mut failed, "FAILED") };
-        *count += 1;
-        println!("{word:6} {:6.1} s  {name}", started.elapsed().as_secs_f64());
     }
-    println!("{passed} passed, {failed} failed");
-    if failed == 0 && passed > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let passed = results.iter().filter(|has_passed| **has_passed).count();
+    println!("{passed} passed, {} failed", results.len() - passed);
+    if passed == results.len() && passed > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs a scenario, prints its result, and returns whether it has passed.
+fn run(name: &str, scenario: impl FnOnce()) -> bool {
+    let started = Instant::now();
+    // A panic prints the line of the step that failed.
+    let has_passed = panic::catch_unwind(AssertUnwindSafe(scenario)).is_ok();
+    let word = if has_passed { "ok" } else { "FAILED" };
+    println!("{word:6} {:6.1} s  {name}", started.elapsed().as_secs_f64());
+    has_passed
 }

@@ -138,6 +138,7 @@ fn traces(page: &Page) {
     // The panel of a process links to its traces.
     page.visit("overview");
     page.click("#overview [data-node='overlay/F']");
+    page.click("#node-details");
     page.click("#panel-traces");
     page.expect("#trace-list a");
     for (filter, value) in [("service", "overlay-worker"), ("node", "F")] {

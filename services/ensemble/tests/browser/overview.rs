@@ -42,7 +42,9 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
 fn nodes_come_and_go(cluster: &mut Cluster, page: &mut Page) {
     cluster.start_console(&[("CONSOLE_NODES", &cluster.extra_node())]);
     page.open(&cluster.console.address);
-    page.expect_text("#overview-empty", "ensemble up");
+    // Without a supervisor the page cannot start a system.
+    page.click("[data-start=raft]");
+    page.expect_text("#starter-status", "docker compose --profile raft up");
     page.wait_until(
         "the clock advances without events",
         "const shown = document.getElementById('moment').textContent;

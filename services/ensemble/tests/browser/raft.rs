@@ -65,6 +65,7 @@ fn suspend_leader(page: &Page) -> String {
     let before = before.as_str().expect("a key").to_owned();
     let glyph = format!("#raft-ring [data-node='{before}']");
     page.click(&glyph);
+    page.click("#node-details");
     page.click("#fault-suspend-open");
     page.fill("#fault-seconds", "8");
     page.click("#fault-suspend");

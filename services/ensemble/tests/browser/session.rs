@@ -32,6 +32,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.expect_text("#overview-summary", "1 node on 1 host, all serving");
     assert_eq!(page.count("dialog#login[open]"), 0, "the session survives a reload");
     page.click("#overview [data-node='raft/9']");
+    page.click("#node-details");
     page.expect_text("#fault-note", "ENSEMBLE_FAULTS=on");
     page.expect_gone("#fault-menu");
     page.expect_gone("#fault-heal");

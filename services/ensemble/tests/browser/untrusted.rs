@@ -129,6 +129,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
             if exists != true {
                 break;
             }
+            page.run("document.getElementById('node-details').click();", &[]);
             page.expect("#panel");
             page.run_frames(2);
             assert_not_executed(page);

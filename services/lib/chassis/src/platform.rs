@@ -12,7 +12,7 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
-pub use self::port_owner::PortOwner;
+pub use self::port_owner::{PortOwner, is_own_connection};
 #[cfg(unix)]
 pub use self::unix::*;
 #[cfg(windows)]

@@ -12,8 +12,8 @@ pub struct Panel {
     pub title: &'static str,
     /// What the system does, in one or two sentences.
     pub about: &'static str,
-    /// JavaScript modules by file name. The first exports the drawing; the page loads it when the
-    /// panel is opened.
+    /// JavaScript modules and style sheets by file name. The first exports the drawing and the
+    /// main actions, as `services/console/page/system.js` describes.
     pub scripts: &'static [(&'static str, &'static str)],
     /// Creates the checks of its guarantees.
     pub checks: fn() -> Box<dyn Checks>,

@@ -112,7 +112,12 @@ impl Port {
                 (self.router, self.calls.clone(), has_request.clone());
             let (closing, health) = (closing.clone(), self.health);
             let rights = self.rights.zip(client);
-            move |request: Request<Incoming>| {
+            let has_pages = self.pages.is_some();
+            move |mut request: Request<Incoming>| {
+                if has_pages {
+                    // Without TLS, a page can identify its client only by this address.
+                    request.extensions_mut().insert(peer);
+                }
                 has_request.store(true, Ordering::Relaxed);
                 let (router, call) = (router.clone(), calls.begin(request.uri().path()));
                 let closing = closing.clone();
@@ -137,16 +142,7 @@ impl Port {
                 }
             }
         });
-        let mut builder = auto::Builder::new(TokioExecutor::new());
-        builder.http1().timer(TokioTimer::new()).header_read_timeout(FIRST_REQUEST_TIMEOUT);
-        builder
-            .http2()
-            .timer(TokioTimer::new())
-            .keep_alive_interval(KEEP_ALIVE_INTERVAL)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .max_concurrent_streams(STREAM_LIMIT)
-            .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(2 * WINDOW);
+        let builder = http_builder();
         let connection =
             builder.serve_connection(TokioIo::new(LenientAuthority::new(stream)), service);
         tokio::pin!(connection);
@@ -174,4 +170,18 @@ impl Port {
             debug!(%peer, %error, "connection ended");
         }
     }
+}
+
+fn http_builder() -> auto::Builder<TokioExecutor> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(FIRST_REQUEST_TIMEOUT);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .max_concurrent_streams(STREAM_LIMIT)
+        .initial_stream_window_size(WINDOW)
+        .initial_connection_window_size(2 * WINDOW);
+    builder
 }

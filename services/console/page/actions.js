@@ -1,0 +1,86 @@
+// The two or three main actions of a system: each is one row of fields and a button.
+
+import { Keyed, element, field, set, setText } from "./dom.js";
+
+/**
+ * @typedef {object} Field
+ * @property {string} name
+ * @property {string} label
+ * @property {string | number} [value] The default.
+ * @property {string} [type] "number", with `min`, `max` and `step`.
+ * @property {number} [min]
+ * @property {number} [max]
+ * @property {number | string} [step]
+ * @property {boolean} [optional] Whether it may be empty.
+ * @property {(app: any) => any[][]} [options] The values and labels of a select.
+ *
+ * @typedef {object} Action An entry of the `actions` that a panel exports.
+ * @property {string} label
+ * @property {Field[]} [fields]
+ * @property {(values: any, app: any) => any[]} [words] A command of the system.
+ * @property {(values: any, app: any) => Promise<string>} [run] Other work; returns its output.
+ * @property {boolean} [isRepeatable] Whether a second click runs it again instead of cancelling it.
+ */
+
+export class ActionForm {
+  /**
+   * @param {import("./commands.js").Commands} commands
+   * @param {Action} action
+   */
+  constructor(commands, action) {
+    this.commands = commands;
+    this.terminal = commands.terminal;
+    this.action = action;
+    this.selects = [];
+    this.button = element("button.primary", { type: "submit" }, action.label);
+    this.element = element(
+      "form.action",
+      {
+        "data-action": action.label,
+        onsubmit: (event) => {
+          event.preventDefault();
+          this.submit();
+        },
+      },
+      (action.fields ?? []).map((each) => field(each.label, this.createInput(each))),
+      this.button,
+    );
+  }
+
+  /** @param {Field} definition */
+  createInput({ name, value, type, min, max, step, optional, options }) {
+    if (!options) {
+      const required = !optional;
+      return element("input", { name, value, type, min, max, step, required, autocomplete: "off" });
+    }
+    const select = element("select", { name });
+    const create = (key) => element("option", { value: key, selected: key === value });
+    this.selects.push({ options, keyed: new Keyed(select, create, setText).inOrder() });
+    return select;
+  }
+
+  update(app) {
+    for (const { options, keyed } of this.selects) keyed.show(options(app));
+  }
+
+  async submit() {
+    const { action, terminal, button } = this;
+    if (this.running) return this.running.abort();
+    const values = Object.fromEntries(new FormData(this.element));
+    const controller = new AbortController();
+    if (!action.isRepeatable) {
+      this.running = controller;
+      setText(button, action.words ? "Cancel" : "Wait…");
+    }
+    set(this.element, { "aria-busy": "true" });
+    await terminal.attempt(controller, async () => {
+      if (!action.words) return terminal.print(await action.run(values, terminal.app));
+      const words = this.commands.simplify(action.words(values, terminal.app).map(String));
+      terminal.fill(words);
+      await terminal.run(words, { signal: controller.signal });
+    });
+    this.running = null;
+    set(this.element, { "aria-busy": null });
+    setText(button, action.label);
+  }
+}

@@ -1,0 +1,23 @@
+// Breaks and repairs nodes. Each function rejects with an Error whose message is for the user.
+
+import { postJson } from "./http.js";
+
+/** Injects a fault, such as {fault: "drop", probability: 0.2}, into the node with this key. */
+export const injectFault = (node, fault) => postJson("/faults", { node, ...fault });
+
+/**
+ * Asks the supervisor of `ensemble up` to act on a service, or to bring a system up.
+ * @param {"up" | "start" | "stop" | "kill" | "resume"} verb
+ * @param {string} name
+ */
+export const control = (verb, name) => postJson("/control", { verb, name });
+
+/** The reason why a node accepts no faults now, or "". */
+export function faultsUnavailable(app, node) {
+  if (!app.live) return "The page shows the past. Go live to inject faults.";
+  if (node.faults_on) return "";
+  return app.state.supervised
+    ? `Faults are off for ${node.service}. Start its system with ENSEMBLE_FAULTS=on.`
+    : `Faults are off for ${node.service}. Start it with ENSEMBLE_FAULTS=on, in Compose: ` +
+        `ENSEMBLE_FAULTS=on docker compose --profile ${node.system} up`;
+}

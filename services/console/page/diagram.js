@@ -1,0 +1,201 @@
+// A flow diagram for the panel of a system: a heading, shapes, nodes, moving requests and a legend.
+// It flows from left to right, or from top to bottom on a narrow screen.
+
+import { Keyed, element, patch, set, setText, svg, unit, widthOf } from "./dom.js";
+import { Flights } from "./flights.js";
+import { NodeGlyph, enter, leave, walk } from "./glyph.js";
+import { list, number } from "./values.js";
+
+/** The duration of one hop of a message. */
+export const HOP_MS = 350;
+
+export class Diagram {
+  /** `legend` maps kinds to words. `narrowHeight` is the height on a narrow screen, in rem. */
+  constructor(app, { name, legend, narrowHeight }) {
+    this.app = app;
+    this.narrowHeight = narrowHeight;
+    this.flights = new Flights();
+    this.shapes = svg("g");
+    const [chips, glyphs] = [svg("g"), svg("g")];
+    this.picture = svg(
+      "svg.picture",
+      { role: "group", "aria-label": `${name}: arrow keys move between the processes` },
+      [this.shapes, this.flights.layer, chips, glyphs],
+    );
+    this.figures = element("ul.diagram-figures.numbers");
+    const swatches = Object.entries(legend).map(([kind, words]) =>
+      element("li", element("i.swatch", { "data-kind": kind }), words),
+    );
+    this.element = element("div.flow-diagram", [
+      this.figures,
+      this.picture,
+      element("ul.legend", { "aria-label": "Legend" }, swatches),
+    ]);
+    const choose = (key, byKeyboard) => app.choose(key, byKeyboard);
+    this.glyphs = new Keyed(
+      glyphs,
+      (_key, { node }) => new NodeGlyph(node, choose, { radius: unit() * 1.6, detail: true }),
+      (glyph, { node, at, role, detail }) => {
+        glyph.place(at);
+        const lines = isDown(node) ? { role: "down", detail: "" } : { role, detail };
+        glyph.update(node, app.now, app.chosen === node.key, lines);
+      },
+      leave,
+    );
+    this.chips = new Keyed(chips, makeChip, (chip, { at, from, kind, text }) => {
+      if (!chip.style.transform && from && !this.jumped) {
+        moveTo(chip, from);
+        // Forces a layout, so that the transition starts there.
+        chip.getBoundingClientRect();
+      }
+      moveTo(chip, at);
+      setText(set(chip, { "data-kind": kind }).lastChild, text);
+    });
+    walk(this.picture, () => [...this.glyphs.elements.values()]);
+    this.counters = new Map();
+  }
+
+  /** Begins an update. Returns false while the diagram has no size. */
+  begin(jumped) {
+    if (this.rem !== unit()) this.glyphs.reset();
+    this.rem = unit();
+    this.jumped = jumped;
+    this.width = widthOf(this.element);
+    this.isNarrow = this.width < 36 * this.rem;
+    const { width, rem } = this;
+    this.height = this.isNarrow ? this.narrowHeight * rem : this.app.drawingHeight - 4.5 * rem;
+    set(this.picture, { viewBox: `0 0 ${width} ${this.height}`, width, height: this.height });
+    if (jumped) {
+      this.flights.clear();
+      this.chips.reset();
+      this.counters.clear();
+    }
+    return width > 0;
+  }
+
+  /** The point at these fractions along and across the flow. */
+  at(along, across) {
+    const [x, y] = this.isNarrow ? [across, along] : [along, across];
+    return { x: Math.round(x * this.width), y: Math.round(y * this.height) };
+  }
+
+  /** The points for the chips of a queue, from its head to its tail. */
+  queue(head, tail, across) {
+    const step = this.rem * (this.isNarrow ? 1.8 / this.height : 2.6 / this.width);
+    const length = Math.floor((head - tail) / step);
+    return Array.from({ length }, (_, index) => this.at(head - (index + 0.6) * step, across));
+  }
+
+  /**
+   * Draws `figures` [value, words] in the heading, `shapes`, `nodes` {node, at, role, detail}, and
+   * `chips` {key, at, from, kind, text}. A chip is a request, which glides to each new position.
+   */
+  show({ figures, shapes, nodes, chips = [] }) {
+    const items = figures.map(([value, words]) => element("li", element("b", value), " ", words));
+    patch(this.figures, items);
+    patch(this.shapes, shapes);
+    this.glyphs.show(nodes.map((each) => [each.node.key, each]));
+    enter(this.glyphs.elements.values());
+    this.chips.show(chips.filter((each) => each.at).map((each) => [each.key, each]));
+  }
+
+  /** How much a counter has grown since the last update; 0 after a jump in time. */
+  growth(name, value) {
+    const before = this.counters.get(name) ?? Infinity;
+    this.counters.set(name, number(value));
+    return Math.max(0, number(value) - before);
+  }
+
+  /** Animates a message along a path of points. Returns the time of its arrival, in ms from now. */
+  fly(kind, path, { after = 0, text = "" } = {}) {
+    const hops = path.slice(1).map((to, index) => ({ from: path[index], to }));
+    hops.forEach((hop, index) => {
+      const start = after + index * HOP_MS;
+      this.flights.launch({ ...hop, kind, label: text, after: start, lasts: HOP_MS });
+    });
+    return after + hops.length * HOP_MS;
+  }
+}
+
+function makeChip() {
+  const [width, height] = [unit() * 2.3, unit() * 1.5];
+  const body = svg("rect", { x: -width / 2, y: -height / 2, width, height, rx: 5 });
+  return svg("g.diagram-chip", body, svg("text", { dy: "0.35em" }));
+}
+
+const moveTo = (chip, { x, y }) => chip.style.setProperty("transform", `translate(${x}px,${y}px)`);
+
+const CLIENT_SLOTS = 12;
+/** A client stays in the diagram for this time, so that its last response can reach it. */
+const LINGER_MS = 2000;
+
+/** The clients at the start of a diagram. Each keeps its position while others come and go. */
+export class Clients {
+  constructor(diagram) {
+    this.diagram = diagram;
+    this.slots = new Map();
+  }
+
+  update(ids, now) {
+    for (const [id, { seen }] of this.slots)
+      if (this.diagram.jumped || (!ids.includes(id) && now - seen > LINGER_MS))
+        this.slots.delete(id);
+    for (const id of ids) {
+      const used = [...this.slots.values()].map((slot) => slot.index);
+      const free = [...Array(CLIENT_SLOTS).keys()].find((index) => !used.includes(index));
+      const index = this.slots.get(id)?.index ?? free;
+      if (index !== undefined) this.slots.set(id, { index, seen: now });
+    }
+  }
+
+  /** The point on the connection of a client. Slots are filled from the middle. */
+  at(id, along = 0.06) {
+    const index = this.slots.get(id)?.index ?? 0;
+    return this.diagram.at(along, 0.48 + 0.076 * (index % 2 ? (index + 1) / 2 : -index / 2));
+  }
+
+  /** The clients, and their connections up to `along`. */
+  shapes(along, kind) {
+    const { diagram } = this;
+    if (this.slots.size === 0) return label(diagram.at(0.06, 0.5), "no clients");
+    const clients = [...this.slots.keys()].map((id) => [
+      wire(this.at(id), this.at(id, along), kind),
+      dot(this.at(id), 0.8),
+      label(this.at(id), id % 1000),
+    ]);
+    const heading = diagram.isNarrow ? diagram.at(0.015, 0.5) : diagram.at(0.06, 0.03);
+    return [label(heading, "clients", "title"), clients];
+  }
+}
+
+/** Whether the console cannot reach a node, whose view is then out of date. */
+export const isDown = (node) => !node || node.health === "unreachable";
+
+/** The kind of a wire to these nodes: "down", "blocked" by an injected fault, or null. */
+export function wireKind(now, ...nodes) {
+  if (nodes.some(isDown)) return "down";
+  const isBlocked = ({ faults }) =>
+    list(faults.partitions).length > 0 || number(faults.suspended_until) > now;
+  return nodes.some(isBlocked) ? "blocked" : null;
+}
+
+/** A connection between two points. */
+export const wire = (a, b, kind = null) =>
+  svg("line.diagram-wire", { x1: a.x, y1: a.y, x2: b.x, y2: b.y, "data-kind": kind });
+
+/** A rectangle from its top left to its bottom right corner. */
+export function box(a, b, kind = null) {
+  const size = { width: Math.max(0, b.x - a.x), height: Math.max(0, b.y - a.y) };
+  return svg("rect.diagram-box", { ...a, ...size, rx: 8, "data-kind": kind });
+}
+
+/** A circle with a radius in rem. */
+export const dot = ({ x, y }, radius, kind = null) =>
+  svg("circle.diagram-box", { cx: x, cy: y, r: radius * unit(), "data-kind": kind });
+
+/** Centred text; `style` is "title", "vertical" or null. */
+export const label = (at, text, style = null) =>
+  svg("text.diagram-label", { ...at, dy: "0.35em", "data-style": style }, String(text));
+
+/** A point that is moved by these distances in rem. */
+export const shift = ({ x, y }, right, down) => ({ x: x + right * unit(), y: y + down * unit() });

@@ -1,0 +1,159 @@
+// The fault buttons beside a drawing: one click selects a node, and one kills, stops, starts or
+// partitions it. The panel of a node has the faults that need parameters.
+
+import { control, faultsUnavailable, injectFault } from "./control.js";
+import { Keyed, element, set, setText } from "./dom.js";
+import { truncate, words } from "./format.js";
+import { activeFaults, conditionOf, leads, roleOf } from "./state.js";
+
+const isDown = (node) =>
+  node.process ? !["running", "frozen"].includes(node.process) : node.health === "unreachable";
+const needsSupervisor = (node, verb) =>
+  node.process
+    ? ""
+    : `Only under ensemble up. In Compose, run: docker compose ${verb} ${node.service}`;
+const needsProcess = (app, node) =>
+  faultsUnavailable(app, node) || (isDown(node) ? `${node.service} is not running.` : "");
+
+/** `obstacle` returns the reason why a button does not apply to a node, or "". */
+const BUTTONS = [
+  {
+    label: "Kill",
+    help: "Kill the process without a clean shutdown. It restarts by itself.",
+    obstacle: needsProcess,
+    act: (node) =>
+      node.process ? control("kill", node.service) : injectFault(node.key, { fault: "crash" }),
+  },
+  {
+    label: "Stop",
+    help: "Shut the process down, until you start it.",
+    obstacle: (app, node) =>
+      needsSupervisor(node, "stop") ||
+      (node.process === "restarting" ? "" : needsProcess(app, node)),
+    act: (node) => control("stop", node.service),
+  },
+  {
+    label: "Start",
+    help: "Start a stopped or killed process now.",
+    obstacle: (_app, node) =>
+      needsSupervisor(node, "start") || (isDown(node) ? "" : `${node.service} is running.`),
+    act: (node) => control("start", node.service),
+  },
+  {
+    label: "Partition",
+    help: "Block all messages between this node and the others, until you heal it.",
+    obstacle: needsProcess,
+    act: (node) => injectFault(node.key, { fault: "partition" }),
+  },
+];
+
+export class Nemesis {
+  /** With `hasList`, there is a button for each node. */
+  constructor(app, { hasList = true } = {}) {
+    this.app = app;
+    this.nodes = [];
+    this.error = "";
+    const list = element("div.chips", { role: "group", "aria-label": "Nodes", hidden: !hasList });
+    this.chips = new Keyed(
+      list,
+      (key) => element("button.chip", { "data-chip": key, onclick: () => app.choose(key) }),
+      (chip, node) => this.drawChip(chip, node),
+    ).inOrder();
+    this.buttons = BUTTONS.map((each) =>
+      element(
+        `button#node-${each.label.toLowerCase()}`,
+        { onclick: () => this.attempt(this.obstacle(each), () => each.act(this.node)) },
+        each.label,
+      ),
+    );
+    this.heal = element(
+      "button#node-heal",
+      { onclick: () => this.attempt(this.healObstacle(), () => this.healAll()) },
+      "Heal",
+    );
+    this.details = element(
+      "button.link#node-details",
+      { onclick: () => this.attempt(this.node ? "" : "Select a node first.", () => app.inspect()) },
+      "State, log, more faults",
+    );
+    this.status = element("p#node-status", { role: "status", tabindex: 0 });
+    this.element = element(
+      "section.box#nemesis",
+      { "aria-label": "Break it" },
+      element("div.row.between", element("h2", "Break it"), this.details),
+      list,
+      element("div.buttons", this.buttons, this.heal),
+      this.status,
+    );
+  }
+
+  get node() {
+    return this.nodes.find((node) => node.key === this.app.chosen);
+  }
+
+  get faulty() {
+    return this.nodes.filter((node) => !isDown(node) && activeFaults(node, this.app.now).length);
+  }
+
+  obstacle(button) {
+    if (!this.app.live) return faultsUnavailable(this.app);
+    return this.node ? button.obstacle(this.app, this.node) : "Select a node first.";
+  }
+
+  healObstacle() {
+    if (!this.app.live) return faultsUnavailable(this.app);
+    return this.faulty.length > 0 ? "" : "No running node has a fault to heal.";
+  }
+
+  /** Heals every node, because both ends of a link may block it. */
+  healAll() {
+    const heal = async (node) => {
+      if (node.process === "frozen") await control("resume", node.service);
+      if (node.faults_on) await injectFault(node.key, { fault: "heal" });
+    };
+    return Promise.all(this.faulty.map(heal));
+  }
+
+  /** A button that does not apply stays clickable, so that it can explain why. */
+  async attempt(obstacle, act) {
+    this.error = obstacle;
+    try {
+      if (!obstacle) await act();
+    } catch (error) {
+      this.error = error.message;
+    }
+    this.app.draw(false);
+  }
+
+  update(nodes) {
+    this.nodes = nodes;
+    const { app, node } = this;
+    const situation = [app.live, node?.key, node?.process, node?.health].join();
+    if (situation !== this.situation) this.error = "";
+    this.situation = situation;
+    this.chips.show(nodes.map((each) => [each.key, each]));
+    const offer = (button, obstacle, help) =>
+      set(button, { "aria-disabled": obstacle ? "true" : null, title: obstacle || help });
+    BUTTONS.forEach((each, at) => offer(this.buttons[at], this.obstacle(each), each.help));
+    offer(this.heal, this.healObstacle(), "Remove the partitions and other faults of all nodes.");
+    set(this.status, { class: this.error ? "error" : "soft" });
+    setText(this.status, this.error || (node ? this.describe(node) : "Select a node to break it."));
+  }
+
+  describe(node) {
+    const faults = activeFaults(node, this.app.now).map(([, text]) => text);
+    const facts = [isDown(node) ? "" : words(roleOf(node)), conditionOf(node), ...faults];
+    return `${node.service}: ${facts.filter(Boolean).join(", ")}`;
+  }
+
+  drawChip(chip, node) {
+    setText(chip, truncate(node.label, 14));
+    set(chip, {
+      title: this.describe(node),
+      "aria-pressed": String(node.key === this.app.chosen),
+      "data-health": node.health,
+      "data-leads": leads(node) && node.health !== "unreachable",
+      "data-faulty": activeFaults(node, this.app.now).length > 0,
+    });
+  }
+}

@@ -1,0 +1,115 @@
+// The command line under a drawing, and the output of all commands that the page runs.
+
+import { element, setText } from "./dom.js";
+import { span } from "./format.js";
+import { joined, run, split } from "./run.js";
+import { record, text } from "./values.js";
+
+/** The most lines of output that are kept. */
+const LINES_LIMIT = 500;
+/** A browser opens six connections to a server. The events and the faults each need one. */
+const RUNNING_LIMIT = 4;
+
+export class Terminal {
+  constructor(app, system) {
+    this.app = app;
+    this.system = system;
+    /** @type {Set<AbortController>} */
+    this.running = new Set();
+    /** Returns the files of a typed command, in base64 by their names. */
+    this.files = async () => ({});
+    this.line = element("input#command-line", {
+      "aria-label": "Command line, as in a terminal",
+      placeholder: `ensemble ${system} …`,
+      autocomplete: "off",
+      spellcheck: "false",
+    });
+    this.button = element("button#run", { type: "submit" }, "Run");
+    this.output = element("pre#command-output", {
+      role: "log",
+      "aria-label": "Output",
+      tabindex: "0",
+    });
+    this.footer = element("span.soft.numbers");
+    this.element = element(
+      "form.terminal#commands",
+      {
+        onsubmit: (event) => {
+          event.preventDefault();
+          this.submit();
+        },
+      },
+      element("div.row", this.line, this.footer, this.button),
+      this.output,
+    );
+  }
+
+  /** Writes a command of the system into the command line. */
+  fill(words) {
+    this.line.value = joined(["ensemble", this.system, ...words]);
+  }
+
+  /** Runs the command line, or cancels it if it is running. */
+  async submit() {
+    if (this.typed) return this.typed.abort();
+    const words = split(this.line.value);
+    const system = words[0] === "ensemble" ? words.splice(0, 2)[1] : this.system;
+    const typed = (this.typed = new AbortController());
+    setText(this.button, "Cancel");
+    await this.attempt(typed, async () => {
+      await this.run(words, { system, signal: typed.signal, files: await this.files() });
+    });
+    this.typed = null;
+    setText(this.button, "Run");
+  }
+
+  /** Runs `work` and prints its error. The output is cleared unless other work still prints. */
+  async attempt(controller, work) {
+    if (this.running.size === 0) this.output.replaceChildren();
+    setText(this.footer, "");
+    try {
+      if (!this.app.live) throw new Error("The page shows past data. Go live to run commands.");
+      if (this.running.size >= RUNNING_LIMIT)
+        throw new Error(`${RUNNING_LIMIT} commands are running. Wait for one, or cancel it.`);
+      this.running.add(controller);
+      await work();
+    } catch (error) {
+      if (error.name === "AbortError") this.print("cancelled", "soft");
+      else this.print(error.message, "error");
+    } finally {
+      this.running.delete(controller);
+    }
+  }
+
+  run(words, { system = this.system, signal, files = {} }) {
+    return run(system, words, { files, signal, onOutput: (output) => this.printOutput(output) });
+  }
+
+  printOutput(output) {
+    if (text(output.text)) this.print(output.text);
+    if (typeof output.progress === "string") this.print(output.progress, "soft");
+    if (!output.done) return;
+    const { took_us, trace_id } = record(output.done);
+    this.footer.replaceChildren(`took ${span(took_us)} `);
+    if (text(trace_id)) {
+      const href = `#/traces/${encodeURIComponent(trace_id)}`;
+      this.footer.append(element("a", { href, "data-trace": trace_id }, "Show the trace"));
+    }
+  }
+
+  print(line, kind) {
+    const printed = element("span", { class: kind }, `${line}\n`);
+    this.output.append(printed);
+    while (this.output.childNodes.length > LINES_LIMIT) this.output.firstChild.remove();
+    // Shows the beginning of the newest output, once per screen frame.
+    cancelAnimationFrame(this.scrolling);
+    this.scrolling = requestAnimationFrame(() => {
+      this.output.scrollTop = printed.previousSibling ? printed.offsetTop : 0;
+    });
+  }
+
+  /** Cancels the running commands. */
+  close() {
+    for (const controller of this.running) controller.abort();
+  }
+}

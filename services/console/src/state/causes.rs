@@ -1,0 +1,101 @@
+//! Records the causes of failures as events: injected faults, and the starts and ends of processes.
+
+use chassis::client::inject::{Direction, Injection};
+
+use super::ClusterState;
+use crate::messages::{ActiveFaults, Health, Partition};
+use crate::supervisor::Status;
+
+impl ClusterState {
+    /// Records a fault that the console has injected.
+    pub(crate) fn add_fault(&mut self, at: u64, key: &str, fault: &Injection) {
+        if matches!(fault, Injection::Crash | Injection::PowerLoss) {
+            return self.add_cause(at, key, "is killed by a user".to_owned());
+        }
+        self.set_faults(at, key, |faults| faults.apply(fault, at));
+    }
+
+    /// Changes the faults of a node. Only a difference is an event, because the node also reports
+    /// the faults that the console has injected.
+    pub(super) fn set_faults(
+        &mut self,
+        at: u64,
+        key: &str,
+        change: impl FnOnce(&mut ActiveFaults),
+    ) {
+        let Some(node) = self.nodes.get_mut(key) else { return };
+        let before = node.faults.clone();
+        change(&mut node.faults);
+        let node = &self.nodes[key];
+        let service = |peer: &String| {
+            let known = self.nodes.get(&format!("{}/{peer}", node.system));
+            known.map_or(peer, |peer| &peer.service).clone()
+        };
+        for text in describe(&before, &node.faults, at, service) {
+            self.add_cause(at, key, text);
+        }
+        self.check_guarantees(at, key, None);
+        self.changed.insert(key.to_owned());
+    }
+
+    /// Applies what the supervisor knows about the processes.
+    pub(crate) fn apply_status(&mut self, at: u64, status: Status) {
+        for event in status.events {
+            let node = self.nodes.values().find(|node| node.service == event.service);
+            if let Some(key) = node.map(|node| node.key.clone()) {
+                self.add_cause(event.at, &key, event.text);
+            }
+        }
+        let mut removed = Vec::new();
+        for node in self.nodes.values_mut() {
+            let service = status.services.iter().find(|service| service.name == node.service);
+            match service.map(|service| service.process) {
+                process if process == node.process => (),
+                None if node.health == Health::Unreachable => removed.push(node.key.clone()),
+                None => (),
+                process => {
+                    node.process = process;
+                    self.changed.insert(node.key.clone());
+                }
+            }
+        }
+        for key in removed {
+            self.remove_node(at, &key);
+        }
+    }
+}
+
+/// One sentence for each difference. `service` returns the service name of a peer.
+fn describe(
+    before: &ActiveFaults,
+    after: &ActiveFaults,
+    at: u64,
+    service: impl Fn(&String) -> String,
+) -> Vec<String> {
+    if after != before && *after == ActiveFaults::default() {
+        return vec!["is healed".to_owned()];
+    }
+    let partition = |Partition { peers, direction }: &Partition| {
+        let peers = match peers.is_empty() {
+            true => "all others".to_owned(),
+            false => peers.iter().map(&service).collect::<Vec<_>>().join(", "),
+        };
+        match direction {
+            Direction::Both => format!("is partitioned from {peers}"),
+            Direction::In => format!("is partitioned one way: it receives nothing from {peers}"),
+            Direction::Out => format!("is partitioned one way: it sends nothing to {peers}"),
+        }
+    };
+    let new = after.partitions.iter().filter(|it| !before.partitions.contains(it));
+    let mut sentences: Vec<_> = new.map(partition).collect();
+    if let Some(until) = after.suspended_until.filter(|it| Some(*it) != before.suspended_until) {
+        sentences.push(format!("is suspended for {} s", until.saturating_sub(at) as f64 / 1e3));
+    }
+    if let Some((min, max)) = after.delay.filter(|it| Some(*it) != before.delay) {
+        sentences.push(format!("has its messages delayed by {min} to {max} ms"));
+    }
+    if let Some(probability) = after.drop.filter(|it| Some(*it) != before.drop) {
+        sentences.push(format!("loses {} % of its messages", (probability * 1e3).round() / 10.0));
+    }
+    sentences
+}

@@ -1,0 +1,98 @@
+//! Breaks and repairs nodes: `POST /faults` asks the node itself, and `POST /control` asks the
+//! supervisor of `ensemble up`.
+
+use std::net::SocketAddr;
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use chassis::client::inject::Injection;
+use chassis::platform::is_own_connection;
+use command::watch::now;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{Console, Json, json_response, reject};
+use crate::messages::Node;
+use crate::supervisor::{self, Control, Request, Verb};
+
+#[derive(Debug, Deserialize)]
+pub(super) struct FaultRequest {
+    node: String,
+    #[serde(flatten)]
+    fault: Injection,
+}
+
+/// `POST /faults`: injects a fault into a node, or heals it.
+pub(super) async fn inject_fault(
+    State(console): State<Console>,
+    Json(FaultRequest { node: key, fault }): Json<FaultRequest>,
+) -> Response {
+    let target = |node: &Node| (node.service.clone(), node.address.clone(), node.faults_on);
+    let node = console.state().nodes.get(&key).map(target);
+    let Some((service, address, faults_on)) = node else {
+        return reject(StatusCode::NOT_FOUND, &format!("there is no {key}"));
+    };
+    if !faults_on {
+        let reason =
+            format!("fault injection is off for {service}; start it with ENSEMBLE_FAULTS=on");
+        return reject(StatusCode::BAD_GATEWAY, &reason);
+    }
+    // The time of the request, so that the fault is listed before its effects.
+    let at = now();
+    if let Err(reason) = fault.inject(&console.0.connector, &address).await {
+        return reject(StatusCode::BAD_GATEWAY, &format!("{service}: {reason}"));
+    }
+    console.state().add_fault(at, &key, &fault);
+    json_response(&json!({ "ok": true }))
+}
+
+/// `POST /control`: starts a system, or starts, stops or kills a service.
+pub(super) async fn control(
+    State(console): State<Console>,
+    client: Option<Extension<SocketAddr>>,
+    Json(control): Json<Control>,
+) -> Response {
+    let Some(file) = &console.0.supervisor else {
+        let reason = "only a console that `ensemble up` has started can start and stop processes";
+        return reject(StatusCode::NOT_IMPLEMENTED, reason);
+    };
+    if let Some(reason) = denial(&console, &control, client.map(|client| client.0)) {
+        return reject(StatusCode::FORBIDDEN, &reason);
+    }
+    let Ok(_permit) = console.0.commands.try_acquire() else {
+        return reject(StatusCode::TOO_MANY_REQUESTS, "too many commands are running; retry soon");
+    };
+    match supervisor::send(file, Request::Control(control)).await {
+        Ok(()) => json_response(&json!({ "ok": true })),
+        Err(reason) => reject(StatusCode::BAD_GATEWAY, &reason),
+    }
+}
+
+/// The reason why this client may not do this, if there is one.
+fn denial(console: &Console, control: &Control, client: Option<SocketAddr>) -> Option<String> {
+    let name = &control.name;
+    match control.verb {
+        // A system may run commands, which would give other local users the rights of this one.
+        Verb::Up => {
+            let is_own = |client| is_own_connection(client, console.0.port) != Some(false);
+            (!console.0.session.has_token() && !client.is_some_and(is_own)).then(|| {
+                format!(
+                    "without CONSOLE_TOKEN only the user of `ensemble up` can start systems here; \
+                     run `ensemble up {name}`"
+                )
+            })
+        }
+        Verb::Stop | Verb::Kill => {
+            let state = console.state();
+            match state.nodes.values().find(|node| node.service == *name) {
+                None => Some(format!("{name} is not a node of a system; see `ensemble ps`")),
+                Some(node) => (!node.faults_on).then(|| {
+                    format!("fault injection is off for {name}; start it with ENSEMBLE_FAULTS=on")
+                }),
+            }
+        }
+        Verb::Start | Verb::Resume => None,
+    }
+}

@@ -1,0 +1,106 @@
+//! Serves the console: tells it what has happened to the processes, and carries out the clicks on
+//! its page.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use command::watch::now;
+use console::supervisor::{self, Control, Event, Process, Service, Status, UP_TIMEOUT, Verb};
+use serde_json::json;
+use tokio::process::Command;
+
+use super::Services;
+use super::control::{Request, Responder, respond};
+use super::runner::Change;
+use super::state::{Phase, ServiceState};
+use crate::terminal::time::short;
+
+/// How long a process that was killed on the page stays down.
+const DOWNTIME: Duration = Duration::from_secs(10);
+const EVENTS_LIMIT: usize = 256;
+
+impl Services {
+    /// Records an event for the console. `text` continues the name of the service.
+    pub(super) fn add_event(&mut self, service: &str, text: impl Into<String>) {
+        let number = self.events.back().map_or(0, |event| event.number) + 1;
+        if self.events.len() == EVENTS_LIMIT {
+            self.events.pop_front();
+        }
+        let (service, text) = (service.to_owned(), text.into());
+        self.events.push_back(Event { number, at: now(), service, text });
+    }
+
+    /// Records the start or the end of a process.
+    pub(super) fn record_change(&mut self, service: &str, change: &Change) {
+        let text = match change {
+            Change::Started { .. } => "starts".to_owned(),
+            Change::Ended { reason, restart_delay: Some(delay), .. } => {
+                format!("restarts in {}: it {reason}", short(*delay))
+            }
+            Change::Ended { reason, restart_delay: None, .. } => reason.clone(),
+            Change::Stopped { .. } => "has stopped".to_owned(),
+            Change::Healthy | Change::Unhealthy { .. } => return,
+        };
+        self.frozen.remove(service);
+        self.add_event(service, text);
+    }
+
+    pub(super) fn serve_console(&mut self, request: supervisor::Request, responder: Responder) {
+        let Control { verb, name } = match request {
+            supervisor::Request::Control(control) => control,
+            supervisor::Request::Status { after } => {
+                return respond(responder, Ok(json!(self.status(after))));
+            }
+        };
+        let request = match verb {
+            Verb::Start => Request::Start(vec![name]),
+            Verb::Stop => Request::Stop(vec![name]),
+            Verb::Kill => Request::Kill { names: vec![name], downtime: DOWNTIME },
+            Verb::Resume => Request::Resume(name),
+            Verb::Up => {
+                let command = self.up_command(&name);
+                // That command sends requests to this supervisor, which must not wait for it.
+                tokio::spawn(async move { respond(responder, run(command).await) });
+                return;
+            }
+        };
+        respond(responder, self.execute(request));
+    }
+
+    fn status(&self, after: u64) -> Status {
+        let service = |it: &ServiceState| {
+            let process = match it.state {
+                _ if self.frozen.contains(&it.service) => Process::Frozen,
+                Phase::Starting | Phase::Healthy | Phase::Unhealthy => Process::Running,
+                Phase::Waiting | Phase::Restarting => Process::Restarting,
+                Phase::Stopped | Phase::Failed => Process::Stopped,
+                Phase::Finished => Process::Finished,
+            };
+            Service { name: it.service.clone(), process }
+        };
+        Status {
+            services: self.state.services.iter().map(service).collect(),
+            events: self.events.iter().filter(|event| event.number > after).cloned().collect(),
+        }
+    }
+
+    /// `ensemble up NAME`, with the settings and the working directory of this supervisor.
+    fn up_command(&self, name: &str) -> Command {
+        let mut command = Command::new(&self.launcher.executable);
+        if let Some(file) = &self.launcher.file {
+            command.arg("--file").arg(file);
+        }
+        command.args(["up", "--detach", "--timeout", &UP_TIMEOUT.as_secs().to_string()]);
+        command.args(self.state.host.map(|host| format!("--host={host}")));
+        command.args(["--", name]).stdin(Stdio::null()).kill_on_drop(true);
+        command
+    }
+}
+
+async fn run(mut command: Command) -> Result<()> {
+    let output = command.output().await.context("cannot run `ensemble up`")?;
+    let printed = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}", printed.trim().trim_start_matches("ensemble: "));
+    Ok(())
+}

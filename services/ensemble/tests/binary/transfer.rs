@@ -1,0 +1,29 @@
+//! `ensemble transfer …` where nothing can be written, as in the console's container.
+
+use serde_json::Value;
+
+use crate::sandbox::{Sandbox, eventually, free_ports};
+
+#[test]
+fn client_needs_no_temporary_directory() {
+    let (mut sandbox, ports) = (Sandbox::empty(), free_ports(2));
+    let [address, side] = [0, 1].map(|index| format!("127.0.0.1:{}", ports[index]));
+    sandbox.variables.push(("TMPDIR".to_owned(), "/dev/null/missing".to_owned()));
+    let mut server = sandbox.command(&["role", "transfer-server", &address]);
+    server.env("TRANSFER_SIDE_ADDRESS", side);
+    sandbox.spawn(server);
+    eventually("the server responds", || {
+        sandbox.run(&["transfer", "list", &address]).status.success().then_some(())
+    });
+    let transfer =
+        |words: &[&str]| sandbox.succeed(&[&["transfer", "--endpoints", &address], words].concat());
+    transfer(&["generate", "--size", "1k"]);
+    transfer(&["generate", "--size", "300k"]);
+    let files: Vec<Value> = serde_json::from_str(&transfer(&["list", "--json"])).expect("a list");
+    let sizes = files.iter().map(|file| file["size"].as_u64()).collect::<Vec<_>>();
+    assert_eq!(sizes, [Some(300_000)], "the second transfer replaces the first");
+    std::fs::create_dir(sandbox.path().join("photos")).expect("created");
+    transfer(&["put", "photos"]);
+    transfer(&["get", "photos", "--into", "copy"]);
+    assert!(sandbox.path().join("copy/photos").is_dir());
+}

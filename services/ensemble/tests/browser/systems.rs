@@ -1,0 +1,169 @@
+//! A new user's way through the page of a system, without scrolling and without a terminal: start
+//! it, use it, break it, and see it recover.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use serde_json::json;
+
+use crate::appearance::{inspect, set_scheme};
+use crate::page::Page;
+use crate::sandbox::{Sandbox, eventually, free_ports};
+
+/// Returns the parts of the screen that a user would have to scroll to.
+const OUT_OF_SIGHT: &str = "
+    const parts = document.querySelectorAll('#drawing, #run, #command-output, .action button,'
+      + '#nemesis button, .screen .events li:nth-child(-n + 3)');
+    const drawing = document.getElementById('drawing');
+    return [...parts].filter((it) => it.getBoundingClientRect().bottom + scrollY > innerHeight)
+      .concat(drawing.scrollHeight > drawing.clientHeight + 1 ? [drawing] : [])
+      .map((it) => it.id || it.textContent);";
+const POSITIONS: &str = "
+    return [...document.querySelectorAll('#drawing, #drawing .picture, .screen .box, #run')]
+      .map((it) => it.getBoundingClientRect()).map((box) => [box.x, box.y, box.width]);";
+const ALL_SERVE: &str = "
+    return document.querySelectorAll('.chip[data-health=serving]:not([data-faulty])').length
+      === arguments[0];";
+
+pub(crate) fn test(page: &mut Page, system: &str) {
+    let mut sandbox = sandbox_on_free_ports();
+    sandbox.up(&["console"]);
+    page.open(&format!("127.0.0.1:{}", sandbox.console[0]));
+    page.resize(1440, 900);
+    page.click(&format!("[data-start={system}]"));
+    page.expect(&format!("main[data-view={system}] .action"));
+    wait_until_all_serve(&sandbox, page);
+    run_examples(page);
+    let actions = page.count(".action");
+    assert!((2..=3).contains(&actions), "{actions} main actions");
+    for action in 1..=actions {
+        assert_eq!(run_action(page, action), None, "action {action}");
+    }
+    // An action may have injected faults.
+    page.click("#node-heal");
+    wait_until_all_serve(&sandbox, page);
+    let service = select_last_node(page);
+    kill_and_replay(&sandbox, page, &service);
+    stop_and_partition(&sandbox, page, &service);
+    eventually("the system works again", || run_action(page, 1).is_none().then_some(()));
+    check_appearance(page, system);
+    page.visit("guarantees");
+    let first = page.expect_text("#guarantees .tag", "");
+    assert_eq!(first.to_lowercase(), system, "the running system is listed first");
+    assert_eq!(page.count("#guarantees [data-state=failed]"), 0, "a guarantee is violated");
+    page.assert_no_errors();
+}
+
+fn sandbox_on_free_ports() -> Sandbox {
+    let mut sandbox = Sandbox::new();
+    let compose = fs::read_to_string(sandbox.path().join("compose.yaml")).expect("readable");
+    let names = compose.split("${").filter_map(|rest| rest.split(':').next());
+    let names: BTreeSet<_> =
+        names.filter(|name| name.ends_with("_PORT") && !name.starts_with("CONSOLE_")).collect();
+    let ports = free_ports(names.len());
+    sandbox.variables =
+        names.into_iter().zip(ports).map(|(name, port)| (name.into(), port.to_string())).collect();
+    sandbox
+}
+
+fn wait_until_all_serve(sandbox: &Sandbox, page: &Page) {
+    let services = sandbox.ps()["services"].as_array().expect("a list").len();
+    // The console is a service, but not a node.
+    page.wait_until("all nodes serve", ALL_SERVE, &[json!(services - 1)]);
+}
+
+fn printed_error(page: &Page) -> Option<String> {
+    let script = "return document.querySelector('#command-output .error')?.textContent ?? null;";
+    page.run(script, &[]).as_str().map(str::to_owned)
+}
+
+/// Runs a main action with its default values, and returns its error.
+fn run_action(page: &Page, number: u64) -> Option<String> {
+    page.click(&format!(".action:nth-child({number}) button"));
+    page.expect_gone(".action[aria-busy]");
+    page.expect("#command-output span");
+    printed_error(page)
+}
+
+fn run_examples(page: &Page) {
+    let state = "return ['run', 'command-output'].map((id) => window[id].textContent);";
+    page.click("#all-commands");
+    assert!(page.count(".example") >= 2, "there are examples");
+    for number in 1..=page.count(".example") {
+        let before = page.run(state, &[]);
+        page.click(&format!(".example:nth-child({number})"));
+        let line = page.run("return document.getElementById('command-line').value;", &[]);
+        assert_eq!(page.run(state, &[]), before, "{line} runs without a click on Run");
+        // The form writes the command line again, so that both are tested.
+        page.run("window['command-form'].dispatchEvent(new Event('input'));", &[]);
+        page.click("#run");
+        page.expect_text("#run", "Run");
+        assert_eq!(printed_error(page), None, "{line}");
+    }
+    page.click("#all-commands");
+}
+
+/// Returns the name of its service.
+fn select_last_node(page: &Page) -> String {
+    let before = page.run(POSITIONS, &[]);
+    page.click(".chip:last-child");
+    let status = page.expect_text("#node-status", "serving");
+    page.expect("#drawing [data-chosen]");
+    assert_eq!(page.run(POSITIONS, &[]), before, "a selection moves nothing");
+    status.split(':').next().expect("a name").to_owned()
+}
+
+fn kill_and_replay(sandbox: &Sandbox, page: &Page, service: &str) {
+    let pid = sandbox.service(service)["pid"].clone();
+    page.click("#node-kill");
+    page.expect_text(".screen .events", &format!("{service} restarts in 10 s"));
+    page.expect_text(".screen .events", &format!("{service} does not respond"));
+    assert_ne!(sandbox.service(service)["pid"], pid);
+    page.click("#node-start");
+    wait_until_all_serve(sandbox, page);
+    let click = "const row = [...document.querySelectorAll('.screen .events button')]
+                   .find((it) => it.textContent.endsWith(arguments[0]));
+                 row.click();
+                 return /^\\d\\d:\\d\\d:\\d\\d\\.\\d{3}/.test(row.textContent);";
+    let (current, kill) = (".events [aria-current]", format!("{service} is killed by a user"));
+    page.wait_until("the kill is listed with milliseconds", click, &[json!(kill)]);
+    page.expect_text(current, &kill);
+    eventually("a later event shows the dead node", || {
+        page.click(".screen [data-step=next]");
+        page.run_frames(2);
+        (page.count("#drawing [data-chosen][data-health=unreachable]") > 0).then_some(())
+    });
+    eventually("the kill is an earlier event", || {
+        page.click(".screen [data-step=previous]");
+        page.run_frames(2);
+        page.expect_text(current, "").contains(&kill).then_some(())
+    });
+    page.click("#go-live");
+}
+
+fn stop_and_partition(sandbox: &Sandbox, page: &Page, service: &str) {
+    page.click("#node-stop:not([aria-disabled])");
+    page.expect_text("#node-status", "stopped");
+    assert_eq!(sandbox.service(service)["state"], "stopped");
+    page.click("#node-start");
+    wait_until_all_serve(sandbox, page);
+    page.click("#node-partition:not([aria-disabled])");
+    page.expect_text(".screen .events", &format!("{service} is partitioned from all others"));
+    page.expect("#drawing [data-chosen][data-faulty]");
+    page.click("#node-heal");
+    wait_until_all_serve(sandbox, page);
+}
+
+fn check_appearance(page: &Page, system: &str) {
+    assert_eq!(page.run(OUT_OF_SIGHT, &[]), json!([]), "everything is on one screen");
+    let mut problems = String::new();
+    for (width, scheme) in [(1440, "light"), (1440, "dark"), (390, "light")] {
+        page.resize(width, if width == 390 { 2000 } else { 900 });
+        set_scheme(page, scheme);
+        page.run_frames(3);
+        let name = format!("system-{system}-{width}-{scheme}");
+        inspect(page, &name, &mut problems);
+        page.screenshot(&name);
+    }
+    assert!(problems.is_empty(), "{problems}");
+}
