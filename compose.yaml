@@ -317,6 +317,9 @@ services:
         chord-4=chord-4:${CHORD_4_PORT:-50084},
         chord-5=chord-5:${CHORD_5_PORT:-50085},
         chord-6=chord-6:${CHORD_6_PORT:-50086},
+        chord-7=chord-7:${CHORD_7_PORT:-50087},
+        chord-8=chord-8:${CHORD_8_PORT:-50088},
+        chord-9=chord-9:${CHORD_9_PORT:-50089},
         gossip-1=gossip-1:${GOSSIP_1_PORT:-50101},
         gossip-2=gossip-2:${GOSSIP_2_PORT:-50102},
         gossip-3=gossip-3:${GOSSIP_3_PORT:-50103},
@@ -339,7 +342,9 @@ services:
         pipeline-master-2=pipeline-master-2:${PIPELINE_MASTER_2_PORT:-50147},
         broker=broker:${BROKER_SIDE_PORT:-50133},
         broker-prime=broker-prime:${BROKER_PRIME_SIDE_PORT:-50134},
+        broker-prime-2=broker-prime-2:${BROKER_PRIME_2_SIDE_PORT:-50136},
         broker-gcd=broker-gcd:${BROKER_GCD_SIDE_PORT:-50135},
+        broker-gcd-2=broker-gcd-2:${BROKER_GCD_2_SIDE_PORT:-50137},
         tasks-master=tasks-master:${TASKS_MASTER_PORT:-50061},
         tasks-master-2=tasks-master-2:${TASKS_MASTER_2_PORT:-50065},
         tasks-worker-1=tasks-worker-1:${TASKS_WORKER_1_PORT:-50062},
@@ -512,6 +517,28 @@ services:
     depends_on: { chord-5: { condition: service_healthy } }
     ports: ["127.0.0.1:${CHORD_6_PORT:-50086}:${CHORD_6_PORT:-50086}"]
     environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-6:${CHORD_6_PORT:-50086}" }
+
+  # Spare nodes, which join a running ring: `ensemble up chord-7`.
+  chord-7:
+    <<: *chord-node
+    profiles: [chord-spare]
+    hostname: chord-7
+    ports: ["127.0.0.1:${CHORD_7_PORT:-50087}:${CHORD_7_PORT:-50087}"]
+    environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-7:${CHORD_7_PORT:-50087}" }
+
+  chord-8:
+    <<: *chord-node
+    profiles: [chord-spare]
+    hostname: chord-8
+    ports: ["127.0.0.1:${CHORD_8_PORT:-50088}:${CHORD_8_PORT:-50088}"]
+    environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-8:${CHORD_8_PORT:-50088}" }
+
+  chord-9:
+    <<: *chord-node
+    profiles: [chord-spare]
+    hostname: chord-9
+    ports: ["127.0.0.1:${CHORD_9_PORT:-50089}:${CHORD_9_PORT:-50089}"]
+    environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-9:${CHORD_9_PORT:-50089}" }
 
   # ── gossip ────────────────────────────────────────────────────────────────────────────────────
 
@@ -745,6 +772,16 @@ services:
       <<: *broker-worker-environment
       BROKER_SIDE_PORT: ${BROKER_PRIME_SIDE_PORT:-50134}
 
+  broker-prime-2:
+    <<: *broker-role
+    image: ensemble/broker-prime
+    healthcheck: *readiness
+    ports: ["127.0.0.1:${BROKER_PRIME_2_SIDE_PORT:-50136}:${BROKER_PRIME_2_SIDE_PORT:-50136}"]
+    environment:
+      <<: *broker-worker-environment
+      BROKER_ID: prime-2
+      BROKER_SIDE_PORT: ${BROKER_PRIME_2_SIDE_PORT:-50136}
+
   broker-gcd:
     <<: *broker-role
     image: ensemble/broker-gcd
@@ -754,6 +791,16 @@ services:
     environment:
       <<: *broker-worker-environment
       BROKER_SIDE_PORT: ${BROKER_GCD_SIDE_PORT:-50135}
+
+  broker-gcd-2:
+    <<: *broker-role
+    image: ensemble/broker-gcd
+    healthcheck: *readiness
+    ports: ["127.0.0.1:${BROKER_GCD_2_SIDE_PORT:-50137}:${BROKER_GCD_2_SIDE_PORT:-50137}"]
+    environment:
+      <<: *broker-worker-environment
+      BROKER_ID: gcd-2
+      BROKER_SIDE_PORT: ${BROKER_GCD_2_SIDE_PORT:-50137}
 
   # ── pipeline ──────────────────────────────────────────────────────────────────────────────────
 

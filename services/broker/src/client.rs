@@ -42,6 +42,11 @@ impl Client {
         bail!("{}", errors.join(", "))
     }
 
+    /// Whether it uses the compat sockets.
+    pub(crate) fn is_compat(&self) -> bool {
+        self.outputs.is_some()
+    }
+
     /// Sends a request, and returns the frames of its reply. The caller must apply a timeout.
     ///
     /// # Errors

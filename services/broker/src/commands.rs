@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use clap::Parser;
-use command::{Certs, Check, Commands, Failure, Run, Session, Usage};
+use command::{Certs, Check, Commands, Failure, Load, Run, Session, Usage};
 use serde_json::Map;
 use tokio::time::timeout;
 
 use crate::PANEL;
 use crate::client::Client;
 use crate::compat::CompatRequest;
+use crate::load::Generator;
 use crate::worker::{GCD, Handler, IS_PRIME};
 
 /// The commands of the broker.
@@ -21,6 +22,9 @@ pub static COMMANDS: Commands = Commands::of::<Broker>();
     after_help = "Examples:
   ensemble broker isprime 15492781 15492810
   ensemble broker gcd 12 18
+  ensemble broker load --seconds 2 --work-ms 400
+
+In a terminal:
   ensemble broker --endpoints 127.0.0.1:5555,127.0.0.1:5556 gcd 12 18
 
 --endpoints takes the service port, or client_inputs and client_outputs of a legacy server.
@@ -47,6 +51,8 @@ enum Broker {
         #[arg(required = true)]
         request: Vec<String>,
     },
+    /// Keep the workers busy with slow requests, to watch the queues and a takeover
+    Load(Load),
     Check(Check),
 }
 
@@ -64,9 +70,10 @@ impl Run for Broker {
                 .collect::<Result<_, _>>()?,
             Self::Gcd { a, b } => vec![request_line(&GCD, &format!("{a} {b}"))?],
             Self::Request { request } => vec![request.join(" ").into()],
+            Self::Load(load) => return run_load(load, session).await,
             Self::Check(check) => return check.run(session, &PANEL).await,
         };
-        let mut client = connect(session).await?;
+        let mut client = connect(session, &addresses(session).await?).await?;
         for line in lines {
             let request = String::from_utf8_lossy(&line).into_owned();
             let deadline = session.deadline();
@@ -93,14 +100,27 @@ fn request_line(handler: &Handler, numbers: &str) -> Result<Bytes, Failure> {
     Ok(request.ok_or_else(|| Failure::new(handler.remedy()))?.frames().remove(0))
 }
 
-async fn connect(session: &Session) -> Result<Client, Failure> {
+async fn run_load(load: Load, session: &Session) -> Result<(), Failure> {
+    let addresses = addresses(session).await?;
+    if connect(session, &addresses).await?.is_compat() {
+        let reason = "the load needs a reply for each client, which client_inputs does not give";
+        return Err(Failure::new(reason).remedy("use the broker's service port (5559)"));
+    }
+    load.run(session, |index| Generator::new(addresses.clone(), index)).await
+}
+
+async fn addresses(session: &Session) -> Result<Vec<String>, Failure> {
     // A node that the user named with `--endpoints` has its address as its id.
     let named = session.nodes("broker").into_iter().filter(|node| node.id == node.address);
     let mut addresses: Vec<_> = named.map(|node| node.address).collect();
     if addresses.is_empty() {
         addresses.push(session.other_address("broker", "service_port").await?);
     }
-    let reason = match timeout(session.deadline(), Client::connect(&addresses)).await {
+    Ok(addresses)
+}
+
+async fn connect(session: &Session, addresses: &[String]) -> Result<Client, Failure> {
+    let reason = match timeout(session.deadline(), Client::connect(addresses)).await {
         Ok(Ok(client)) => return Ok(client),
         Ok(Err(error)) => format!("{error:#}"),
         Err(_) => format!("{}: no ZeroMQ handshake in time", addresses.join(", ")),

@@ -8,6 +8,7 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `queue.rs` | assigns requests to workers, and retries them; without any I/O |
+//! | `queue/sample.rs` | the requests and workers that the console draws |
 //! | `router.rs` | the five sockets of the broker, and where each message goes |
 //! | `compat.rs` | correlates the replies of legacy workers with requests |
 //! | `topics.rs` | the subscriptions of a subscriber |
@@ -17,6 +18,8 @@
 //! | `zmtp.rs` | ZMTP, the wire protocol of ZeroMQ |
 //! | `role.rs` | the processes `broker`, `broker-prime` and `broker-gcd`, and their settings |
 //! | `commands.rs` | `ensemble broker …`, which is also the form in the console |
+//! | `load.rs` | the clients of `ensemble broker load` |
+//! | `../panel/broker.js` | the drawing and the actions in the console |
 //! | `checks.rs` | the guarantee, checked against the view that the broker reports |
 //! | `workload.rs` | the fault test `ensemble test broker`: its clients, faults and checkers |
 
@@ -24,6 +27,7 @@ mod checks;
 mod client;
 mod commands;
 mod compat;
+mod load;
 mod outbox;
 mod queue;
 mod role;
@@ -47,6 +51,6 @@ pub static PANEL: Panel = Panel {
     title: "Broker",
     about: "Routes requests to workers, which test numbers and compute common divisors. When a \
             worker dies, another one takes over its requests.",
-    scripts: &[],
+    scripts: &[("broker.js", include_str!("../panel/broker.js"))],
     checks: checks::all,
 };

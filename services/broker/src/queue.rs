@@ -5,17 +5,21 @@
 //! be processed more than once, and must be idempotent. It gets exactly one reply: that of the
 //! fastest worker, or an error.
 
+mod sample;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
 
+pub(crate) use self::sample::Sample;
+use self::sample::{Completion, Completions};
 use crate::outbox::MESSAGE_OVERHEAD;
 use crate::zmtp::size;
 
 /// A worker prefetches as many requests as it has completed in the last `PREFETCH_PERIOD`. So a
-/// fast worker never waits for the next request, and no request waits behind a slow one.
+/// fast worker never waits for the next request, and at most one waits behind a slow worker.
 const PREFETCH_PERIOD: Duration = Duration::from_millis(10);
 /// The maximum number of requests that a worker prefetches.
 const PREFETCH_LIMIT: usize = 250;
@@ -72,8 +76,16 @@ struct Request {
     next_backup: Duration,
 }
 
+impl Request {
+    /// Whether a worker has died or stalled while processing it, so that another one gets it.
+    fn is_retried(&self) -> bool {
+        self.worker_deaths > 0 || self.backups > 0
+    }
+}
+
 #[derive(Debug, Default)]
 struct Worker {
+    name: String,
     service: Bytes,
     /// The assigned requests. The worker is processing the first; the rest are prefetched. Other
     /// workers may have completed some of them.
@@ -149,8 +161,11 @@ pub(crate) struct Queue {
     waiting: BTreeMap<Bytes, ServiceQueue>,
     workers: BTreeMap<PeerId, Worker>,
     view: View,
+    completed: Completions,
     /// Messages that the owner of the queue must take and send, in order.
     pub(crate) effects: Vec<Effect>,
+    /// Events that the owner of the queue must take and publish.
+    pub(crate) events: Vec<String>,
 }
 
 /// Returns the service name of a request, which is its first word.
@@ -171,7 +186,9 @@ impl Queue {
             waiting: BTreeMap::new(),
             workers: BTreeMap::new(),
             view: View::default(),
+            completed: Completions::default(),
             effects: Vec::new(),
+            events: Vec::new(),
         }
     }
 
@@ -221,16 +238,28 @@ impl Queue {
         self.effects.push(Effect::Fail(return_address, reason));
     }
 
-    pub(crate) fn join(&mut self, now: Duration, worker: PeerId, service: Bytes) {
-        self.workers
-            .entry(worker)
-            .or_insert(Worker { service: service.clone(), ..Worker::default() });
+    /// Adds a worker. `ready` is its first reply: its service name, and optionally its own name.
+    pub(crate) fn join(&mut self, now: Duration, peer: PeerId, ready: Bytes) {
+        let service = service_name(std::slice::from_ref(&ready));
+        let name = match String::from_utf8_lossy(&ready).split_whitespace().nth(1) {
+            Some(name) => format!("{name:.100}"),
+            None => peer.to_string(),
+        };
+        self.events.push(format!("adds worker {name} for {}", String::from_utf8_lossy(&service)));
+        let worker = Worker { name, service: service.clone(), ..Worker::default() };
+        self.workers.entry(peer).or_insert(worker);
         self.assign(now, &service);
     }
 
-    /// Removes a peer. If it was a worker, requeues its requests and returns its service name.
-    pub(crate) fn leave(&mut self, now: Duration, peer: PeerId) -> Option<Bytes> {
-        let Worker { service, requests, .. } = self.workers.remove(&peer)?;
+    /// Removes a peer. If it was a worker, requeues its requests.
+    pub(crate) fn leave(&mut self, now: Duration, peer: PeerId) {
+        let Some(Worker { name, service, requests, .. }) = self.workers.remove(&peer) else {
+            return;
+        };
+        self.events.push(match requests.front() {
+            Some(id) => format!("has lost worker {name}, which was processing request {id}"),
+            None => format!("has lost worker {name}, which was idle"),
+        });
         if let Some(&id) = requests.front()
             && let Some(request) = self.requests.get_mut(&id)
         {
@@ -244,7 +273,6 @@ impl Queue {
         }
         requests.into_iter().for_each(|id| self.requeue(id));
         self.assign(now, &service);
-        Some(service)
     }
 
     /// Handles a worker's reply to its current request. An error explains why the reply is
@@ -261,6 +289,15 @@ impl Queue {
             return;
         }
         worker.requests.pop_front();
+        if let Some(request) = self.requests.get(&id) {
+            self.completed.push(Completion {
+                id,
+                client: request.return_address.peer,
+                worker: peer,
+            });
+        } else if worker.is_stalled {
+            self.events.push(format!("drops the late reply of {} to request {id}", worker.name));
+        }
         (worker.started, worker.is_stalled) = (now, false);
         if worker.replies.len() == PREFETCH_LIMIT {
             worker.replies.pop_front();
@@ -320,6 +357,10 @@ impl Queue {
         for worker in self.workers.values_mut() {
             if !worker.requests.is_empty() && now >= worker.started + stall_timeout {
                 if !worker.is_stalled {
+                    self.events.push(format!(
+                        "marks {} as stalled; the next idle worker gets request {} too",
+                        worker.name, worker.requests[0]
+                    ));
                     prefetched.extend(worker.requests.iter().skip(1).copied());
                 }
                 worker.is_stalled = true;
@@ -362,7 +403,11 @@ impl Queue {
                 worker.started = now;
             }
             worker.requests.push_back(id);
-            self.effects.push(Effect::Assign(peer, id, self.requests[&id].body.clone()));
+            let request = &self.requests[&id];
+            if request.is_retried() {
+                self.events.push(format!("retries request {id} on worker {}", worker.name));
+            }
+            self.effects.push(Effect::Assign(peer, id, request.body.clone()));
         }
     }
 
@@ -510,6 +555,17 @@ mod tests {
         queue.on_reply(STALL, 2, 2, Ok(frames("2")));
         queue.on_reply(STALL, 1, 2, Ok(frames("late")));
         assert_eq!(queue.effects, [Effect::Reply(client(9), frames("2"))]);
+    }
+
+    #[test]
+    fn takeover_is_reported_with_the_names_of_the_workers() {
+        let mut queue = Queue::new(LIMITS);
+        queue.join(START, 1, "gcd first".into());
+        queue.join(START, 2, "gcd".into());
+        queue.request(START, client(9), frames("gcd 4 6"));
+        queue.leave(START, 1);
+        let lost = "has lost worker first, which was processing request 1";
+        assert_eq!(queue.events[2..], [lost, "retries request 1 on worker 2"]);
     }
 
     #[test]

@@ -225,13 +225,14 @@ async fn work(chassis: Chassis, name: &str, handler: &'static Handler) -> anyhow
     let settings: WorkerSettings = chassis.environment.read()?;
     let heartbeat_interval = settings.heartbeat_interval()?;
     let options = Options { heartbeat_interval, network: chassis.faults.network() };
-    let (worker, shutdown) = (Worker::new(handler, options), chassis.shutdown.clone());
+    let id = settings.id.as_deref().unwrap_or(name);
+    let (worker, shutdown) =
+        (Worker::new(id.to_owned(), handler, options), chassis.shutdown.clone());
     let observed = worker.clone();
     let work = async {
         worker.run(&settings.endpoint()?, shutdown).await;
         Ok(())
     };
-    let id = settings.id.as_deref().unwrap_or(name);
     let is_ready = worker.is_ready.subscribe();
     let services = Services::default().ready_while("the connection to the broker", is_ready);
     chassis.serve_view_beside(id, services, move || observed.view(), work).await

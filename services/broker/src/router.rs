@@ -25,9 +25,12 @@ use crate::zmtp::{self, error_of, split_envelope};
 const READY_REQUEST: RequestId = 0;
 /// The time for a legacy worker to connect its second socket (ZeroMQ's "slow joiner" problem).
 const JOIN_DELAY: Duration = Duration::from_millis(300);
+/// The maximum number of clients that a view lists.
+const CLIENTS_LIMIT: usize = 12;
 
 /// A socket of the broker. The first four are the compat sockets (`docs/origin.md`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Port {
     /// Clients send lines (REQ), and each is acknowledged.
     ClientInputs,
@@ -66,6 +69,11 @@ pub(crate) struct View {
     dropped: u64,
     /// Open connections.
     connections: usize,
+    /// The number of open connections of each socket that has one.
+    sockets: BTreeMap<Port, usize>,
+    /// Some of the connections that send requests.
+    clients: Vec<PeerId>,
+    sample: queue::Sample,
     service_port: u16,
 }
 
@@ -93,6 +101,12 @@ struct Connection {
     topics: Topics,
     /// Messages dropped since its outbox was last empty.
     dropped: u64,
+}
+
+impl Connection {
+    fn is_client(&self, port: Port) -> bool {
+        matches!(port, Port::Service | Port::ClientInputs) && !self.is_worker
+    }
 }
 
 #[derive(Debug)]
@@ -128,8 +142,22 @@ impl Router {
     }
 
     pub(crate) fn view(&self) -> View {
-        let (queue, connections) = (self.queue.view(), self.connections.len());
-        View { queue, dropped: self.dropped, connections, service_port: self.service_port }
+        let (mut sockets, mut clients) = (BTreeMap::new(), Vec::new());
+        for (&(port, peer), connection) in &self.connections {
+            *sockets.entry(port).or_default() += 1;
+            if connection.is_client(port) && clients.len() < CLIENTS_LIMIT {
+                clients.push(peer);
+            }
+        }
+        View {
+            queue: self.queue.view(),
+            dropped: self.dropped,
+            connections: self.connections.len(),
+            sockets,
+            clients,
+            sample: self.queue.sample(),
+            service_port: self.service_port,
+        }
     }
 
     pub(crate) fn watch_published(&self) -> watch::Receiver<()> {
@@ -160,10 +188,7 @@ impl Router {
     /// Removes a disconnected peer.
     pub(crate) fn leave(&mut self, now: Duration, port: Port, peer: PeerId) {
         self.connections.remove(&(port, peer));
-        if let Some(service) = self.queue.leave(now, peer) {
-            let service = String::from_utf8_lossy(&service);
-            self.events.publish(&format!("worker {peer} for {service} has left"));
-        }
+        self.queue.leave(now, peer);
         self.send_effects();
     }
 
@@ -195,9 +220,8 @@ impl Router {
     /// Whether the next message of a peer may be read. Only clients ever wait.
     pub(crate) fn has_room_for(&self, port: Port, peer: PeerId) -> bool {
         let connection = &self.connections[&(port, peer)];
-        let is_client = matches!(port, Port::Service | Port::ClientInputs) && !connection.is_worker;
         let reads_replies = || connection.outbox.bytes() < self.limits.max_queue_bytes / 4;
-        !is_client || (self.queue.has_room_for(peer) && reads_replies())
+        !connection.is_client(port) || (self.queue.has_room_for(peer) && reads_replies())
     }
 
     /// Forwards a message. Returns the acknowledgement that a legacy client expects.
@@ -274,10 +298,7 @@ impl Router {
         let id = envelope.first().and_then(|id| id.as_ref().try_into().ok());
         match (id.map(RequestId::from_be_bytes), body) {
             (Some(READY_REQUEST), Ok(body)) => {
-                let service = service_name(&body);
-                let name = String::from_utf8_lossy(&service);
-                self.events.publish(&format!("worker {worker} for {name} has joined"));
-                self.queue.join(now, worker, service);
+                self.queue.join(now, worker, body.into_iter().next().unwrap_or_default());
             }
             (Some(READY_REQUEST), Err(reason)) => tracing::warn!(worker, reason, "cannot join"),
             (Some(id), body) => self.queue.on_reply(now, worker, id, body),
@@ -377,6 +398,7 @@ impl Router {
     }
 
     fn send_effects(&mut self) {
+        self.queue.events.drain(..).for_each(|event| self.events.publish(&event));
         for effect in std::mem::take(&mut self.queue.effects) {
             match effect {
                 Effect::Assign(worker, id, body) => {

@@ -18,6 +18,8 @@ use crate::zmtp::{Connection, Options, error_of, split_envelope};
 
 /// The maximum number of digits, so that no request takes long.
 pub(crate) const MAX_DIGITS: usize = 1000;
+/// The longest job that a request can simulate with `sleep=MS`.
+const MAX_SLEEP_MS: u64 = 5000;
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// The implementation of a service.
@@ -59,13 +61,16 @@ fn numbers<const N: usize>(text: &str) -> Option<[BigInt; N]> {
     words.collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
+/// Splits `gcd 4 6 sleep=800` into the request and the time for which it simulates a long job.
+fn split_sleep(line: &str) -> Option<(&str, Duration)> {
+    let (request, ms) = line.split_once(" sleep=")?;
+    let ms = ms.trim().parse().ok().filter(|&ms| ms <= MAX_SLEEP_MS)?;
+    Some((request, Duration::from_millis(ms)))
+}
+
 impl Handler {
     /// Returns the reply to a line. Errors begin with `error: `.
     pub(crate) fn reply(&self, line: &str) -> String {
-        if line.is_empty() {
-            // The broker's first request is empty, and its reply is the service name.
-            return self.service.to_owned();
-        }
         let rest = line.strip_prefix(self.service).unwrap_or_default();
         (self.compute)(rest).unwrap_or_else(|| format!("error: {}", self.remedy()))
     }
@@ -97,6 +102,7 @@ pub(crate) struct View {
 /// A worker. Clones share everything.
 #[derive(Clone, Debug)]
 pub(crate) struct Worker {
+    name: String,
     handler: &'static Handler,
     options: Options,
     view: Arc<Mutex<View>>,
@@ -105,8 +111,8 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(handler: &'static Handler, options: Options) -> Self {
-        Self { handler, options, view: Arc::default(), is_ready: watch::Sender::default() }
+    pub(crate) fn new(name: String, handler: &'static Handler, options: Options) -> Self {
+        Self { name, handler, options, view: Arc::default(), is_ready: watch::Sender::default() }
     }
 
     pub(crate) fn view(&self) -> View {
@@ -180,11 +186,18 @@ impl Worker {
 
     /// Computes the reply to a request, whose frames are words of one line.
     async fn reply(&self, request: Vec<Bytes>) -> io::Result<[Bytes; 1]> {
-        let (handler, line) = (self.handler, request.join(&b' '));
+        let mut line = String::from_utf8_lossy(&request.join(&b' ')).into_owned();
+        if line.is_empty() {
+            // The broker's first request is empty, and its reply names the service and the worker.
+            return Ok([format!("{} {}", self.handler.service, self.name).into()]);
+        }
+        if let Some((request, time)) = split_sleep(&line) {
+            line.truncate(request.len());
+            tokio::time::sleep(time).await;
+        }
         // Runs on another thread, so that health checks are still served.
-        let computing =
-            tokio::task::spawn_blocking(move || handler.reply(&String::from_utf8_lossy(&line)));
-        let reply = computing.await?;
+        let handler = self.handler;
+        let reply = tokio::task::spawn_blocking(move || handler.reply(&line)).await?;
         self.update_view(|view| view.replies += 1);
         Ok([reply.into()])
     }

@@ -13,7 +13,7 @@ use chassis::{Delivery, Flow, NetworkFaults};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The highest limit that a broker can have for a message, in bytes.
 pub(crate) const MESSAGE_LIMIT: usize = 1 << 30;
@@ -29,6 +29,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// A client disconnects after this many heartbeats without a reply.
 const HEARTBEAT_LIVENESS: u32 = 5;
+/// The time that an injected loss costs, as with TCP.
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 
 const MORE: u8 = 1;
 const LONG: u8 = 2;
@@ -263,6 +265,8 @@ pub(crate) struct Input {
     network: NetworkFaults,
     /// Whether an injected fault still holds back the bytes that were read last.
     is_in_transit: bool,
+    /// The end of their injected delay, which must not begin again after each heartbeat.
+    delayed_until: Option<Instant>,
 }
 
 impl Input {
@@ -277,7 +281,8 @@ impl Input {
         let (stream, mut output) = stream.into_split();
         network.transmit(Flow::Outgoing).await;
         let (bytes, decoder) = (BytesMut::new(), Decoder::default());
-        let mut input = Self { stream, bytes, decoder, network, is_in_transit: false };
+        let mut input =
+            Self { stream, bytes, decoder, network, is_in_transit: false, delayed_until: None };
         output.write_all(handshake).await?;
         let peer = input.read_handshake().await?;
         input.decoder.limit = limit + ENVELOPE_BYTES;
@@ -310,8 +315,17 @@ impl Input {
             }
             self.is_in_transit = true;
         }
-        self.network.transmit(Flow::Incoming).await;
-        self.is_in_transit = false;
+        while self.delayed_until.is_none() {
+            match self.network.datagram(Flow::Incoming) {
+                Delivery::Deliver => break,
+                Delivery::Delay(delay) => self.delayed_until = Some(Instant::now() + delay),
+                Delivery::Drop => sleep(RETRANSMISSION_TIMEOUT).await,
+            }
+        }
+        if let Some(end) = self.delayed_until {
+            sleep_until(end).await;
+        }
+        (self.is_in_transit, self.delayed_until) = (false, None);
         Ok(())
     }
 

@@ -338,6 +338,19 @@ async fn commands_print_the_output_of_the_course_document() {
 }
 
 #[tokio::test]
+async fn load_reports_latency_and_fails_without_a_worker() {
+    let broker = Broker::start().await;
+    let _prime = broker.start_prime();
+    let shell = Shell::new(&broker::COMMANDS, &broker.addresses[5..]);
+    let load = shell.succeed("load --clients 1 --seconds 1 --work-ms 200").await;
+    assert!(load.json[0]["isprime"]["p50_ms"].as_u64() >= Some(100), "{load:?}");
+
+    let broker = Broker::with(&[("BROKER_REQUEST_TIMEOUT_MS", "100")]).await;
+    let shell = Shell::new(&broker::COMMANDS, &broker.addresses[5..]);
+    assert!(shell.fail("load --seconds 1", 1).await.contains("no worker"));
+}
+
+#[tokio::test]
 async fn client_uses_the_service_port_or_the_compat_sockets() {
     let broker = Broker::start().await;
     let _prime = broker.start_prime();

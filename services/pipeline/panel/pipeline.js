@@ -1,173 +1,190 @@
 // Draws the pipeline: numbers leave the source, the active master hands them to workers, and their
-// squares go to the registry. The heading shows the epoch and the active master.
+// squares go to the registry. A timeline of the results shows a failover as a gap.
 
-import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
-import { Flights, edge } from "/page/flights.js";
+import { injectFault } from "/page/control.js";
+import { Diagram, dot, label, shift, wire, wireKind } from "/page/diagram.js";
 import { count, truncate } from "/page/format.js";
-import { Links } from "/page/links.js";
-import { links, nodesOf } from "/page/state.js";
-import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
-import { number, record, text } from "/page/values.js";
+import { nodesOf } from "/page/state.js";
+import { list, number, record, text } from "/page/values.js";
 
-/** The duration of each of the four hops in the animation of a number. */
-const STEP_MS = 330;
-/** The positions of the columns, as fractions of the width. */
-const COLUMNS = { source: 0.13, master: 0.48, worker: 0.86 };
+export const actions = [
+  {
+    label: "Square",
+    fields: [{ name: "value", label: "A number for a worker", value: "12" }],
+    words: ({ value }) => ["assign", value],
+  },
+  {
+    label: "Fail over",
+    fields: [
+      {
+        name: "seconds",
+        label: "Suspend the active master, s",
+        type: "number",
+        value: 8,
+        min: 1,
+        max: 60,
+      },
+    ],
+    run: async ({ seconds }, app) => {
+      const active = withRole(app.state, "registry")[0]?.view?.active;
+      const master = withRole(app.state, "master").find((node) => node.name === active);
+      if (!master) throw new Error("No master is active. Start the registry and a master.");
+      await injectFault(master.key, { fault: "suspend", for_ms: Math.round(seconds * 1000) });
+      return `${master.service} is suspended for ${seconds} s, so the registry misses its heartbeats.`;
+    },
+  },
+];
 
+const WINDOW_S = 40;
+const RESULTS_LIMIT = 10_000;
+
+const equation = (result) => `${truncate(result.number, 6)}² = ${truncate(result.square, 12)}`;
 const roleOf = (node) => node.role.replace("pipeline-", "");
+const withRole = (state, role) =>
+  nodesOf(state, "pipeline").filter((node) => roleOf(node) === role);
+
+/** Collects the results of the masters from the history. */
+class Results {
+  all = [];
+  lastIndex = new Map();
+
+  observe(state) {
+    for (const { key, view } of withRole(state, "master")) {
+      const { index = 0, epoch } = record(view?.last);
+      if (index > this.lastIndex.get(key)) this.all.push({ at: state.at, key, epoch });
+      if (view) this.lastIndex.set(key, index);
+    }
+    if (this.all.length > RESULTS_LIMIT) this.all.splice(0, RESULTS_LIMIT / 10);
+  }
+}
 
 export class Drawing {
   constructor(app) {
-    this.flights = new Flights();
-    this.links = new Links();
-    this.glyphs = svg("g");
-    this.epoch = svg("text.big", { "text-anchor": "middle" });
-    this.active = svg("text.big-under", { "text-anchor": "middle" });
-    this.picture = svg(
-      "svg.picture#pipeline-picture",
-      { role: "group", "aria-label": "The pipeline's processes: arrow keys move between them" },
-      this.links.layer,
-      this.epoch,
-      this.active,
-      this.flights.layer,
-      this.glyphs,
-    );
-    this.frame = element("div.frame", this.picture);
-    this.last = element("p.numbers#pipeline-last");
-    this.element = element("div.stack", this.frame, legend(), this.last);
-    this.keyed = new Keyed(
-      this.glyphs,
-      (_key, node) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: unit() * 1.8,
-          detail: true,
-        }),
-      (glyph, node) => {
-        glyph.place(this.positions.get(node.key));
-        glyph.update(node, app.now, app.chosen === node.key, describe(node));
-      },
-      leave,
-    );
-    walk(this.picture, () => [...this.keyed.elements.values()]);
-    /** The index of the last result that was drawn for each master. */
-    this.lastIndex = new Map();
+    const legend = {
+      request: "a number",
+      response: "its square",
+      blocked: "partitioned or suspended",
+      down: "down",
+    };
+    this.diagram = new Diagram(app, { name: "The pipeline", legend, narrowHeight: 38 });
+    this.element = this.diagram.element;
   }
 
   update(app, jumped) {
+    const { diagram } = this;
+    if (!diagram.begin(jumped)) return;
     const nodes = nodesOf(app.state, "pipeline");
-    const width = widthOf(this.frame);
-    if (nodes.length === 0 || width === 0) return;
-    this.layOut(nodes, width, unit());
-    if (this.drawn !== app.state.nodes || this.chosen !== app.chosen) {
-      Object.assign(this, { drawn: app.state.nodes, chosen: app.chosen });
-      const pipelineLinks = [...links(app.state)].filter(([, [one]]) => one.system === "pipeline");
-      this.links.show(new Map(pipelineLinks), this.positions, app.chosen);
-    }
-    this.keyed.show(nodes.map((each) => [each.key, each]));
-    enter(this.keyed.elements.values());
-    const registry = record(nodes.find((each) => roleOf(each) === "registry")?.view);
-    setText(this.epoch, `epoch ${truncate(text(registry.epoch, "?"), 9)}`);
-    setText(
-      this.active,
-      text(registry.active) ? `${truncate(text(registry.active), 16)} is active` : "",
-    );
-    if (jumped) {
-      this.flights.clear();
-      this.lastIndex.clear();
-    }
-    for (const node of nodes) if (roleOf(node) === "master") this.show(node, nodes);
-  }
-
-  /** Places the processes: a column for each role, and the registry below. */
-  layOut(nodes, width, size) {
-    const key = `${width} ${size} ${nodes.map((each) => each.key).join()}`;
-    if (key === this.layoutKey) return;
-    this.layoutKey = key;
-    if (this.size !== size) this.keyed.reset();
-    Object.assign(this, { size, drawn: null, positions: new Map() });
-    const columns = Object.entries(COLUMNS).map(([role, at]) => [
-      at * width,
-      nodes.filter((each) => roleOf(each) === role),
-    ]);
-    const top = size * 5.5;
-    const row = size * 7.2;
-    const rows = Math.max(1, ...columns.map(([, column]) => column.length));
-    for (const [x, column] of columns) {
-      column.forEach((node, at) => {
-        const y = top + (at + (rows - column.length) / 2) * row;
-        this.positions.set(node.key, { x, y });
+    const masters = withRole(app.state, "master");
+    const registry = record(withRole(app.state, "registry")[0]?.view);
+    const timelineTop = diagram.height - (masters.length * 1.7 + 2) * diagram.rem;
+    const places = this.layOut(nodes, timelineTop);
+    const wires = masters.flatMap((master) => {
+      const isActive = master.name === registry.active;
+      // A standby only sends heartbeats.
+      const isPeer = (node) => (isActive ? roleOf(node) !== "master" : roleOf(node) === "registry");
+      return nodes.filter(isPeer).map((peer) => {
+        const kind = wireKind(app.now, master, peer) ?? (isActive ? "active" : null);
+        return wire(places.get(master), places.get(peer), kind);
       });
-    }
-    const middle = COLUMNS.master * width;
-    for (const node of nodes) {
-      if (!this.positions.has(node.key))
-        this.positions.set(node.key, { x: middle, y: top + rows * row });
-    }
-    const height = top + rows * row + size * 5;
-    set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
-    set(this.epoch, { x: middle, y: size * 1.5 });
-    set(this.active, { x: middle, y: size * 3 });
-  }
-
-  /** Animates the last result of a master, once. */
-  show(master, nodes) {
-    const result = record(record(master.view).last);
-    const index = number(result.index);
-    const before = this.lastIndex.get(master.key);
-    this.lastIndex.set(master.key, index);
-    if (index === 0 || before === index) return;
-    const [value, square] = [text(result.number), text(result.square)];
-    setText(
-      this.last,
-      `Result ${count(index)}: ${truncate(value, 20)}² = ${truncate(square, 40)}, computed by ` +
-        `${truncate(text(result.worker), 20)}, reported by ${truncate(text(result.master), 20)}`,
+    });
+    const results = masters.map((master) => record(master.view?.last));
+    const last = record(results.toSorted((a, b) => number(b.index) - number(a.index))[0]);
+    const own = app.state.actions.findLast(
+      (each) => each.text.startsWith("pipeline assign") && each.ok,
     );
-    // A result from before the page was opened is not animated.
-    if (before === undefined) return;
-    const find = (matches) => this.positions.get(nodes.find(matches)?.key);
-    const at = this.positions.get(master.key);
-    const source = find((each) => roleOf(each) === "source");
-    const worker = find((each) => each.name === text(result.worker));
-    const registry = find((each) => roleOf(each) === "registry");
-    this.fly(0, source, at, "request", value);
-    this.fly(1, at, worker, "request", value);
-    this.fly(2, worker, at, "response", square);
-    this.fly(3, at, registry, "response", square);
+    diagram.show({
+      figures: [
+        [
+          truncate(registry.active, 16) || "No master",
+          `is active in epoch ${count(registry.epoch)}`,
+        ],
+        ...(last.index ? [[equation(last), `is result ${count(last.index)}`]] : []),
+        ...(own ? [[equation(own.response), "by hand"]] : []),
+      ],
+      shapes: [wires, this.timeline(app, masters, timelineTop)],
+      nodes: nodes.map((node) => ({ node, at: places.get(node), ...describe(node, registry) })),
+    });
+    this.element.toggleAttribute("data-served", Boolean(own));
+    for (const master of masters) this.animate(master, nodes, places);
   }
 
-  fly(step, a, b, kind, label) {
-    if (!a || !b) return;
-    const radius = this.size * 1.8;
-    const [from, to] = [edge(a, b, radius), edge(b, a, radius)];
-    const after = step * STEP_MS;
-    this.flights.launch({ from, to, kind, label: truncate(label, 9), after, lasts: STEP_MS });
+  /** Places the source and the registry, the masters and the workers in three columns. */
+  layOut(nodes, height) {
+    const { width, rem } = this.diagram;
+    const columnOf = (node) => ["master", "worker"].indexOf(roleOf(node)) + 1;
+    const places = nodes.map((node) => {
+      const column = nodes.filter((each) => columnOf(each) === columnOf(node));
+      if (columnOf(node) === 0) column.reverse();
+      const y = ((column.indexOf(node) + 0.5) / column.length) * height - rem;
+      return [node, { x: (0.14 + 0.36 * columnOf(node)) * width, y }];
+    });
+    return new Map(places);
+  }
+
+  /** A lane for each master, with a dot for each result that the registry has accepted. */
+  timeline(app, masters, top) {
+    const { width, height, rem } = this.diagram;
+    const [left, right] = [5 * rem, width - 1.8 * rem];
+    const xOf = (ageS) => Math.round(right - (ageS / WINDOW_S) * (right - left));
+    const { all } = app.history.follow(Results);
+    const lanes = masters.map((master, row) => {
+      const y = top + (row + 1) * 1.7 * rem;
+      const dots = all.flatMap(({ at, key, epoch }, index) => {
+        const point = { x: xOf((app.now - at) / 1000), y };
+        if (key !== master.key || point.x < left || point.x > right) return [];
+        const isFirst = epoch !== all[index - 1]?.epoch;
+        return [
+          dot(point, 0.22, "response"),
+          isFirst && label(shift(point, 0, -0.8), `epoch ${count(epoch)}`, "title"),
+        ];
+      });
+      const name = label({ x: 2.2 * rem, y }, truncate(master.label, 9));
+      return [name, wire({ x: left, y }, { x: right, y }, "quiet"), dots];
+    });
+    const ticks = [0, 0.25, 0.5, 0.75, 1].map((fraction) => fraction * WINDOW_S);
+    return [
+      label({ x: 2.2 * rem, y: top + 0.3 * rem }, "results", "title"),
+      ticks.map((ageS) =>
+        label({ x: xOf(ageS), y: height - 0.8 * rem }, ageS ? `−${ageS} s` : "now"),
+      ),
+      lanes,
+    ];
+  }
+
+  /** Animates a new result of a master. */
+  animate(master, nodes, places) {
+    const { diagram } = this;
+    const result = record(master.view?.last);
+    if (diagram.growth(master.key, result.index) === 0) return;
+    const [source, registry] = ["source", "registry"].map((role) =>
+      places.get(nodes.find((node) => roleOf(node) === role)),
+    );
+    const worker = places.get(nodes.find((node) => node.name === result.worker));
+    const at = places.get(master);
+    const after = diagram.fly("request", [source, at, worker], {
+      text: truncate(result.number, 9),
+    });
+    diagram.fly("response", [worker, at, registry], { after, text: truncate(result.square, 9) });
   }
 
   close() {
-    this.flights.clear();
+    this.diagram.flights.clear();
   }
 }
 
-/** The two lines below a process. */
-function describe(node) {
+/** The two lines below a process. The verdict of the failure detector replaces its counter. */
+function describe(node, registry) {
   const view = record(node.view);
-  const byRole = {
-    source: ["source", `${count(view.sent)} sent`],
-    master: [text(view.role, "master"), `${count(view.reported)} reported`],
-    worker: ["worker", `${count(view.squared)} squared`],
-    registry: ["registry", `${count(view.reported)} results`],
+  const state = text(
+    list(registry.members)
+      .map(list)
+      .find(([id]) => id === node.name)?.[1],
+  ).toLowerCase();
+  const counter = { source: "sent", worker: "squared" }[roleOf(node)] ?? "reported";
+  const isReplaced = view.role === "active" && view.epoch < registry.epoch;
+  return {
+    role: isReplaced ? "stale master" : text(view.role) || roleOf(node),
+    detail:
+      state && state !== "alive" ? `listed as ${state}` : `${count(view[counter])} ${counter}`,
   };
-  const [role, detail] = byRole[roleOf(node)] ?? [roleOf(node), ""];
-  const prefix = node.health === "unreachable" ? "was " : "";
-  return { role: prefix + role, detail: node.view ? detail : "" };
-}
-
-function legend() {
-  const item = (kind, words) => element("li", element("i.swatch", { "data-flight": kind }), words);
-  return element(
-    "ul.legend",
-    { "aria-label": "Legend" },
-    item("request", "a number"),
-    item("response", "its square"),
-  );
 }

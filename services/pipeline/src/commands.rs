@@ -24,6 +24,9 @@ pub static COMMANDS: Commands = Commands::of::<Pipeline>();
   ensemble pipeline receive --tls
   ensemble pipeline assign 12
   ensemble pipeline members
+  ensemble pipeline results
+
+In a terminal:
   ensemble pipeline results --follow"
 )]
 enum Pipeline {

@@ -25,7 +25,7 @@ mod workload;
 
 use std::time::Duration;
 
-use command::Panel;
+use command::{Leader, Panel};
 
 pub use self::commands::COMMANDS;
 pub use self::failover::Square;
@@ -35,6 +35,12 @@ pub use self::workload::WORKLOAD;
 
 /// How long a client or a server may take for one message.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// `pipeline:leader` is the active master.
+pub static LEADER_TARGET: Leader = Leader {
+    role: "pipeline-master",
+    term: Some(|view| view["epoch"].as_u64().filter(|_| view["role"] == "active")),
+};
 
 /// The panel in the console.
 pub static PANEL: Panel = Panel {

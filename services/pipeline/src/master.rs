@@ -133,6 +133,10 @@ impl Master {
                 // No master of an earlier epoch can add a result any more.
                 let Ok(results) = self.registry.results().await else { continue };
                 last_index = results.last().map_or(0, |square| square.index);
+                if is_active && granted == 0 {
+                    self.events
+                        .publish(&format!("steps down, because its epoch {epoch} has ended"));
+                }
                 (epoch, is_active) = (granted, granted > 0 && is_elected);
                 if is_active {
                     self.events
@@ -197,13 +201,25 @@ impl Master {
     /// Assigns a number to one worker after another until one responds. A worker that times out
     /// still gets later numbers, because only the registry decides which processes have failed.
     async fn square(&mut self, number: &BigInt) -> (String, BigInt) {
+        let mut first_failed = None;
         loop {
             for worker in self.find("worker") {
                 self.rotation += 1;
                 self.traffic.to(&worker.id).count();
                 match self.exchange(assign(&worker.address, number, WORKER_TIMEOUT)).await {
-                    Ok(square) => return (worker.id, square),
-                    Err(error) => warn!(worker.id, %error, "the next worker gets the number"),
+                    Ok(square) => {
+                        if let Some(failed) = first_failed {
+                            self.events.publish(&format!(
+                                "has retried {number}² on {}, because {failed} did not respond",
+                                worker.id
+                            ));
+                        }
+                        return (worker.id, square);
+                    }
+                    Err(error) => {
+                        warn!(worker.id, %error, "the next worker gets the number");
+                        first_failed.get_or_insert(worker.id);
+                    }
                 }
             }
             sleep(RETRY_DELAY).await;

@@ -121,13 +121,13 @@ impl Registry {
         let mut events = Vec::new();
         for Member { id, state, ttl_ms, .. } in next.members.detect_failures(now) {
             events.push(match state {
-                State::Alive => format!("{id} is alive again"),
-                State::Suspect => format!("{id} may have failed"),
-                State::Failed => format!("{id} has failed: no heartbeat for {ttl_ms} ms"),
+                State::Alive => format!("lists {id} as alive again"),
+                State::Suspect => format!("suspects {id}, whose heartbeat is late"),
+                State::Failed => format!("lists {id} as failed: no heartbeat for {ttl_ms} ms"),
             });
         }
         if let Some(id) = next.failover.elect(&next.members).map(str::to_owned) {
-            events.push(format!("{id} is the active master of epoch {}", next.failover.epoch));
+            events.push(format!("elects {id} as the master of epoch {}", next.failover.epoch));
         }
         let text = serde_json::to_string(&next)?;
         let changed = text != storage.json;

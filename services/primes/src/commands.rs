@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use chassis::client::channel::is_address;
 use clap::{Parser, Subcommand};
-use command::{Certs, Check, Commands, Failure, Run, Session, Usage};
+use command::{Certs, Check, Commands, Failure, Load, Run, Session, Usage};
 use serde_json::json;
 
 use crate::PANEL;
@@ -26,6 +26,7 @@ pub static COMMANDS: Commands = Commands::of::<Primes>();
     after_help = "Examples:
   ensemble primes 15492781 15492810
   ensemble primes explain 15492810
+  ensemble primes load --seconds 2 --work-ms 400
   ensemble primes"
 )]
 struct Primes {
@@ -42,6 +43,8 @@ enum Command {
         /// An integer from 0 to 18,446,744,073,709,551,615
         number: String,
     },
+    /// Send slow large numbers and fast small ones, to watch the queue and the pool
+    Load(Load),
     Check(Check),
 }
 
@@ -57,6 +60,7 @@ impl Run for Primes {
             None if self.numbers.is_empty() => ("", SAMPLE_NUMBERS.map(String::from).into()),
             None => ("", self.numbers),
             Some(Command::Explain { number }) => ("explain ", vec![number]),
+            Some(Command::Load(load)) => return crate::load::run(load, session).await,
             Some(Command::Check(check)) => return check.run(session, &PANEL).await,
         };
         // Validates all numbers first, because a student's server may crash on a malformed one.

@@ -1,6 +1,7 @@
 //! The requests of the line protocol, and their responses.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use num_bigint::BigUint;
 use num_prime::PrimalityTestConfig;
@@ -8,6 +9,15 @@ use num_prime::nt_funcs::{factorize64, is_prime, is_prime64};
 
 /// The maximum number of digits. Testing such a number takes about 100 ms.
 pub(crate) const MAX_DIGITS: usize = 1000;
+/// The longest test that a request can simulate with `sleep=MS`.
+const MAX_SLEEP_MS: u64 = 5000;
+
+/// Splits `7 sleep=800` into the request and the time for which it simulates a long test.
+pub(crate) fn split_sleep(line: &str) -> Option<(&str, Duration)> {
+    let (request, last) = line.rsplit_once(' ')?;
+    let ms = last.strip_prefix("sleep=")?.trim().parse().ok().filter(|&ms| ms <= MAX_SLEEP_MS)?;
+    Some((request, Duration::from_millis(ms)))
+}
 
 /// A line that a client sends.
 #[derive(Debug, PartialEq)]

@@ -52,8 +52,7 @@ async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
         chassis.listen_on_any_port().await?;
     }
     let address = address(&chassis.environment, |settings| settings.port)?;
-    let (network, shutdown) = (chassis.faults.network(), chassis.shutdown.clone());
-    let server = Server::new(settings.port, settings.workers, network, shutdown);
+    let server = Server::new(&chassis, settings.port, settings.workers);
     let clients = server.clone();
     let work = chassis.listen_tcp(address, move |stream, _| clients.clone().serve(stream)).await?;
     let view = move || server.view();

@@ -4,80 +4,66 @@
 use std::borrow::Cow;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
 
-use chassis::{Flow, NetworkFaults, Shutdown};
-use serde::Serialize;
+use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use crate::request::{MAX_DIGITS, Request};
+use crate::request::{MAX_DIGITS, Request, split_sleep};
+use crate::view::{ConnectionId, View};
 
 /// The client of the course document (`docs/origin.md`) sends no newline. Its number is complete
 /// when nothing follows for this time.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(10);
 /// The maximum size of a line, and of one read.
 const MAX_LINE_BYTES: usize = MAX_DIGITS + 100;
-
-/// The state that the server reports to the console, the metrics and the checks.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(crate) struct View {
-    /// The TCP port.
-    pub(crate) port: u16,
-    /// Threads that test large numbers.
-    pub(crate) workers: usize,
-    connections: u64,
-    /// Requests since the start that got a result.
-    succeeded: u64,
-    /// Malformed lines since the start.
-    rejected: u64,
-    /// Large numbers that wait for a worker.
-    waiting: u64,
-    /// Large numbers that are being tested.
-    testing: u64,
-}
+/// A busy pool is reported at most once in this time.
+const EVENT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The server. Clones share everything.
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     view: Arc<Mutex<View>>,
     workers: Arc<Semaphore>,
+    events: Events,
+    last_event: Arc<Mutex<Option<Instant>>>,
     network: NetworkFaults,
     shutdown: Shutdown,
 }
 
 impl Server {
-    pub(crate) fn new(
-        port: u16,
-        workers: usize,
-        network: NetworkFaults,
-        shutdown: Shutdown,
-    ) -> Self {
-        let view = View { port, workers, ..View::default() };
-        let workers = Arc::new(Semaphore::new(workers));
-        Self { view: Arc::new(Mutex::new(view)), workers, network, shutdown }
+    pub(crate) fn new(chassis: &Chassis, port: u16, workers: usize) -> Self {
+        Self {
+            view: Arc::new(Mutex::new(View::new(port, workers))),
+            workers: Arc::new(Semaphore::new(workers)),
+            events: chassis.events.clone(),
+            last_event: Arc::default(),
+            network: chassis.faults.network(),
+            shutdown: chassis.shutdown.clone(),
+        }
     }
 
     pub(crate) fn view(&self) -> View {
-        *self.view.lock().expect("no holder panics")
+        self.lock_view().clone()
     }
 
-    fn update_view(&self, change: impl FnOnce(&mut View)) {
-        change(&mut self.view.lock().expect("no holder panics"));
+    fn lock_view(&self) -> MutexGuard<'_, View> {
+        self.view.lock().expect("no holder panics")
     }
 
     /// Serves a client until it disconnects.
     pub(crate) async fn serve(self, stream: TcpStream) {
-        self.update_view(|view| view.connections += 1);
+        let id = self.lock_view().connect();
         // An error means that the client has disconnected.
-        let _ = self.serve_requests(stream).await;
-        self.update_view(|view| view.connections -= 1);
+        let _ = self.serve_requests(id, stream).await;
+        self.lock_view().disconnect(id);
     }
 
-    async fn serve_requests(&self, mut stream: TcpStream) -> io::Result<()> {
+    async fn serve_requests(&self, id: ConnectionId, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let mut shutdown = self.shutdown.clone();
         let mut stopping = pin!(shutdown.requested());
@@ -105,11 +91,12 @@ impl Server {
             };
             // The responses to pipelined requests are sent in one write.
             for line in input[..complete_bytes].split_inclusive(|&byte| byte == b'\n') {
-                responses += &self.handle(&String::from_utf8_lossy(line)).await;
+                responses += &self.handle(id, &String::from_utf8_lossy(line)).await;
                 responses += if line.ends_with(b"\n") { "\n" } else { "" };
             }
             self.transmit(Flow::Outgoing).await?;
             stream.write_all(responses.as_bytes()).await?;
+            self.lock_view().count_responses(id, responses.lines().count());
             responses.clear();
             input.drain(..complete_bytes);
             // The beginning of a line that is too long is enough to reject it.
@@ -128,33 +115,46 @@ impl Server {
     }
 
     /// Returns the response to a line.
-    async fn handle(&self, line: &str) -> Cow<'static, str> {
+    async fn handle(&self, id: ConnectionId, line: &str) -> Cow<'static, str> {
+        let (line, extra_time) = split_sleep(line).unwrap_or((line, Duration::ZERO));
         match Request::parse(line) {
-            Ok(request) if request.is_cheap() => {
-                self.update_view(|view| view.succeeded += 1);
+            Ok(request) if request.is_cheap() && extra_time.is_zero() => {
+                self.lock_view().succeeded += 1;
                 request.response()
             }
-            Ok(request) => self.handle_on_worker(request).await,
+            Ok(request) => self.handle_on_worker(id, request, extra_time).await,
             Err(reason) => {
-                self.update_view(|view| view.rejected += 1);
+                self.lock_view().rejected += 1;
                 format!("error: {reason}").into()
             }
         }
     }
 
-    async fn handle_on_worker(&self, request: Request) -> Cow<'static, str> {
-        self.update_view(|view| view.waiting += 1);
+    async fn handle_on_worker(
+        &self,
+        id: ConnectionId,
+        request: Request,
+        extra_time: Duration,
+    ) -> Cow<'static, str> {
+        self.report_busy_pool();
+        self.lock_view().enqueue(id);
         let worker = self.workers.acquire().await.expect("never closed");
-        self.update_view(|view| {
-            view.waiting -= 1;
-            view.testing += 1;
-        });
+        self.lock_view().start_test(id);
+        if !extra_time.is_zero() {
+            sleep(extra_time).await;
+        }
         let response = tokio::task::spawn_blocking(move || request.response()).await;
-        self.update_view(|view| {
-            view.testing -= 1;
-            view.succeeded += 1;
-        });
+        self.lock_view().finish_test(id);
         drop(worker);
         response.expect("a primality test does not panic")
+    }
+
+    fn report_busy_pool(&self) {
+        let mut last_event = self.last_event.lock().expect("no holder panics");
+        let is_due = last_event.is_none_or(|time| time.elapsed() >= EVENT_INTERVAL);
+        if is_due && self.workers.available_permits() == 0 {
+            *last_event = Some(Instant::now());
+            self.events.publish("has no free worker, so large numbers wait in the queue");
+        }
     }
 }

@@ -33,7 +33,7 @@ pub static WORKLOAD: Workload = Workload {
         ("primes/progress", "Within 10 s, on a connection that has survived the earlier faults"),
         (
             "primes/busy-workers",
-            "A number of at most 64 bits needs a worker only for an explanation",
+            "A number of at most 64 bits needs a worker only for an explanation or a sleep",
         ),
     ],
     nemesis: NemesisConfig::of_processes("primes"),

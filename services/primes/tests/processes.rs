@@ -130,6 +130,15 @@ async fn commands_print_the_output_of_the_course_document() {
 }
 
 #[tokio::test]
+async fn load_sends_slow_large_numbers_and_small_ones() {
+    let server = Server::start().await;
+    let shell = Shell::at_endpoint(&primes::COMMANDS, &server.address);
+    let load = shell.succeed("load --clients 4 --seconds 1 --work-ms 200").await;
+    assert!(load.json[0]["large"]["p50_ms"].as_u64() >= Some(100), "{load:?}");
+    assert!(load.json[0]["small"]["succeeded"].as_u64() >= Some(1), "{load:?}");
+}
+
+#[tokio::test]
 async fn endpoint_is_the_port_for_clients() {
     let server = Server::start().await;
     let shell = Shell::at_endpoint(&primes::COMMANDS, &server.address);

@@ -10,6 +10,7 @@
 //! | `client.rs` | the typed client |
 //! | `service/compat.rs`, `client/compat.rs` | the course document's services (`docs/origin.md`) |
 //! | `commands.rs` | `ensemble text …`, which is also the form in the console |
+//! | `../panel/text.js` | the drawing and the actions in the console |
 //! | `checks.rs` | the guarantee, checked against the view that a running server reports |
 //! | `workload.rs` | the fault test `ensemble test text`: its clients and its checkers |
 //!
@@ -36,6 +37,6 @@ pub static PANEL: Panel = Panel {
     system: "text",
     title: "Text",
     about: "Reverses and splits texts, and tests numbers for primality.",
-    scripts: &[],
+    scripts: &[("text.js", include_str!("../panel/text.js"))],
     checks: checks::all,
 };

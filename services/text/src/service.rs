@@ -2,6 +2,7 @@
 
 mod compat;
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -30,7 +31,7 @@ pub(crate) struct Service {
 }
 
 /// The state that a server reports to the console, the metrics and the checks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct View {
     /// Requests since the start. Each number of a stream counts as one.
     received: u64,
@@ -38,6 +39,8 @@ pub(crate) struct View {
     succeeded: u64,
     /// Requests that got an error.
     rejected: u64,
+    /// The received requests of each method.
+    methods: BTreeMap<&'static str, u64>,
 }
 
 impl Service {
@@ -53,7 +56,7 @@ impl Service {
     }
 
     pub(crate) fn view(&self) -> View {
-        *self.lock_view()
+        self.lock_view().clone()
     }
 
     fn lock_view(&self) -> MutexGuard<'_, View> {
@@ -62,9 +65,14 @@ impl Service {
 
     /// Runs an operation, and counts the request and its outcome. An injected fault of the network
     /// holds back the request and the response.
-    async fn handle<T>(&self, operation: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
+    async fn handle<T>(
+        &self,
+        method: &'static str,
+        operation: impl FnOnce() -> Result<T, Status>,
+    ) -> Result<T, Status> {
         self.network.transmit(Flow::Incoming).await;
         self.lock_view().received += 1;
+        *self.lock_view().methods.entry(method).or_default() += 1;
         let result = operation();
         match result {
             Ok(_) => self.lock_view().succeeded += 1,
@@ -75,7 +83,7 @@ impl Service {
     }
 
     async fn reverse_text(&self, text: &str) -> Result<String, Status> {
-        self.handle(|| within_limit("text", text).map(operations::reverse)).await
+        self.handle("Reverse", || within_limit("text", text).map(operations::reverse)).await
     }
 
     /// `field` is the name of the delimiter in the request, for the error message.
@@ -85,7 +93,7 @@ impl Service {
         field: &str,
         delimiter: &str,
     ) -> Result<Vec<String>, Status> {
-        self.handle(|| {
+        self.handle("Split", || {
             within_limit(field, delimiter)?;
             within_limit("text", text).map(|text| operations::split(text, delimiter))
         })
@@ -93,7 +101,7 @@ impl Service {
     }
 
     async fn test_number(&self, number: u64) -> Result<bool, Status> {
-        self.handle(|| Ok(operations::is_prime(number))).await
+        self.handle("IsPrime", || Ok(operations::is_prime(number))).await
     }
 }
 
