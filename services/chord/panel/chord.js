@@ -1,16 +1,67 @@
 // Draws the Chord ring to scale: each node at its position, its key range as an arc, the fingers of
-// the selected node as chords, and the path of a lookup hop by hop.
+// the selected node as chords, and the path of a lookup hop by hop. A node has the name of its
+// service; its id is only its position.
 
 import { angle, arc, point, ring, spread } from "./geometry.js";
-import { drawFingers, drawHops, drawKey, fingerTable, listHops } from "./routing.js";
+import { drawFingers, drawHops, drawKey, fingerOf, fingerTable, listHops } from "./routing.js";
+import { control } from "/page/control.js";
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
 import { count, truncate, short, some } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
-import { clamp, list, number, place, record, text } from "/page/values.js";
+import { byName, clamp, list, number, place, record, text } from "/page/values.js";
 
 const HOP_MS = 800;
+/** With more nodes, they are smaller and have no captions. */
+const CROWD = 16;
+/** The services of the profile `chord-spare`. */
+const SPARES = ["chord-7", "chord-8", "chord-9"];
+
+const isRegistry = (node) => node.role.endsWith("registry");
+
+const KEY = { name: "key", label: "Key", value: "Minsk" };
+const ENTRY = {
+  name: "node",
+  label: "Start at",
+  options: (app) =>
+    nodesOf(app.state, "chord")
+      .filter((node) => !isRegistry(node) && node.health !== "unreachable")
+      .map((node) => node.service)
+      .sort(byName)
+      .map((service) => [service, service]),
+};
+
+export const actions = [
+  {
+    label: "Put",
+    fields: [KEY, { name: "value", label: "Value", value: "Belarus" }, ENTRY],
+    words: ({ key, value, node }) => ["put", "--node", node, "--", key, value],
+  },
+  {
+    label: "Get",
+    fields: [KEY, ENTRY],
+    words: ({ key, node }) => ["get", "--node", node, "--path", "--", key],
+  },
+  { label: "Add a node", fields: [], run: (_values, app) => addNode(app.state) },
+];
+
+async function addNode(state) {
+  const known = new Set(nodesOf(state, "chord").map((node) => node.service));
+  const spare = SPARES.find((service) => !known.has(service));
+  if (!spare) {
+    throw new Error(
+      `No spare node is left: ${SPARES.join(", ")} have been added. To see another join, stop a node and start it again.`,
+    );
+  }
+  if (!state.supervised) {
+    throw new Error(
+      `This page starts nodes only under "ensemble up". Run "docker compose up --detach ${spare}", or scale the StatefulSet in Kubernetes.`,
+    );
+  }
+  await control("up", spare);
+  return `${spare} has started. It takes over a part of the ids of its successor.`;
+}
 
 export class Drawing {
   constructor(app) {
@@ -58,9 +109,10 @@ export class Drawing {
         const parts = {
           dot: svg("circle.node-dot", { r: 3.5 }),
           stem: svg("line.stem"),
-          caption: svg("text.glyph-role", { "text-anchor": "middle", dy: "0.35em" }),
+          id: svg("text.glyph-role", { "text-anchor": "middle", dy: "-0.2em" }),
+          caption: svg("text.glyph-role", { "text-anchor": "middle", dy: "0.95em" }),
         };
-        return { node: svg("g", parts.stem, parts.dot, parts.caption), ...parts };
+        return { node: svg("g", parts.stem, parts.dot, parts.id, parts.caption), ...parts };
       },
       (entry, item) => this.drawLabel(entry, item),
     );
@@ -69,20 +121,26 @@ export class Drawing {
     this.keyedRows = new Keyed(this.rows, (key) => row(key, app), drawRow).inOrder();
     this.hops = element("ol.hops#chord-path");
     this.fingers = element("div#chord-fingers");
-    this.element = element(
-      "div.halves",
-      element("div.stack", this.frame, legend()),
-      element("div.stack", this.hops, this.fingers, this.nodes()),
+    this.heading = element("h3");
+    this.details = element(
+      "section.details",
+      { "aria-label": "Routing", tabindex: 0 },
+      this.fingers,
+      this.heading,
+      this.hops,
+      legend(),
     );
+    this.element = element("div.halves.chord", this.frame, this.details);
+    this.more = this.nodes();
   }
 
   nodes() {
-    const heads = ["Node", "Key range", "Keys", "Term", "Successors", "Predecessor"];
+    const heads = ["Node", "Id", "Serves the ids", "Keys", "Term", "Successors", "Predecessor"];
     const head = heads.map((name) => element("th", { scope: "col" }, name));
     return element(
       "section",
       { "aria-label": "Nodes of the ring" },
-      element("h3", "Nodes"),
+      element("h2", "The ring"),
       element(
         "div.scroll",
         element("table.small", element("thead", element("tr", head)), this.rows),
@@ -90,16 +148,16 @@ export class Drawing {
     );
   }
 
-  layOut(layout, width) {
+  layOut(layout, width, maxHeight) {
     const size = unit();
-    this.side = Math.min(width, size * 44);
-    this.middle = this.side / 2;
-    this.radius = size * (layout.members.length > 16 ? 1.1 : 1.35);
-    const crowded = layout.members.length > 16;
-    const narrow = this.side < size * 28;
-    const beside = narrow ? 0.9 : 1.5;
-    this.rim = Math.max(40, this.middle - size * (crowded ? 6 : narrow ? 7.1 : 7.8));
-    const out = this.rim + this.radius + size * (crowded ? 2.6 : 1.1);
+    const side = Math.min(width, maxHeight);
+    const crowded = layout.members.length > CROWD;
+    this.middle = side / 2;
+    this.radius = size * (crowded ? 1.1 : 1.7);
+    const out = Math.min(this.middle - size * 2.3, width / 2 - size * 3.3) - this.radius;
+    this.rim = Math.max(40, out - this.radius - size * 0.9);
+    const left = (side - width) / 2;
+    this.corner = { x: left + this.radius + size * 0.5, y: this.radius + size * 0.5 };
     const thetas = spread(
       layout.members.map((each) => each.angle),
       (this.radius * 2 + size * 0.5) / out,
@@ -108,13 +166,13 @@ export class Drawing {
       member.theta = thetas[at];
       member.position = point(this.middle, out, thetas[at]);
       member.dot = point(this.middle, this.rim, member.angle);
-      const away = this.radius + size * (1 + beside * Math.abs(Math.sin(thetas[at])));
+      const away = this.radius + size * (1.3 + 0.55 * Math.sqrt(Math.abs(Math.sin(thetas[at]))));
       member.label = point(this.middle, out + away, thetas[at]);
     });
     set(this.picture, {
-      viewBox: `0 0 ${this.side} ${this.side}`,
-      width: this.side,
-      height: this.side,
+      viewBox: `${left} 0 ${width} ${side}`,
+      width,
+      height: side,
     });
     const ticks = layout.bits <= 6 ? 2 ** layout.bits : 64;
     const marks = Array.from({ length: ticks }, (_, at) => {
@@ -126,7 +184,11 @@ export class Drawing {
       return svg("line.tick", { x1: a.x, y1: a.y, x2: b.x, y2: b.y });
     });
     const centred = { dy: "0.35em", "text-anchor": "middle" };
-    const quarters = this.rim > size * 7 ? ["0", "¼", "½", "¾"] : [];
+    const isSmall = 2 <= layout.bits && layout.bits <= 6;
+    const scale = isSmall
+      ? [0, 1, 2, 3].map((it) => String((it * ticks) / 4))
+      : ["0", "¼", "½", "¾"];
+    const quarters = this.rim > size * 6 ? scale : [];
     const named = quarters.map((name, quarter) => {
       const at = point(this.middle, this.rim - 17 - size * 0.8, (quarter / 2) * Math.PI);
       return svg("text.log-head", { ...at, ...centred }, name);
@@ -141,18 +203,25 @@ export class Drawing {
   }
 
   update(app, jumped) {
-    const nodes = nodesOf(app.state, "chord").filter((each) => !each.role.includes("registry"));
+    const nodes = nodesOf(app.state, "chord");
     if (nodes.length === 0) return;
     const width = widthOf(this.frame);
     if (width === 0) return;
-    if (app.state.nodes !== this.shown || width !== this.width || unit() !== this.size) {
-      const layout = ring(nodes);
+    const box = `${width} ${app.drawingHeight} ${unit()}`;
+    if (app.state.nodes !== this.shown || box !== this.box) {
+      const labelled = nodes.map((it) => ({
+        ...it,
+        label: isRegistry(it) ? "registry" : it.service,
+      }));
+      const layout = ring(labelled.filter((it) => !isRegistry(it)));
+      this.registry = labelled.find(isRegistry);
       const ids = layout.members.map((each) => `${each.node.key} ${each.at}`).join();
-      const key = `${width} ${unit()} ${layout.bits} ${ids}`;
+      const key = `${box} ${layout.bits} ${ids}`;
       if (key !== this.layoutKey) {
         this.layoutKey = key;
         const before = this.radius;
-        this.layOut(layout, width);
+        this.layOut(layout, width, app.drawingHeight);
+        this.details.style.setProperty("--height", `${app.drawingHeight}px`);
         // Glyphs keep the radius that they were created with, so recreate them.
         if (this.radius !== before) this.keyed.reset();
         this.isPathDrawn = false;
@@ -163,25 +232,27 @@ export class Drawing {
         }
       }
       this.positions = new Map(layout.members.map((each) => [each.node.key, each]));
-      Object.assign(this, { layout, shown: app.state.nodes, width, size: unit() });
+      this.layout = layout;
+      this.shown = app.state.nodes;
+      this.box = box;
       this.keyedRows.show(layout.members.map((each) => [each.node.key, { member: each, layout }]));
     }
-    if (!this.isPathDrawn) this.drawPath(false);
+    this.showLatestLookup(app.state, jumped);
     const { members } = this.layout;
     this.keyedArcs.show(
       members
-        .filter((each) => each.from !== null)
+        .filter((each) => each.view.ready && each.from !== null)
         .map((each, at) => [
           each.node.key,
           { member: each, at, chosen: app.chosen === each.node.key },
         ]),
     );
     this.keyedLabels.show(members.map((each) => [each.node.key, each]));
-    this.keyed.show(members.map((each) => [each.node.key, each]));
+    // The registry is not on the ring, so it stands in a corner.
+    const outside = this.registry ? [{ node: this.registry, position: this.corner }] : [];
+    this.keyed.show([...members, ...outside].map((each) => [each.node.key, each]));
     enter(this.keyed.elements.values());
     this.drawFingers(members.find((each) => each.node.key === app.chosen));
-    if (jumped) this.flights.clear();
-    this.showLatestLookup(app.state, jumped);
   }
 
   drawArc(entry, { member, at, chosen }) {
@@ -197,7 +268,7 @@ export class Drawing {
     set(entry, { class: kind, d: arc(this.middle, this.rim, member.from, member.angle) });
     setText(
       entry.firstChild,
-      `Node ${member.node.name} owns the ids after ${member.after} up to ${member.at}`,
+      `${member.node.service} serves the ids after ${member.after} up to ${member.at}`,
     );
   }
 
@@ -211,25 +282,24 @@ export class Drawing {
       x2: member.position.x,
       y2: member.position.y,
     });
-    set(entry.caption, { x: member.label.x, y: member.label.y });
-    const phase = text(member.view.phase);
-    setText(
-      entry.caption,
-      this.layout?.members.length > 16
-        ? ""
-        : member.node.view === null
-          ? ""
-          : phase !== "" && phase !== "member"
-            ? truncate(phase, 10)
-            : some(member.view.keys, "key"),
-    );
+    const hasRoom = this.layout.members.length <= CROWD;
+    setText(set(entry.id, member.label), hasRoom ? `id ${short(String(member.at), 5)}` : "");
+    setText(set(entry.caption, member.label), hasRoom ? captionOf(member) : "");
   }
 
-  drawFingers(member) {
-    if (member?.node === this.fingersOf && member?.position === this.fingersPosition) return;
-    Object.assign(this, { fingersOf: member?.node, fingersPosition: member?.position });
-    this.fingerLayer.replaceChildren(...(member ? drawFingers(member, this.circle()) : []));
-    this.fingers.replaceChildren(...(member ? [fingerTable(member, this.layout.bits)] : []));
+  /** Draws the fingers of the selected node. Without one, the table shows the lookup's first node. */
+  drawFingers(chosen) {
+    const { members, bits } = this.layout;
+    const path = pathOf(this.lookup);
+    const member = chosen ?? members.find((it) => it.at === place(path[0]?.id)) ?? members[0];
+    const inputs = [chosen, member, this.lookup];
+    if (this.fingerInputs?.every((it, at) => it === inputs[at])) return;
+    this.fingerInputs = inputs;
+    const nameOf = (id) => describe(this.layout, id);
+    const step = path.findIndex((hop) => place(hop.id) === member?.at);
+    const used = step < 0 ? null : fingerOf(path[step + 1]);
+    this.fingerLayer.replaceChildren(...(chosen ? drawFingers(chosen, this.circle(), nameOf) : []));
+    this.fingers.replaceChildren(...(member ? [fingerTable(member, bits, used, nameOf)] : []));
   }
 
   circle() {
@@ -238,30 +308,22 @@ export class Drawing {
 
   /** Draws the latest lookup of any user. */
   showLatestLookup(state, jumped) {
-    if (this.seenActions === state.actions) return;
-    const known = new Set(this.seenActions ?? state.actions);
-    this.seenActions = state.actions;
-    if (jumped) return;
-    const isLookup = (action) => action.system === "chord" && list(action.response.path).length > 0;
-    const latest = state.actions.findLast((action) => !known.has(action) && isLookup(action));
-    if (latest) this.showLookup(latest.response);
-  }
-
-  /** Draws the path of a lookup from the response of a command. */
-  showLookup(response) {
-    const path = list(response.path).map(record).slice(0, 64);
-    this.flights.clear();
-    this.hops.replaceChildren(...listHops(path));
-    Object.assign(this, { response, lookupPath: path });
-    this.drawPath(true);
+    const latest = state.actions.findLast(
+      (it) => it.system === "chord" && pathOf(it.response).length > 0,
+    );
+    if (latest?.response === this.lookup && this.isPathDrawn) return;
+    this.lookup = latest?.response;
+    this.drawPath(this.isPathDrawn && !jumped);
   }
 
   /** Draws the last lookup at the current positions; `moving` animates it. */
   drawPath(moving) {
-    if (!this.layout) return;
     this.isPathDrawn = true;
-    if (!this.response) return;
-    const { response, lookupPath: path } = this;
+    const [response, path] = [record(this.lookup), pathOf(this.lookup)];
+    const id = `id ${short(response.id, 12)}`;
+    const target = response.key ? `"${truncate(response.key, 24)}" (${id})` : id;
+    setText(this.heading, this.lookup ? `Lookup of ${target}` : "No lookup yet: put or get a key");
+    this.hops.replaceChildren(...listHops(path, (at) => describe(this.layout, at)));
     this.flights.clear();
     const hops = drawHops(path, this.circle());
     for (const { step, from, to, shape } of moving ? hops : []) {
@@ -289,9 +351,26 @@ export class Drawing {
   }
 }
 
+/** The hops in the response of a command. */
+const pathOf = (response) => list(response?.path).slice(0, 64).map(record);
+
+/** The name of the node with an id, if the console observes it. */
+const serviceAt = ({ members }, id) => members.find((it) => it.at === id)?.node.service;
+
+/** A node with its position, such as "chord-3 (id 2)". */
+const describe = (layout, id) =>
+  `${short(serviceAt(layout, id) ?? "unknown node", 22)} (id ${short(String(id), 9)})`;
+
+function captionOf({ node, view }) {
+  if (node.health === "unreachable") return "down";
+  if (view.phase !== "member") return truncate(view.phase, 10);
+  return view.ready ? some(view.keys, "key") : "waits";
+}
+
 function row(key, app) {
   const parts = {
     button: element("button.link", { "data-row": key, onclick: () => app.choose(key, true) }),
+    id: element("td.numbers"),
     range: element("td.numbers"),
     keys: element("td.numbers"),
     term: element("td.numbers"),
@@ -302,11 +381,12 @@ function row(key, app) {
   return { node: element("tr", element("td", button), Object.values(cells)), ...parts };
 }
 
-function drawRow(entry, { member }) {
-  if (entry.member === member.node) return;
-  entry.member = member.node;
+function drawRow(entry, { member, layout }) {
   const { view } = member;
-  setText(entry.button, short(member.node.name, 12));
+  const nameOf = ({ id }) => short(serviceAt(layout, place(id)) ?? `id ${text(id)}`, 22);
+  const names = (peers) => list(peers).slice(0, 4).map(record).map(nameOf).join(", ");
+  setText(entry.button, short(member.node.service, 22));
+  setText(entry.id, short(String(member.at), 9));
   set(entry.node, { "data-health": member.node.health });
   setText(
     entry.range,
@@ -315,17 +395,10 @@ function drawRow(entry, { member }) {
       : `(${short(String(member.after), 9)}, ${short(String(member.at), 9)}]`,
   );
   setText(entry.keys, count(clamp(number(view.keys), 0, Number.MAX_SAFE_INTEGER)));
-  const awaited = list(view.awaited).map((each) => short(record(each).id, 9));
-  const idle = awaited.length > 0 ? `waits for ${awaited.slice(0, 4).join(" ")}` : "–";
+  const idle = list(view.awaited).length > 0 ? `waits for ${names(view.awaited)}` : "–";
   setText(entry.term, number(view.term) > 0 ? String(number(view.term)) : idle);
-  setText(
-    entry.next,
-    list(view.successors)
-      .slice(0, 4)
-      .map((each) => short(record(each).id, 9))
-      .join(" ") || "–",
-  );
-  setText(entry.before, view.predecessor ? short(record(view.predecessor).id, 9) : "–");
+  setText(entry.next, names(view.successors) || "–");
+  setText(entry.before, view.predecessor ? names([view.predecessor]) : "–");
 }
 
 function legend() {
@@ -335,6 +408,7 @@ function legend() {
     element("li", element("i.swatch.line-finger"), "finger of the selected node"),
     element("li", element("i.swatch.line-successor"), "its successor"),
     element("li", element("i.swatch.line-predecessor"), "its predecessor"),
+    element("li", element("i.swatch.dashed"), "suspected or down"),
     element("li", element("i.swatch.line-hop"), "hop of a lookup"),
     element("li", element("i.swatch.diamond"), "id of a key"),
   );

@@ -68,6 +68,7 @@ export function spread(angles, minGap) {
 /** The nodes of the ring in order, with position, angle, key range and fingers. */
 export function ring(nodes) {
   const bits = nodes.reduce((max, node) => Math.max(max, number(record(node.view).bits)), 0);
+  /** @type {Record<string, any>[]} */
   const members = [];
   for (const node of nodes) {
     const view = record(node.view);

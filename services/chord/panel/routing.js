@@ -1,5 +1,6 @@
 // Draws how Chord routes: the finger table of a node, and each hop of a lookup with its finger.
 // Fingers count from 1, as in the paper. A hop is {id, reason, responded, latency_us}.
+// `nameOf(id)` returns the name of the node with an id.
 
 import { angle, bent, point } from "./geometry.js";
 import { element, svg, unit } from "/page/dom.js";
@@ -22,16 +23,16 @@ function runsOf(view) {
     .filter((run) => run.at !== null);
 }
 
-const nameOf = ({ first, last }) => (first === last ? `${first}` : `${first}–${last}`);
+const numbersOf = ({ first, last }) => (first === last ? `${first}` : `${first}–${last}`);
 
 /** The number of the finger that has led to a hop, or null. */
 export const fingerOf = (hop) => Number(/^finger (\d+)/.exec(text(hop?.reason))?.[1]) || null;
 
 /** The fingers and neighbours of a member, as chords of the circle {middle, rim, bits}. */
-export function drawFingers(member, { middle, rim, bits }) {
+export function drawFingers(member, { middle, rim, bits }, nameOf) {
   const line = (at, kind, name) => {
     const d = bent(middle, rim, member.angle, angle(at, bits));
-    return svg(kind, { d }, svg("title", `${name} node ${at}`));
+    return svg(kind, { d }, svg("title", `${name} ${nameOf(at)}`));
   };
   const lines = (peers, kind, name) =>
     peers
@@ -42,7 +43,7 @@ export function drawFingers(member, { middle, rim, bits }) {
   return [
     ...runsOf(member.view)
       .filter((run) => run.at !== member.at)
-      .map((run) => line(run.at, "path.finger", `finger ${nameOf(run)}:`)),
+      .map((run) => line(run.at, "path.finger", `finger ${numbersOf(run)}:`)),
     ...lines(list(successors).slice(0, 1), "path.finger.successor", "successor:"),
     ...lines([predecessor], "path.finger.predecessor", "predecessor:"),
     ...lines(list(suspected), "path.finger.lost", "suspects"),
@@ -94,20 +95,20 @@ export const drawKey = (at, { x, y }) =>
   );
 
 /** The hops of a lookup as the items of a list. */
-export const listHops = (path) =>
+export const listHops = (path, nameOf) =>
   path.map((hop, at) => {
     const latency = typeof hop.latency_us === "number" ? ` ${span(hop.latency_us)}` : "";
     return element(
       "li",
       { "data-hop": at, "data-responded": hop.responded === false ? "no" : "yes" },
-      element("b", short(text(hop.name ?? hop.id, "?"), 22)),
+      element("b", nameOf(place(hop.id))),
       ` ${truncate(text(hop.reason), 60)}`,
       element("span.soft.numbers", hop.responded === false ? " did not respond" : latency),
     );
   });
 
 /** The finger table of a member. The finger with the number `used` is marked. */
-export function fingerTable(member, bits, used = null, prefix = "") {
+export function fingerTable(member, bits, used, nameOf) {
   const runs = runsOf(member.view);
   const single = (_, index) => {
     const run = runs.find((it) => it.first <= index + 1 && index + 1 <= it.last);
@@ -120,15 +121,15 @@ export function fingerTable(member, bits, used = null, prefix = "") {
     return element(
       "tr",
       { "data-used": run.first === used },
-      element("td", nameOf(run)),
+      element("td", numbersOf(run)),
       element("td", element("span.soft", sum), short(String(start), 12)),
-      element("td", run.at === null ? "?" : prefix + short(String(run.at), 12)),
+      element("td", run.at === null ? "?" : nameOf(run.at)),
     );
   };
   const heads = ["Finger", "Start", "Node"].map((name) => element("th", { scope: "col" }, name));
   return element(
     "table.finger-table",
-    element("caption", `Fingers of ${short(member.node.name, 12)}`),
+    element("caption", `Fingers of ${nameOf(member.at)}`),
     element("thead", element("tr", heads)),
     element("tbody", (bits <= ROWS_LIMIT ? Array.from({ length: bits }, single) : runs).map(row)),
   );

@@ -9,6 +9,8 @@ import { some } from "/page/format.js";
 /** With more nodes, their names stand around the circle. */
 const FEW = 16;
 
+const nameOf = (id) => `n${id}`;
+
 export function describe({ state }) {
   const copies = state.replica_keys > 0 ? "copy" : "";
   const keys = state.keys > 0 ? some(state.keys, "key") : copies;
@@ -42,7 +44,7 @@ function lookupAt({ run, index }) {
     if (!id) continue;
     const path = hops.map(([, hop]) => {
       const [name, reason, silence] = hop.split(", ");
-      return { id: name.slice(1), name, reason, responded: !silence };
+      return { id: name.slice(1), reason, responded: !silence };
     });
     return { id: BigInt(id[1]), path };
   }
@@ -79,7 +81,8 @@ export class Backdrop {
   update(scene) {
     const [focus, { area, radius }] = [focusOf(scene), scene];
     if (focus === this.focus && area === this.area) return;
-    Object.assign(this, { focus, area });
+    this.focus = focus;
+    this.area = area;
     const { bits, members, member, lookup } = focus;
     const circle = { middle: 0, rim: area.ring, bits };
     const serving = members.filter((it) => it.view.ready && it.node.status !== "down");
@@ -94,7 +97,7 @@ export class Backdrop {
       svg("circle.rim", { r: area.ring }),
       serving.map(served),
       members.length > FEW && members.map((it) => drawName(it, area.ring + radius + 4)),
-      member?.node.status === "up" && drawFingers(member, circle),
+      member?.node.status === "up" && drawFingers(member, circle, nameOf),
       lookup && drawHops(lookup.path, circle).map((hop) => hop.shape),
       lookup && drawKey(lookup.id, point(0, inside, angle(lookup.id, bits))),
     );
@@ -124,19 +127,18 @@ export class Details {
     const { predecessor, successors = [], ready } = member.view;
     const path = lookup?.path ?? [];
     const step = path.findIndex((hop) => hop.id === String(member.at));
-    const named = { ...member, node: { name: `n${member.at}` } };
     const names = (peers) => peers.map((peer) => `n${peer.id}`).join(", ") || "none";
     const fact = (name, value) => element("p", element("span.soft", `${name} `), value);
     const isDown = member.node.status === "down";
     this.element.replaceChildren(
-      fingerTable(named, bits, step < 0 ? null : fingerOf(path[step + 1]), "n"),
+      fingerTable(member, bits, step < 0 ? null : fingerOf(path[step + 1]), nameOf),
       element(
         "div",
         fact("Predecessor", names(predecessor ? [predecessor] : [])),
         fact("Successors", names(successors)),
         fact("Serves", ready && !isDown ? `(${ready.after}, ${ready.to}]` : "nothing"),
         lookup && element("h3", `Lookup of ${lookup.id}`),
-        element("ol.hops", listHops(path)),
+        element("ol.hops", listHops(path, nameOf)),
       ),
     );
   }

@@ -57,12 +57,11 @@ pub static ROLES: &[&Role] = &[&REGISTRY, &NODE];
 async fn registry(chassis: Chassis) -> anyhow::Result<()> {
     let settings: RegistrySettings = chassis.environment.read()?;
     let (id_space, lease) = settings.check()?;
-    let meter = chassis.telemetry.meter();
     let storage =
         RegistryStorage::open(Path::new(&settings.directory), &settings.address, id_space);
     let storage = storage.context("CHORD_DIRECTORY")?;
     let table = storage.load(lease).await.context("CHORD_DIRECTORY")?;
-    let registry = Registry::new(table, storage, chassis.events.clone(), &meter);
+    let registry = Registry::new(table, storage, &chassis);
     let services = registry_services(&registry);
     tokio::spawn(registry.clone().remove_expired());
     chassis.serve_view("registry", services, move || registry.view()).await

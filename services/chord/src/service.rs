@@ -194,7 +194,6 @@ impl Service {
     }
 
     fn publish_event(&self, event: &Event) {
-        let describe = |peer: &Peer| format!("{} at {}", peer.id, peer.address);
         let text = match event {
             Event::RingCreated => "created a ring".to_owned(),
             Event::Predecessor(Some(peer)) => format!("has the predecessor {}", describe(peer)),
@@ -203,10 +202,10 @@ impl Service {
             Event::Suspected(peer) => format!("suspects {}", describe(peer)),
             Event::SuspicionCleared(peer) => format!("no longer suspects {}", describe(peer)),
             Event::Elected { interval: Interval { after, to }, term, group } => {
-                let ids: Vec<_> = group.iter().map(|peer| peer.id.to_string()).collect();
-                let group = ids.join(", ");
-                format!("serves the ids after {after} up to {to} in term {term}, with {group}")
+                let size = group.len();
+                format!("serves the ids ({after}, {to}] in term {term}, in a group of {size}")
             }
+            Event::Counted(1) => "counted only itself on the ring".to_owned(),
             Event::Counted(nodes) => format!("counted {nodes} nodes on the ring"),
             Event::OffRing => "is not on the ring that it counted".to_owned(),
         };
@@ -218,6 +217,11 @@ impl Service {
 pub(crate) fn registry_services(registry: &Registry) -> Services {
     let compat = compat::Process::Registry(registry.clone()).server();
     Services::default().with(registry.server()).with(compat)
+}
+
+/// A node in an event. The console shows the name of its service instead.
+fn describe(Peer { id, address }: &Peer) -> String {
+    format!("{address} (id {id})")
 }
 
 /// A node as the transport knows it.

@@ -95,8 +95,8 @@ export class Feed {
 /** The text of an item. A node that knows a peer only by its address writes "ADDRESS (id 2)". */
 function describe({ text, system }, nodes) {
   return text.replace(
-    /(?<!\S)\S+:\d+(?= \(id (\d+)\))/g,
-    (address, id) => nodes.get(`${system}/${id}`)?.service ?? address,
+    /(?<!\S)\S+:\d+ \(id (\d+)\)/g,
+    (peer, id) => nodes.get(`${system}/${id}`)?.service ?? peer,
   );
 }
 

@@ -177,7 +177,7 @@ export function applyFrame(state, raw) {
 export function nodesOf(state, system) {
   return [...state.nodes.values()]
     .filter((each) => each.system === system)
-    .sort((a, b) => byName(a.name, b.name));
+    .sort((a, b) => byName(a.service, b.service) || byName(a.name, b.name));
 }
 
 /** The systems that have nodes. */

@@ -23,8 +23,8 @@ pub(super) struct Info {}
 /// Show the fingers of a node
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  ensemble chord fingers 24
   ensemble chord fingers chord-1
+  ensemble chord fingers 24
   ensemble chord fingers 127.0.0.1:50081 --json")]
 pub(super) struct Fingers {
     /// The node: its id, its service or HOST:PORT
@@ -37,8 +37,8 @@ pub(super) struct Fingers {
 /// container. Kubernetes restarts it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  ensemble chord quit 24
-  ensemble chord quit chord-4")]
+  ensemble chord quit chord-4
+  ensemble chord quit 24")]
 pub(super) struct Quit {
     /// The node: its id, its service or HOST:PORT
     pub(super) node: String,
@@ -47,30 +47,40 @@ pub(super) struct Quit {
 /// Continue without nodes that have stopped for good, or have lost their keys
 ///
 /// A ring that has lost too many nodes waits for them, because they may only be cut off. It also
-/// waits after r nodes of a group have restarted together, because keys may be lost. Without ids,
+/// waits after r nodes of a group have restarted together, because keys may be lost. With no node,
 /// this command lists them. Name a node only if it has stopped or restarted: if it is cut off or
 /// paused, writes would be lost.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble chord forget
-  ensemble chord forget 24 26")]
+  ensemble chord forget chord-1 chord-2")]
 pub(super) struct Forget {
-    /// The ids of the stopped nodes
-    ids: Vec<u64>,
+    /// The stopped nodes: their services, their ids or HOST:PORT
+    nodes: Vec<String>,
 }
 
 impl Forget {
     pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
         let snapshot = RingSnapshot::take(context).await?;
         let awaited = snapshot.states().flat_map(|(_, state)| &state.awaited);
-        let awaited: BTreeSet<_> = awaited.map(|peer| peer.id).collect();
-        let ids: Vec<_> = self.ids.iter().copied().map(Id).collect();
+        let awaited: BTreeSet<_> = awaited.collect();
+        let id = |name: &String| {
+            let named =
+                awaited.iter().find(|it| *it.address == **name || context.name(it) == *name);
+            named.map(|peer| peer.id).or_else(|| name.parse().map(Id).ok()).ok_or_else(|| {
+                Failure::new(format!("the ring does not wait for {name}"))
+                    .remedy("`ensemble chord forget` lists the nodes that it waits for")
+            })
+        };
+        let ids = self.nodes.iter().map(id).collect::<Result<Vec<_>, _>>()?;
         let waiting = snapshot.states().filter(|(_, state)| !state.ready);
         let waiting: Vec<_> = waiting.map(|(address, _)| address).collect();
         if ids.is_empty() {
+            let names = join_or_dash(awaited.iter().map(|peer| context.describe(peer)));
+            let awaited: BTreeSet<_> = awaited.iter().map(|peer| peer.id).collect();
             let text = match awaited.is_empty() {
                 true => "the ring waits for no node".to_owned(),
-                false => format!("the ring waits for {}", join_or_dash(&awaited)),
+                false => format!("the ring waits for {names}"),
             };
             context.session.respond(text, json!({ "awaited": awaited })).await;
             return Ok(());
@@ -81,7 +91,7 @@ impl Forget {
         for address in waiting {
             context.node_at(address)?.forget(&ids).await.map_err(explain("forget"))?;
         }
-        let text = format!("the ring continues without {}", join_or_dash(&ids));
+        let text = format!("the ring continues without {}", join_or_dash(&self.nodes));
         context.session.respond(text, json!({ "forgotten": ids })).await;
         Ok(())
     }
@@ -126,7 +136,7 @@ impl Fingers {
             index if index < state.bits => id_space.finger_start(state.node.id, index),
             _ => state.node.id,
         };
-        let mut table = Table::new(["FINGER", "IDS", "NODE", "ADDRESS"]);
+        let mut table = Table::new(["FINGER", "IDS", "NODE"]);
         for run in &state.fingers {
             let end = run.index.saturating_add(run.count);
             let fingers = match run.count {
@@ -134,7 +144,7 @@ impl Fingers {
                 _ => format!("{}–{end}", run.index.saturating_add(1)),
             };
             let ids = format!("[{}, {})", begin(run.index), begin(end));
-            table.row([fingers.into(), ids.into(), run.peer.id.into(), (&run.peer.address).into()]);
+            table.row([fingers.into(), ids.into(), context.describe(&run.peer).into()]);
         }
         context.session.respond(table, &state.fingers).await;
         Ok(())
@@ -147,7 +157,7 @@ impl Quit {
         let successor = context.node(name).await?.quit().await;
         let successor = successor.map_err(explain(&format!("quit {name}")))?;
         let text = match &successor {
-            Some(peer) => format!("{name} has left; node {} has its keys", peer.id),
+            Some(peer) => format!("{name} has left; {} has its keys", context.describe(peer)),
             None => format!("{name} has left; it was the last node, so its keys are lost"),
         };
         context.session.respond(text, json!({ "left": name, "successor": successor })).await;

@@ -1,6 +1,6 @@
 //! `ensemble chord ring`: draws the ring and lists its nodes.
 
-use chord_protocol::Id;
+use chord_protocol::Peer;
 use command::{Cell, Colour, Failure, Table};
 use serde_json::json;
 
@@ -40,8 +40,9 @@ impl Arguments {
             }
         });
         let json: Vec<_> = json.collect();
-        let mut text = drawing(&snapshot, self.columns.map_or(80, usize::from)).unwrap_or_default();
-        text += &table(&snapshot).to_string();
+        let mut text =
+            drawing(context, &snapshot, self.columns.map_or(80, usize::from)).unwrap_or_default();
+        text += &table(context, &snapshot).to_string();
         match &snapshot.registry {
             Some((address, Ok(nodes))) => {
                 text += &format!("\nThe registry at {address} knows {} nodes.", nodes.len());
@@ -56,18 +57,14 @@ impl Arguments {
 
 /// The address by which the other nodes know a node.
 fn address(node: &NodeReport) -> &str {
-    match (&node.state, &node.peer) {
-        (Ok(state), _) => &state.node.address,
-        (Err(_), Some(peer)) => &peer.address,
-        (Err(_), None) => &node.address,
-    }
+    node.identity().map_or(node.address.as_str(), |peer| &peer.address)
 }
 
-fn table(snapshot: &RingSnapshot) -> Table {
+fn table(context: &Context<'_>, snapshot: &RingSnapshot) -> Table {
     let mut table = Table::new([
         "#",
         "ID",
-        "ADDRESS",
+        "NODE",
         "PHASE",
         "PREDECESSOR",
         "SUCCESSORS",
@@ -76,24 +73,25 @@ fn table(snapshot: &RingSnapshot) -> Table {
         "READY",
         "MEMBERS",
     ]);
+    let label = |peer| label(context, snapshot, peer);
     for (number, node) in (1..).zip(&snapshot.nodes) {
-        let (number, id, address) =
-            (number.into(), join_or_dash(node.id()).into(), address(node).into());
+        let name = node.identity().map_or_else(|| node.address.clone(), |peer| context.name(peer));
+        let (number, id, name) = (number.into(), join_or_dash(node.id()).into(), name.into());
         let state = match &node.state {
             Ok(state) => state,
             Err(error) => {
                 let reason = error.to_string().replace(&format!("{}: ", node.address), "");
-                table.row([number, id, address, Cell::painted(reason, Colour::Red)]);
+                table.row([number, id, name, Cell::painted(reason, Colour::Red)]);
                 continue;
             }
         };
         table.row([
             number,
             id,
-            address,
+            name,
             Cell::painted(&state.phase, colour(state)),
-            join_or_dash(state.predecessor.iter().map(|peer| name(snapshot, peer.id))).into(),
-            join_or_dash(state.successors.iter().map(|peer| name(snapshot, peer.id))).into(),
+            join_or_dash(state.predecessor.iter().map(label)).into(),
+            join_or_dash(state.successors.iter().map(label)).into(),
             state.keys.into(),
             state.replica_keys.into(),
             if state.ready { "yes".into() } else { Cell::painted("no", Colour::Yellow) },
@@ -103,12 +101,15 @@ fn table(snapshot: &RingSnapshot) -> Table {
     table
 }
 
-/// The label of a node: its id, or its number in the table if ids are long.
-fn name(snapshot: &RingSnapshot, id: Id) -> String {
+/// The label of a node: its service, or else its id, or its number in the table if ids are long.
+fn label(context: &Context<'_>, snapshot: &RingSnapshot, peer: &Peer) -> String {
+    if let Some(service) = context.service(peer) {
+        return service;
+    }
     let is_short = snapshot.states().next().is_some_and(|(_, state)| state.bits <= SHORT_BITS);
-    match snapshot.nodes.iter().position(|it| it.id() == Some(id)) {
+    match snapshot.nodes.iter().position(|it| it.id() == Some(peer.id)) {
         Some(index) if !is_short => format!("#{}", index + 1),
-        Some(_) | None => id.to_string(),
+        Some(_) | None => peer.id.to_string(),
     }
 }
 
@@ -117,15 +118,16 @@ fn colour(state: &NodeState) -> Colour {
 }
 
 /// The circle and an empty line, if it fits.
-fn drawing(snapshot: &RingSnapshot, columns: usize) -> Option<String> {
+fn drawing(context: &Context<'_>, snapshot: &RingSnapshot, columns: usize) -> Option<String> {
     let (_, first) = snapshot.states().next()?;
     let id_count = 2_f64.powi(i32::try_from(first.bits).ok()?);
     let mark = |node: &NodeReport| {
-        let id = node.id()?;
+        let peer = node.identity()?;
         let colour = node.state.as_ref().map_or(Colour::Red, colour);
         // An id near 2^64 rounds to position 1, which `fract` wraps to 0.
-        let position = (id.0 as f64 / id_count).fract();
-        Some(Mark { position, label: name(snapshot, id), colour, solid: node.state.is_ok() })
+        let position = (peer.id.0 as f64 / id_count).fract();
+        let label = label(context, snapshot, peer);
+        Some(Mark { position, label, colour, solid: node.state.is_ok() })
     };
     let marks: Vec<Mark> = snapshot.nodes.iter().filter_map(mark).collect();
     let nodes = format!("{} nodes", snapshot.states().count());

@@ -39,9 +39,13 @@ pub(super) struct NodeReport {
 }
 
 impl NodeReport {
+    /// The node as it knows itself, or else as others know it.
+    pub(super) fn identity(&self) -> Option<&Peer> {
+        self.state.as_ref().ok().map(|state| &state.node).or(self.peer.as_ref())
+    }
+
     pub(super) fn id(&self) -> Option<Id> {
-        let own = self.state.as_ref().ok().map(|state| state.node.id);
-        own.or_else(|| self.peer.as_ref().map(|peer| peer.id))
+        self.identity().map(|peer| peer.id)
     }
 }
 

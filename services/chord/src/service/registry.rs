@@ -3,9 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::Events;
-use chord_protocol::{Id, IdSpace};
-use opentelemetry::metrics::Meter;
+use chassis::{Chassis, Events, Flow, NetworkFaults};
+use chord_protocol::{Id, IdSpace, Peer};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::registry_service_server::{RegistryService, RegistryServiceServer};
 use serde_json::{Value, json};
@@ -14,7 +13,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::error::status_with_reason;
 use super::probe::{ProcessState, probe};
-use super::{RegistryStorage, locked};
+use super::{RegistryStorage, describe, locked};
 use crate::node_table::{NodeTable, RegistrationError};
 use crate::wire;
 
@@ -30,22 +29,21 @@ struct Shared {
     lease: Duration,
     started: Instant,
     events: Events,
+    network: NetworkFaults,
     table: Mutex<NodeTable>,
     storage: RegistryStorage,
 }
 
 impl Registry {
-    pub(crate) fn new(
-        table: NodeTable,
-        storage: RegistryStorage,
-        events: Events,
-        meter: &Meter,
-    ) -> Self {
+    pub(crate) fn new(table: NodeTable, storage: RegistryStorage, chassis: &Chassis) -> Self {
         let (id_space, lease, started) = (table.id_space, table.lease, Instant::now());
         let table = Mutex::new(table);
-        let shared = Arc::new(Shared { id_space, lease, started, events, table, storage });
+        let (events, network) = (chassis.events.clone(), chassis.faults.network());
+        let shared = Arc::new(Shared { id_space, lease, started, events, network, table, storage });
         let observed = shared.clone();
-        meter
+        chassis
+            .telemetry
+            .meter()
             .u64_observable_gauge("ensemble.chord.registry.nodes")
             .with_description("Registered nodes.")
             .with_callback(move |observer| {
@@ -87,6 +85,18 @@ impl Registry {
         stored.map_err(|error| Status::unavailable(format!("cannot store the ids: {error:#}")))
     }
 
+    /// Returns the message of a request once it has passed the injected faults.
+    async fn receive<T>(&self, request: Request<T>) -> T {
+        self.0.network.transmit(Flow::Incoming).await;
+        request.into_inner()
+    }
+
+    /// Returns a result once it has passed the injected faults.
+    async fn respond<T>(&self, result: Result<T, Status>) -> Result<Response<T>, Status> {
+        self.0.network.transmit(Flow::Outgoing).await;
+        result.map(Response::new)
+    }
+
     fn now(&self) -> Duration {
         self.0.started.elapsed()
     }
@@ -94,10 +104,51 @@ impl Registry {
     fn expire(&self) {
         let expired = locked(&self.0.table).expire(self.now());
         for peer in expired {
-            let text =
-                format!("the registration of node {} at {} has expired", peer.id, peer.address);
+            let text = format!("no longer lists {}, whose lease has expired", describe(&peer));
             self.0.events.publish(&text);
         }
+    }
+
+    async fn add(&self, request: pb::RegisterRequest) -> Result<pb::RegisterResponse, Status> {
+        let address = wire::address("address", &request.address)?;
+        let id = request.id.map(|id| wire::id("id", id, self.0.id_space)).transpose()?;
+        self.expire();
+        let incarnation = request.incarnation;
+        let (registered, is_new) = {
+            let mut table = locked(&self.0.table);
+            let before = table.len();
+            let registered = table.register(&address, id, incarnation, self.now());
+            (registered, table.len() > before)
+        };
+        let bits = self.0.id_space.bits();
+        let response = match registered {
+            Ok(id) => {
+                self.store().await?;
+                if is_new {
+                    let peer = Peer { id, address };
+                    self.0.events.publish(&format!("registered {}", describe(&peer)));
+                }
+                let lease_ms = if incarnation == 0 { 0 } else { self.0.lease.as_millis() as u64 };
+                pb::RegisterResponse { id: Some(id.0), bits, error: String::new(), lease_ms }
+            }
+            Err(error) => {
+                let rejection = self.rejection(&address, error);
+                let reason = rejection.as_ref().map_or_else(Status::message, String::as_str);
+                tracing::warn!(%address, reason, "registration rejected");
+                pb::RegisterResponse { id: None, bits, error: rejection?, lease_ms: 0 }
+            }
+        };
+        Ok(response)
+    }
+
+    async fn remove(&self, id: u64) -> Result<pb::DeregisterResponse, Status> {
+        self.expire();
+        if !locked(&self.0.table).deregister(Id(id)) {
+            return Err(no_node(id));
+        }
+        self.store().await?;
+        self.0.events.publish(&format!("released id {id}, because its node has left"));
+        Ok(pb::DeregisterResponse {})
     }
 
     /// Why a registration was rejected: a text for the response, or an error.
@@ -134,76 +185,47 @@ impl RegistryService for Registry {
         &self,
         request: Request<pb::RegisterRequest>,
     ) -> Result<Response<pb::RegisterResponse>, Status> {
-        let request = request.into_inner();
-        let address = wire::address("address", &request.address)?;
-        let id = request.id.map(|id| wire::id("id", id, self.0.id_space)).transpose()?;
-        self.expire();
-        let incarnation = request.incarnation;
-        let (registered, is_new) = {
-            let mut table = locked(&self.0.table);
-            let before = table.len();
-            let registered = table.register(&address, id, incarnation, self.now());
-            (registered, table.len() > before)
-        };
-        let bits = self.0.id_space.bits();
-        let response = match registered {
-            Ok(id) => {
-                self.store().await?;
-                if is_new {
-                    self.0.events.publish(&format!("node {id} registered at {address}"));
-                }
-                let lease_ms = if incarnation == 0 { 0 } else { self.0.lease.as_millis() as u64 };
-                pb::RegisterResponse { id: Some(id.0), bits, error: String::new(), lease_ms }
-            }
-            Err(error) => {
-                let rejection = self.rejection(&address, error);
-                let reason = rejection.as_ref().map_or_else(Status::message, String::as_str);
-                tracing::warn!(%address, reason, "registration rejected");
-                pb::RegisterResponse { id: None, bits, error: rejection?, lease_ms: 0 }
-            }
-        };
-        Ok(Response::new(response))
+        let request = self.receive(request).await;
+        self.respond(self.add(request).await).await
     }
 
     async fn deregister(
         &self,
         request: Request<pb::DeregisterRequest>,
     ) -> Result<Response<pb::DeregisterResponse>, Status> {
-        let id = request.into_inner().id;
-        self.expire();
-        if !locked(&self.0.table).deregister(Id(id)) {
-            return Err(no_node(id));
-        }
-        self.store().await?;
-        self.0.events.publish(&format!("node {id} has left"));
-        Ok(Response::new(pb::DeregisterResponse {}))
+        let id = self.receive(request).await.id;
+        self.respond(self.remove(id).await).await
     }
 
     async fn populate_finger_table(
         &self,
         request: Request<pb::PopulateFingerTableRequest>,
     ) -> Result<Response<pb::PopulateFingerTableResponse>, Status> {
-        let id = request.into_inner().id;
+        let id = self.receive(request).await.id;
         self.expire();
         let neighbours = locked(&self.0.table).neighbours(Id(id));
-        let (predecessor, fingers) = neighbours.ok_or_else(|| no_node(id))?;
-        Ok(Response::new(pb::PopulateFingerTableResponse {
+        let response = neighbours.map(|(predecessor, fingers)| pb::PopulateFingerTableResponse {
             predecessor: Some(wire::encode_peer(&predecessor)),
             fingers: wire::encode_peers(&fingers),
-        }))
+        });
+        self.respond(response.ok_or_else(|| no_node(id))).await
     }
 
     async fn get_chord_info(
         &self,
-        _: Request<pb::GetChordInfoRequest>,
+        request: Request<pb::GetChordInfoRequest>,
     ) -> Result<Response<pb::GetChordInfoResponse>, Status> {
+        self.receive(request).await;
         self.expire();
-        let table = locked(&self.0.table);
-        Ok(Response::new(pb::GetChordInfoResponse {
-            nodes: wire::encode_peers(&table.nodes()),
-            bits: self.0.id_space.bits(),
-            silent_nodes: wire::encode_peers(&table.silent_nodes()),
-        }))
+        let response = {
+            let table = locked(&self.0.table);
+            pb::GetChordInfoResponse {
+                nodes: wire::encode_peers(&table.nodes()),
+                bits: self.0.id_space.bits(),
+                silent_nodes: wire::encode_peers(&table.silent_nodes()),
+            }
+        };
+        self.respond(Ok(response)).await
     }
 }
 

@@ -29,12 +29,15 @@ async fn lookups_show_the_responsible_node_and_their_path() {
     let ring = TestRing::stable(5, 2).await;
     let shell = Shell::new(&chord::COMMANDS, &[ring.addresses[&1].clone()]);
     let other = &ring.addresses[&2];
-    let located = format!("Node 26 at {other} is responsible for 25");
+    let located = format!("{other} (id 26) is responsible for id 25");
     assert_eq!(shell.succeed("locate 25").await.text, format!("{located}\n"));
     let moscow = shell.succeed("locate --key Moscow --path").await;
     let rows = moscow.text.lines().collect::<Vec<_>>();
     assert_eq!(rows[..2], [&format!("{located}, key Moscow"), ""]);
-    assert!(rows[3].starts_with("1    24 ") && rows[3].contains("entry node"), "{rows:#?}");
+    assert!(
+        rows[3].starts_with("1    node-1 (id 24) ") && rows[3].contains("entry node"),
+        "{rows:#?}"
+    );
     assert!(rows[4].contains(" responsible ") && rows[4].ends_with(" ms"), "{rows:#?}");
     // The console draws these fields.
     let hop = &moscow.json[0]["path"][1];
@@ -43,6 +46,10 @@ async fn lookups_show_the_responsible_node_and_their_path() {
         [&json!(26), &json!(other), &json!(true)]
     );
     assert!(hop["latency_us"].is_u64() && hop["reason"] == "responsible", "{hop}");
+    for (node, id) in [("node-1", 24), ("26", 26)] {
+        let located = shell.succeed(&format!("locate 25 --node {node}")).await;
+        assert_eq!(located.json[0]["path"][0]["id"], id);
+    }
     let error = shell.fail("locate 32", 1).await;
     assert!(error.starts_with("locate 32: id: 32; ids have 5 bits"), "{error}");
 }
@@ -71,17 +78,21 @@ async fn nodes_are_shown_selected_and_stopped() {
     Shell::new(&chord::COMMANDS, &[]).succeed(&format!("locate 25 --registry {registry}")).await;
 
     let shown = shell.succeed("ring").await.text;
-    assert!(shown.starts_with("       31 ···●······● 2\n"), "{shown}");
+    assert!(shown.contains(" 31 ···●······● 2\n") && shown.contains("node-1 ●"), "{shown}");
     assert!(shown.ends_with(" knows 6 nodes.\n"), "{shown}");
     // A narrow window has room for the table only.
     assert!(shell.succeed("ring --columns 59").await.text.starts_with("#  ID "));
     let table = shell.succeed("fingers 26").await.text;
-    assert!(table.contains("\n1–3     [27, 2)   31    127.0.0.1:"), "{table}");
+    assert!(table.contains(&format!("\n1–3     [27, 2)   {} (id 31)", address(5))), "{table}");
     assert_eq!(shell.succeed(&format!("fingers {}", address(2))).await.text, table);
     let error = shell.fail("fingers 9", 1).await;
-    assert_eq!(error, "there is no node 9; use HOST:PORT or one of 2, 16, 24, 25, 26, 31");
+    assert!(
+        error.starts_with("there is no node 9; ") && error.contains("node-1 (id 24)"),
+        "{error}"
+    );
 
-    assert_eq!(shell.succeed("quit 25").await.text, "25 has left; node 26 has its keys\n");
+    let left = format!("25 has left; {} (id 26) has its keys\n", address(2));
+    assert_eq!(shell.succeed("quit 25").await.text, left);
     let others = listed(&[(2, 3), (24, 1), (26, 2), (31, 5)]);
     ring.kill(4);
     let shown = shell.succeed("ring").await.text;

@@ -1,6 +1,8 @@
 //! Each node has its own address and id. A process that uses those of another node is rejected,
 //! unless it is that node after a restart.
 
+use chassis::client::channel::Connector;
+use chassis::client::inject::{Direction, Injection};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::peers::v1::Handshake;
 use rustix::process::Signal;
@@ -9,6 +11,22 @@ use testing::process::{Process, free_address};
 use tonic::Code;
 
 use crate::ring::{LEASE_MS, NODE, TIMEOUT, TestRing, until};
+
+#[tokio::test]
+async fn partitioned_registry_assigns_an_id_only_after_it_has_healed() {
+    let mut ring = TestRing::with_registry(5, vec![("ENSEMBLE_FAULTS", "on".into())]).await;
+    let ((address, _), connector) = (ring.registry.clone().unwrap(), Connector::new(None));
+    let partition = Injection::Partition { peers: Vec::new(), direction: Direction::Both };
+    partition.inject(&connector, &address).await.unwrap();
+    ring.run(1);
+    until(async || {
+        let log = ring.nodes[&1].log();
+        if log.contains("cannot register yet") { Ok(()) } else { Err(log) }
+    })
+    .await;
+    Injection::Heal.inject(&connector, &address).await.unwrap();
+    ring.assigned(1).await;
+}
 
 #[tokio::test]
 async fn full_ring_rejects_another_node() {

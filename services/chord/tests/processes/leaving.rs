@@ -7,6 +7,7 @@ use chassis::client::health::{self, Status};
 use chord::client::{Client, Error};
 use proto::ensemble::chord::v1 as pb;
 use rustix::process::Signal;
+use testing::commands::Shell;
 use testing::process::{Process, free_address};
 
 use crate::ring::{NODE, TIMEOUT, TestRing, Variables, until};
@@ -87,12 +88,13 @@ async fn survivor_waits_until_the_other_node_is_forgotten() {
         other => Err(format!("{other:?}")),
     })
     .await;
+    let awaited = format!("the ring waits for {} (id 26)\n", ring.addresses[&2]);
     until(async || match ring.shell().succeed("forget").await.text {
-        text if text == "the ring waits for 26\n" => Ok(()),
+        text if text == awaited => Ok(()),
         text => Err(text),
     })
     .await;
-    ring.shell().succeed("forget 26").await;
+    ring.shell().succeed(&format!("forget {}", ring.addresses[&2])).await;
     ring.assert_all_found(&keys).await;
     assert!(ring.client(1).save(b"newer", b"value", false, None).await.unwrap().outcome);
 }
@@ -142,7 +144,7 @@ async fn joining_node_is_alive_but_not_ready() {
     start(&mut ring, 1);
     ring.wait_until_stable().await;
     assert_eq!(is_ready().await, Status::Serving);
-    // Long ids are shown as the numbers of the rows.
-    let shown = ring.shell().succeed("ring").await.text;
-    assert!(shown.contains("  member  #1           #1          0 "), "{shown}");
+    // A node with a long id and no known service is shown as the number of its row.
+    let shown = Shell::new(&chord::COMMANDS, &addresses).succeed("ring").await.text;
+    assert!(shown.contains("  member  #") && shown.contains("  member  node-1 "), "{shown}");
 }
