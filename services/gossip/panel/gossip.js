@@ -7,15 +7,43 @@ import { Flights, edge } from "/page/flights.js";
 import { truncate, some, span } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
-import { byName, list, number, record, text } from "/page/values.js";
+import { byName, clamp, list, number, record, text } from "/page/values.js";
 
 const ROUND_MS = 450;
+
+const running = (app) =>
+  nodesOf(app.state, "gossip")
+    .filter((node) => node.health !== "unreachable")
+    .map((node) => [node.name, node.label]);
+
+const KEY = { name: "key", label: "Key", value: "motd" };
+const NODE = { name: "node", label: "At node", options: running };
+
+export const actions = [
+  {
+    label: "Send",
+    fields: [{ name: "rumor", label: "Rumor", value: "tea is ready" }, NODE],
+    words: ({ rumor, node }) => ["send", "--node", node, "--", rumor],
+    isRepeatable: true,
+  },
+  {
+    label: "Put",
+    fields: [KEY, { name: "value", label: "Value", value: "welcome" }, NODE],
+    words: ({ key, value, node }) => ["put", "--node", node, "--", key, value],
+  },
+  {
+    label: "Get",
+    // The last node comes first, so that the default reads what another node has written.
+    fields: [KEY, { ...NODE, options: (app) => running(app).reverse() }],
+    words: ({ key, node }) => ["get", "--node", node, "--", key],
+  },
+];
 
 export class Drawing {
   constructor(app) {
     this.flights = new Flights();
     this.paths = new Paths();
-    this.curve = new Curve();
+    this.curve = new Curve("Node ");
     this.glyphs = svg("g");
     this.picture = svg(
       "svg.picture#gossip-circle",
@@ -45,18 +73,13 @@ export class Drawing {
     const head = headings.map((name) => element("th", { scope: "col" }, name));
     const table = element("table.small", element("thead", element("tr", head)), this.rows);
     this.latest = element("ul#gossip-latest");
+    this.reports = element("div", this.title, table);
     this.element = element(
-      "div.halves",
+      "div.halves.gossip",
       this.frame,
-      element(
-        "div.stack",
-        this.curve.element,
-        this.title,
-        element("div.scroll", table),
-        element("h3", "Latest rumors"),
-        this.latest,
-      ),
+      element("div.stack", this.curve.element, this.reports),
     );
+    this.more = element("section", element("h2", "Latest rumors"), this.latest);
     this.reached = new Map();
   }
 
@@ -64,10 +87,10 @@ export class Drawing {
     const nodes = nodesOf(app.state, "gossip");
     const width = widthOf(this.frame);
     if (nodes.length === 0 || width === 0) return;
-    const key = `${width} ${unit()} ${nodes.map((node) => node.name).join()}`;
+    const key = `${width} ${app.drawingHeight} ${unit()} ${nodes.map((node) => node.name).join()}`;
     if (key !== this.layoutKey) {
       this.layoutKey = key;
-      this.layOut(nodes, width);
+      this.layOut(nodes, Math.min(width, app.drawingHeight));
       this.version = null;
       this.drawnNodes = null;
     }
@@ -80,14 +103,17 @@ export class Drawing {
         jumped,
       );
     }
-    this.curve.update(this.summary);
+    // The chart gets the height that the text and the table leave.
+    this.curve.update(
+      this.summary,
+      clamp(app.drawingHeight / unit() - 10 - 1.6 * nodes.length, 6, 14),
+    );
     this.keyed.show(nodes.map((node) => [node.key, node]));
     enter(this.keyed.elements.values());
   }
 
-  layOut(nodes, width) {
-    const size = Math.min(width, unit() * 32);
-    const radius = size / 2 - unit() * 3.5;
+  layOut(nodes, size) {
+    const radius = size / 2 - unit() * 3.8;
     const position = (_node, at) => {
       const angle = (at / nodes.length) * 2 * Math.PI;
       return { x: size / 2 + Math.sin(angle) * radius, y: size / 2 - Math.cos(angle) * radius };
@@ -101,12 +127,14 @@ export class Drawing {
     const time = (view) => number(record(record(view.spread).version).time);
     const author = views.reduce((best, view) => (time(view) > time(best) ? view : best), {});
     const spread = record(author.spread);
+    /** @type {[string, any][]} */
     const entries = Object.entries(record(spread.reached)).map(([name, receipt]) => [
       name,
       record(receipt),
     ]);
     const version = `${text(record(spread.version).time)}.${text(record(spread.version).author)}`;
-    if (version !== this.version) {
+    this.reports.hidden = entries.length === 0;
+    if (version !== this.version || jumped) {
       this.flights.clear();
       this.reached = new Map();
     }
@@ -126,7 +154,7 @@ export class Drawing {
       ...texts.map((each) =>
         element(
           "li",
-          element("b", text(record(each.version).author)),
+          element("b", `Node ${text(record(each.version).author)}:`),
           ` ${truncate(text(each.text), 80)}`,
         ),
       ),

@@ -97,9 +97,12 @@ const ring = ({ x, y }, r) =>
 
 /** The number of informed nodes by round, beside a number that doubles in each round. */
 export class Curve {
-  constructor() {
+  /** `prefix` turns the id of a node into its name. */
+  constructor(prefix = "n") {
+    this.prefix = prefix;
     this.picture = svg("svg.picture", { role: "img", "aria-label": "Informed nodes by round" });
-    [this.status, this.doubts] = [element("p"), element("p.doubts")];
+    this.status = element("p");
+    this.doubts = element("p.doubts");
     const items = [
       ["first", "first copy"],
       ["redundant", "redundant"],
@@ -111,22 +114,23 @@ export class Curve {
     this.element = element("div.curve", this.status, this.picture, legend, this.doubts);
   }
 
-  update({ size, rumor, arrivals, doubts }) {
+  update({ size, rumor, arrivals, doubts }, heightRem = 7.1) {
     const rounds = [...arrivals.values()].map((it) => it.round).filter(Number.isInteger);
     setText(this.status, rumor ? describeSpread(size, rumor, arrivals, rounds) : "No rumor yet.");
-    setText(this.doubts, describeDoubts(doubts));
+    setText(this.doubts, describeDoubts(doubts, this.prefix));
     this.picture.style.display = rumor ? "" : "none";
     const width = widthOf(this.element);
-    const key = `${width} ${unit()} ${size} ${rounds.join()}`;
-    if (key !== this.key && width > 0) this.draw(rounds, Math.max(1, size), width);
+    const key = `${width} ${heightRem} ${unit()} ${size} ${rounds.join()}`;
+    if (key !== this.key && width > 0)
+      this.draw(rounds, Math.max(1, size), width, heightRem * unit());
     this.key = key;
   }
 
-  draw(rounds, size, width) {
+  draw(rounds, size, width, height) {
     const rem = unit();
     const reached = Math.min(Math.max(-1, ...rounds), ROUNDS_LIMIT);
     const last = clamp(Math.ceil(Math.log2(size) + Math.log(size)), reached, ROUNDS_LIMIT);
-    const [left, top, bottom, height] = [rem * 3, rem * 1.1, rem * 6, rem * 7.1];
+    const [left, top, bottom] = [rem * 3, rem * 1.1, height - rem * 1.1];
     const step = Math.min((width - left) / (last + 1), rem * 4);
     const x = (round) => left + (round + 0.5) * step;
     const y = (count) => bottom - (Math.min(count, size) / size) * (bottom - top);
@@ -170,13 +174,13 @@ function describeSpread(size, rumor, arrivals, rounds) {
   return `${name} is at ${share}${repaired}. Redundant copies: ${redundant}.`;
 }
 
-function describeDoubts(doubts) {
+function describeDoubts(doubts, prefix) {
   const sentences = [...doubts].slice(0, SUSPECTS_LIMIT).map(([id, { suspected, down }]) => {
     const opinions = [
       suspected.length > 0 && `suspected by ${some(suspected.length, "node")}`,
       down.length > 0 && `down for ${some(down.length, "node")}`,
     ];
-    return `n${truncate(id, 20)} is ${opinions.filter(Boolean).join(" and ")}.`;
+    return `${prefix}${truncate(id, 20)} is ${opinions.filter(Boolean).join(" and ")}.`;
   });
   const more = doubts.size - sentences.length;
   return [...sentences, ...(more > 0 ? [`And ${more} more.`] : [])].join(" ");

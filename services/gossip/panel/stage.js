@@ -56,7 +56,8 @@ export class Backdrop {
   update(scene) {
     const [summary, { places }] = [summaryOf(scene), scene];
     if (summary === this.summary && places === this.places) return;
-    Object.assign(this, { summary, places });
+    this.summary = summary;
+    this.places = places;
     this.paths.update(summary, (id) => places.get(`n${id}`), scene.radius * 1.35);
   }
 }

@@ -26,6 +26,7 @@ pub static PANEL: Panel = Panel {
     about: "A group without a leader: an update reaches all members in a few rounds.",
     scripts: &[
         ("gossip.js", include_str!("../panel/gossip.js")),
+        ("gossip.css", include_str!("../panel/gossip.css")),
         ("spread.js", include_str!("../panel/spread.js")),
         ("stage.js", include_str!("../panel/stage.js")),
     ],

@@ -172,8 +172,12 @@ impl EffectHandler<Gossip> for Service {
             Notification::Address(node, address) => {
                 self.0.peers.add(peer(node, &address));
             }
-            Notification::Up(node) => self.0.events.publish(&format!("node {} is up", node.0)),
-            Notification::Down(node) => self.0.events.publish(&format!("node {} is down", node.0)),
+            Notification::Up(node) => {
+                self.0.events.publish(&format!("learned that node {} is up", node.0))
+            }
+            Notification::Down(node) => {
+                self.0.events.publish(&format!("considers node {} down", node.0))
+            }
             // This fails if there are no watchers.
             Notification::Learned(rumor) => drop(self.0.learned.send(rumor)),
             Notification::Published(request_id, spread) => {

@@ -2,16 +2,54 @@
 // clock of its sender, and arrows to the clocks at which the others received it.
 
 import { Queues, colourOf, idOf } from "./queues.js";
-import { Keyed, element, field, setText, set, svg, unit, widthOf } from "/page/dom.js";
-import { truncate } from "/page/format.js";
+import { Keyed, element, set, svg, unit, widthOf } from "/page/dom.js";
+import { some, truncate } from "/page/format.js";
 import { run } from "/page/run.js";
 import { nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
-import { list, number, record, text } from "/page/values.js";
+import { clamp, list, number, record, text } from "/page/values.js";
 
 const MESSAGES_LIMIT = 200;
 /** The most messages that the diagram shows. It shows fewer if their clocks would overlap. */
 const DRAWN = 10;
+
+const running = (app) =>
+  nodesOf(app.state, "multicast")
+    .filter((node) => node.health !== "unreachable")
+    .map((node) => [node.name, node.label]);
+
+const send = ({ message, name, node }) => ["send", "--node", node, "--name", name, "--", message];
+
+export const actions = [
+  {
+    label: "Send",
+    fields: [
+      { name: "message", label: "Message", value: "hello" },
+      { name: "name", label: "Name", value: "ann" },
+      { name: "node", label: "Sender", options: running },
+    ],
+    words: send,
+    isRepeatable: true,
+  },
+  {
+    label: "Send from all",
+    fields: [{ name: "message", label: "Message", value: "me first" }],
+    run: sendFromAll,
+  },
+];
+
+/** Sends from all members at once. Every node must deliver the messages in the same order. */
+async function sendFromAll({ message }, app) {
+  const nodes = nodesOf(app.state, "multicast").filter(
+    (it) => it.health === "serving" && it.view?.phase === "member",
+  );
+  if (nodes.length === 0)
+    throw new Error("No node is a member. Start or heal a majority of the nodes.");
+  await Promise.all(
+    nodes.map(({ name }) => run("multicast", send({ message, name: "guest", node: name }))),
+  );
+  return `${some(nodes.length, "message")} delivered, in the order of their clocks and then of their senders.`;
+}
 
 export class Drawing {
   constructor(app) {
@@ -29,7 +67,7 @@ export class Drawing {
       this.glyphs,
       (_key, { node }) =>
         new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: unit() * 1.2,
+          radius: unit(),
           label: false,
         }),
       (glyph, { node, spot }) => {
@@ -40,60 +78,30 @@ export class Drawing {
     );
     walk(this.picture, () => [...this.keyed.elements.values()]);
     this.frame = element("div.frame", this.picture);
-    this.chat = element("ol", {
-      id: "multicast-chat",
-      class: "feed",
-      role: "log",
-      tabindex: "0",
-      style: { "max-height": "24rem", "overflow-y": "auto" },
-    });
+    this.chat = element("ol#multicast-chat", { "aria-label": "Delivered messages", tabindex: 0 });
     this.keyedLines = new Keyed(
       this.chat,
       () => element("li"),
       (row, message) => drawLine(row, message),
     ).inOrder();
-    this.name = element("input#multicast-name", { value: "guest", maxlength: 64 });
-    this.text = element("input#multicast-text", { required: true, autocomplete: "off" });
-    this.problem = element("p.soft", { role: "status" });
-    const form = element(
-      "form",
-      {
-        class: "row",
-        onsubmit: (event) => {
-          event.preventDefault();
-          this.send();
-        },
-      },
-      field("Name", this.name),
-      field("Message", this.text),
-      element("button.primary", { type: "submit" }, "Send"),
-    );
     this.queues = new Queues();
     this.element = element(
-      "div.halves",
+      "div.halves.multicast",
       element(
-        "div.stack",
+        "div",
         this.frame,
+        element("section.scroll", { "aria-label": "Queues", tabindex: 0 }, this.queues.element),
+      ),
+      element(
+        "div.chat",
+        element("h3", "Delivered, by (clock, sender)"),
+        this.chat,
         element(
           "p.soft",
-          "The numbers are Lamport clocks. A large dot is a send, and is full when the message is delivered. A small dot is a receipt, and is full when the sender has its acknowledgement.",
+          "The numbers in the diagram are Lamport clocks. A large dot is a send, and is full when the message is delivered. A small dot is a receipt, and is full when the sender has its acknowledgement.",
         ),
-        element("div.scroll", this.queues.element),
       ),
-      element("section.stack", { "aria-label": "Chat" }, this.chat, form, this.problem),
     );
-  }
-
-  async send() {
-    const message = this.text.value;
-    this.text.value = "";
-    setText(this.problem, "");
-    try {
-      await run("multicast", ["send", "--name", this.name.value || "guest", "--", message]);
-    } catch (error) {
-      setText(this.problem, error.message);
-      this.text.value ||= message;
-    }
   }
 
   update(app, jumped) {
@@ -105,11 +113,13 @@ export class Drawing {
       for (const node of nodes) this.collect(node);
       const all = [...this.messages].sort(([, a], [, b]) => compare(a, b)).slice(-MESSAGES_LIMIT);
       this.messages = new Map(all);
+      const last = this.chat.lastChild;
       this.keyedLines.show(all.filter(([, message]) => message.delivered));
-      this.chat.scrollTop = this.chat.scrollHeight;
+      if (this.chat.lastChild !== last) this.chat.scrollTop = this.chat.scrollHeight;
     }
-    Object.assign(this, { shown: app.state.nodes });
+    this.shown = app.state.nodes;
     this.queues.update(nodes);
+    this.element.style.setProperty("--height", `${app.drawingHeight}px`);
     this.draw(nodes, width);
   }
 
@@ -135,8 +145,9 @@ export class Drawing {
 
   draw(nodes, width) {
     const size = unit();
-    const [left, gap, top] = [size * 4, size * 4.5, size * 2];
-    const height = top + gap * (nodes.length - 1) + size * 2.5;
+    // Each node also has a row of 2.7 rem in the table of queues.
+    const gap = size * clamp((this.app.drawingHeight / size - 2.4) / nodes.length - 2.7, 2.1, 4.5);
+    const [left, top, height] = [size * 3.4, gap / 2 + size * 0.3, gap * nodes.length + size * 0.6];
     const rows = new Map(nodes.map((node, at) => [node.key, top + at * gap]));
     const { messages, clocks } = latestThatFit(
       [...this.messages.values()],
@@ -228,6 +239,13 @@ function drawLine(row, message) {
     message.members.length > 0
       ? `the members are ${message.members.join(", ")}`
       : [element("b", truncate(message.name, 20)), ` ${message.text}`];
-  const clock = element("span.soft.numbers", message.timestamp.clock);
-  row.replaceChildren(clock, element("span", content));
+  const { clock, sender } = message.timestamp;
+  row.style.setProperty(
+    "--colour",
+    message.members.length > 0 ? "var(--line-strong)" : colourOf(sender),
+  );
+  row.replaceChildren(
+    element("span.soft.numbers", `(${clock}, n${sender})`),
+    element("span", content),
+  );
 }

@@ -24,11 +24,15 @@ pub static COMMANDS: Commands = Commands::of::<Multicast>();
 #[command(
     name = "multicast",
     after_help = "Examples:
-  ensemble multicast chat ann
-  echo hello | ensemble multicast chat bob
   ensemble multicast send hello
+  ensemble multicast send --node multicast-3 --name ann 'good morning'
+  ensemble multicast watch --count 1
   ensemble multicast members
-  ensemble multicast check"
+  ensemble multicast check
+
+In a terminal:
+  ensemble multicast chat ann
+  echo hello | ensemble multicast chat bob"
 )]
 enum Multicast {
     /// Send the lines that you type, and print what everyone writes
@@ -49,6 +53,9 @@ enum Multicast {
         /// Your name
         #[arg(long, default_value = "guest")]
         name: String,
+        /// The node that sends it: its id, its service or HOST:PORT [default: any that responds]
+        #[arg(long)]
+        node: Option<String>,
     },
     /// Print what everyone writes, until Ctrl-C
     Watch {
@@ -73,16 +80,27 @@ struct Start {
 impl Run for Multicast {
     fn usage(&self) -> Usage {
         let until_ctrl_c = matches!(self, Self::Chat { .. } | Self::Watch { count: None, .. });
-        Usage { until_ctrl_c, ..Usage::REQUEST }
+        let endpoints = !matches!(self, Self::Send { node: Some(_), .. });
+        Usage { until_ctrl_c, endpoints, ..Usage::REQUEST }
     }
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
-        let client = session.client("multicast-node", |addresses| {
+        let connect = |addresses: &[String]| {
             AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)
-        })?;
+        };
+        let client = match &self {
+            Self::Send { node: Some(name), .. } => {
+                connect(&[session.node("multicast-node", name)?.address])?
+            }
+            Self::Send { .. }
+            | Self::Chat { .. }
+            | Self::Watch { .. }
+            | Self::Members
+            | Self::Check(_) => session.client("multicast-node", connect)?,
+        };
         match self {
             Self::Chat { name, start } => chat(session, &client, &name, start).await,
-            Self::Send { text, name } => {
+            Self::Send { text, name, .. } => {
                 client.author(&name).send(&[text.join(" ")]).await?;
                 session.respond("delivered", json!({ "delivered": true })).await;
                 Ok(())

@@ -248,16 +248,14 @@ impl EffectHandler<Multicast> for Service {
                 if !batch.members.is_empty() {
                     let members = batch.members.iter().map(ToString::to_string);
                     let members = members.collect::<Vec<_>>().join(", ");
-                    events.publish(&format!("the members are {members}"));
+                    events.publish(&format!("installed a view with the members {members}"));
                 }
                 let timestamp = batch.timestamp;
                 history.lock().expect("not poisoned").push(batch);
                 last.send_replace(timestamp);
             }
             Notification::Skipped(timestamp) => {
-                events.publish(
-                    "some messages are missing: this node was out of the view for too long",
-                );
+                events.publish("has missed messages, because it was out of the view for too long");
                 history.lock().expect("not poisoned").reset(timestamp);
             }
             Notification::Confirmed(post) => self.respond(post, true),

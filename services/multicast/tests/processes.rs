@@ -129,10 +129,11 @@ async fn commands_chat_and_check() {
     shell.set_input("one\n\ntwo");
     let chat = shell.succeed("chat ann").await;
     assert!(chat.text.ends_with("ann: one\nann: two\n"), "{chat:?}");
-    shell.succeed("send --name bob three words here").await;
+    shell.succeed("send --node 3 --name bob three words here").await;
     let watched = shell.succeed("watch --count 3").await;
     assert!(watched.text.ends_with("ann: two\nbob: three words here\n"), "{watched:?}");
     assert_eq!(watched.json.last().expect("a message")["name"], "bob");
+    assert_eq!(watched.json.last().expect("a message")["node"], 3);
     let members = shell.succeed("members").await;
     assert_eq!(members.json[0][2]["state"], "member", "{members:?}");
     let passed = async || shell.succeed("check --during 0.3").await.json[0][0]["passed"].as_bool();

@@ -5,16 +5,23 @@ import { byName, clamp, list, record, text } from "/page/values.js";
 
 /**
  * The graph of the overlay: the leader on top, then team leaders, then workers, with edges between
- * neighbours.
+ * neighbours. It fills `maxHeight`, and is higher only if the cards need it.
  */
-export function graph(nodes, width, unit) {
+export function graph(nodes, width, maxHeight, unit) {
   const layers = [0, 1, 2].map((each) => nodes.filter((node) => layerOf(node) === each));
   const maxPerRow = Math.max(1, Math.floor(width / (unit * 7.6)));
   const widest = Math.max(1, ...layers.map((layer) => Math.min(layer.length, maxPerRow)));
   const step = clamp(width / widest, unit * 7.2, unit * 15);
-  const card = { width: Math.min(unit * 11, step - unit * 0.8), height: unit * 7.2 };
+  // A narrow card has its role under its name.
+  const isNarrow = step < unit * 13;
+  const card = {
+    width: Math.min(unit * 13, step - unit * 0.8),
+    height: unit * (isNarrow ? 7.2 : 5.8),
+    isNarrow,
+  };
+  const gap = clamp((maxHeight - 3 * card.height - unit * 2.4) / 2, unit * 2, unit * 8);
   const positions = new Map();
-  let y = card.height / 2 + unit * 1.6;
+  let y = card.height / 2 + unit * 0.9;
   for (const layer of layers.filter((each) => each.length > 0)) {
     const spacing =
       layer.length <= maxPerRow ? clamp(width / layer.length, step, step * 1.6) : step;
@@ -27,9 +34,9 @@ export function graph(nodes, width, unit) {
       y,
     );
     byParent(layer, nodes).forEach((node, index) => positions.set(node.key, rowPositions[index]));
-    y = rowPositions.at(-1).y + card.height + unit * 4.2;
+    y = rowPositions.at(-1).y + card.height + gap;
   }
-  const height = y - unit * 4.2 + unit * 0.8 - card.height / 2;
+  const height = y - gap + unit * 1.5 - card.height / 2;
   return { width, height, card, positions, edges: edgesOf(nodes) };
 }
 

@@ -3,7 +3,7 @@
 
 import { fetchJson } from "/page/http.js";
 import { Keyed, badge, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
-import { count, truncate, words } from "/page/format.js";
+import { count, span, truncate, words } from "/page/format.js";
 import { Flights } from "/page/flights.js";
 import { graph, seesDown } from "./graph.js";
 import { extent, path, tree } from "/page/spans.js";
@@ -12,6 +12,39 @@ import { clamp, list, number, record, text } from "/page/values.js";
 import { enter, leave, walk } from "/page/glyph.js";
 
 const HOP_MS = 480;
+/** The room for the line about the last request and for the legend, in rem. */
+const TEXT_HEIGHT = 3;
+
+const choices =
+  (...values) =>
+  () =>
+    values.map((value) => [value, words(value)]);
+
+export const actions = [
+  {
+    label: "Forward",
+    fields: [
+      { name: "payload", label: "Payload", value: "hello" },
+      {
+        name: "operation",
+        label: "Operation",
+        options: choices("process", "word-count", "digest"),
+      },
+      { name: "team", label: "Team", options: choices("both", "green", "pink") },
+    ],
+    words: ({ payload, operation, team }) => [
+      "forward",
+      "--operation",
+      operation,
+      "--team",
+      team,
+      "--",
+      payload,
+    ],
+    isRepeatable: true,
+  },
+  { label: "Show the queues", fields: [], words: () => ["status"] },
+];
 
 export class Drawing {
   constructor(app) {
@@ -30,7 +63,13 @@ export class Drawing {
     this.keyedEdges = new Keyed(
       this.edges,
       (id) => createEdge(id),
-      (shapes, pair) => this.drawEdge(shapes, pair),
+      (shapes, pair) => {
+        this.drawEdge(shapes, pair);
+        const names = pair.map((node) => node.name);
+        set(shapes.node, {
+          "data-used": this.hops.some(([from, to]) => names.includes(from) && names.includes(to)),
+        });
+      },
     );
     this.keyed = new Keyed(
       this.cards,
@@ -39,7 +78,8 @@ export class Drawing {
       leave,
     );
     walk(this.picture, () => [...this.keyed.elements.values()]);
-    this.element = element("div.stack", this.frame, legend());
+    this.summary = element("p#overlay-last");
+    this.element = element("div.overlay", this.frame, this.summary, legend());
     this.knownActions = null;
     this.seen = new Set();
   }
@@ -85,30 +125,39 @@ export class Drawing {
 
   draw(shapes, node) {
     const position = this.layout.positions.get(node.key);
-    const { width, height } = this.layout.card;
+    const { width, height, isNarrow } = this.layout.card;
     const faults = activeFaults(node, this.app.now);
     const faultText = faults.map(([, description]) => description).join("; ");
     const chosen = this.app.chosen === node.key;
     if (
       shapes.shown === node &&
-      shapes.position === position &&
+      shapes.spot === position &&
       shapes.faultText === faultText &&
       shapes.chosen === chosen &&
       shapes.cardWidth === width
     )
       return;
-    Object.assign(shapes, { shown: node, position, faultText, chosen, cardWidth: width });
+    Object.assign(shapes, { shown: node, spot: position, faultText, chosen, cardWidth: width });
     if (!position) return;
     const view = record(node.view);
     const size = unit();
     const [left, top] = [-width / 2, -height / 2];
-    const isNarrow = width < size * 9;
+    const head = top + size * (isNarrow ? 2.85 : 1.65);
     shapes.node.style.setProperty("transform", `translate(${position.x}px, ${position.y}px)`);
     set(shapes.rect, { x: left, y: top, width, height });
-    set(shapes.team, { x: left + size * 0.7, y: top + size * 0.8, width: 4, height: size * 2 });
+    set(shapes.team, {
+      x: left + size * 0.7,
+      y: top + size * 0.7,
+      width: 4,
+      height: head - top - size * 0.5,
+    });
     set(shapes.name, { x: left + size * 1.4, y: top + size * 1.75 });
-    set(shapes.role, { x: left + size * 1.4, y: top + size * 2.85 });
-    setText(shapes.name, truncate(node.name, isNarrow ? 5 : 9));
+    set(shapes.role, {
+      x: isNarrow ? left + size * 1.4 : -left - size * 1.2,
+      y: head,
+      "text-anchor": isNarrow ? "start" : "end",
+    });
+    setText(shapes.name, truncate(node.name, 5));
     setText(
       shapes.role,
       truncate(
@@ -118,8 +167,8 @@ export class Drawing {
     );
     const [queued, limit] = [number(view.queued), number(view.queue_limit)];
     const place = { x: left + size * 0.7, width: width - size * 1.4, size };
-    fillBar(shapes.queue, queued, limit, { ...place, y: top + size * 4.3 });
-    const below = top + size * (limit > 0 || queued > 0 ? 6 : 4.9);
+    fillBar(shapes.queue, queued, limit, { ...place, y: head + size * 1.4 });
+    const below = head + size * (limit > 0 || queued > 0 ? 3 : 2);
     fillBar(shapes.active, number(view.active), number(view.active_limit), { ...place, y: below });
     set(shapes.fault, { x: 0, y: -top + size * 1.1, "text-anchor": "middle" });
     setText(
@@ -178,7 +227,7 @@ export class Drawing {
     if (nodes.length === 0) return;
     const width = widthOf(this.frame);
     const size = unit();
-    const key = `${width} ${size} ${nodes
+    const key = `${width} ${app.drawingHeight} ${size} ${nodes
       .map(
         (each) =>
           each.key +
@@ -188,13 +237,18 @@ export class Drawing {
       .join()}`;
     if (key !== this.layoutKey) {
       this.layoutKey = key;
-      this.layout = graph(nodes, width, size);
+      this.layout = graph(nodes, width, app.drawingHeight - size * TEXT_HEIGHT, size);
       set(this.picture, {
         viewBox: `0 0 ${width} ${this.layout.height}`,
         width,
         height: this.layout.height,
       });
     }
+    const last = app.state.actions.findLast(
+      (it) => it.system === "overlay" && it.response.visits,
+    )?.response;
+    this.hops = hops(last);
+    setText(this.summary, last ? describe(last) : "No request from this page yet.");
     const byKey = new Map(nodes.map((each) => [each.key, each]));
     this.keyedEdges.show(
       [...this.layout.edges].map(([id, [one, other]]) => [
@@ -306,6 +360,20 @@ function hops(response) {
   });
 }
 
+/** The processes that served a request, and those that are missing, in a sentence. */
+function describe({ visits, missing }) {
+  const names = (parts) =>
+    truncate(
+      list(parts)
+        .map((it) => text(record(it).process))
+        .join(", "),
+      60,
+    );
+  const time = span(record(list(visits)[0]).total_us);
+  const absent = list(missing).length > 0 ? ` Missing: ${names(missing)}.` : "";
+  return `The last request took ${time} through ${names(visits)}.${absent}`;
+}
+
 function bar(kind) {
   const parts = {
     label: svg("text.bar-label", kind),
@@ -357,6 +425,7 @@ function legend() {
     element("li", element("i.swatch", { "data-team": "pink" }), "team pink"),
     element("li", element("i.swatch", { "data-flight": "request" }), "request"),
     element("li", element("i.swatch", { "data-flight": "response" }), "response"),
+    element("li", element("i.swatch.line-used"), "path of the last request"),
     element("li", element("i.swatch.dashed"), "no heartbeats"),
   );
 }

@@ -23,6 +23,8 @@ pub static COMMANDS: Commands = Commands::of::<Overlay>();
   ensemble overlay status
   ensemble overlay forward --operation word-count 'to be or not to be'
   ensemble overlay forward --operation digest --team pink hello
+
+In a terminal:
   ensemble overlay test"
 )]
 enum Overlay {

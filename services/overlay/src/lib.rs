@@ -15,7 +15,7 @@ mod simulation;
 pub mod work;
 mod workload;
 
-use command::Panel;
+use command::{Leader, Panel};
 
 use self::checks::OverlayChecks;
 pub use self::commands::COMMANDS;
@@ -29,6 +29,9 @@ pub const PAYLOAD_LIMIT: usize = 8 << 20;
 /// The configuration of the course document (`docs/origin.md`).
 pub const TWO_HOSTS: &str = include_str!("../two_hosts_config.json");
 
+/// `overlay:leader` is the process that receives the requests.
+pub static LEADER_TARGET: Leader = Leader { role: "overlay-leader", term: None };
+
 /// The panel in the console.
 pub static PANEL: Panel = Panel {
     system: "overlay",
@@ -36,6 +39,7 @@ pub static PANEL: Panel = Panel {
     about: "A leader queues requests and fans them out to the workers of two teams.",
     scripts: &[
         ("overlay.js", include_str!("../panel/overlay.js")),
+        ("overlay.css", include_str!("../panel/overlay.css")),
         ("graph.js", include_str!("../panel/graph.js")),
         ("stage.js", include_str!("../panel/stage.js")),
     ],

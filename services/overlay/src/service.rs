@@ -259,9 +259,9 @@ impl EffectHandler<Overlay> for Service {
                 self.events.publish(&format!("connected to {}", self.name(id)));
             }
             Notification::Event(Event::Left(id)) => {
-                self.events.publish(&format!("{} is leaving", self.name(id)));
+                self.events.publish(&format!("learned that {} is leaving", self.name(id)));
             }
-            Notification::Event(Event::Full) => self.events.publish("the queue is full"),
+            Notification::Event(Event::Full) => self.events.publish("has a full queue"),
         }
     }
 

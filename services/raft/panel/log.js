@@ -22,9 +22,10 @@ export class Log {
     this.element = element("div.frame", this.picture);
   }
 
-  update(nodes, leader) {
+  /** Draws a row of `rowRem` rem for each node. */
+  update(nodes, leader, rowRem = nodes.length > 6 ? 1.75 : 2.3) {
     const [width, rem] = [widthOf(this.element), unit()];
-    const inputs = [width, rem, leader, ...nodes];
+    const inputs = [width, rem, rowRem, leader, ...nodes];
     const isSame =
       inputs.length === this.inputs?.length && inputs.every((it, at) => it === this.inputs[at]);
     if (width === 0 || isSame) return;
@@ -34,7 +35,7 @@ export class Log {
     const numbers = rem * (width < rem * 30 ? 0 : 9.6);
     const fit = clamp(Math.floor((width - left - numbers) / (rem * 3.1)), 3, COLUMNS_LIMIT);
     const step = (width - left - numbers) / fit;
-    const rowHeight = rem * (nodes.length > 6 ? 1.75 : 2.3);
+    const rowHeight = rem * rowRem;
     const { from } = columns(nodes.map(viewOf), fit);
     const indexes = Array.from({ length: fit }, (_, at) => from + at);
     const layout = { rem, left, step, rowHeight, indexes, numbers, width };

@@ -18,6 +18,31 @@ const SILENCE_MS = 1000;
 /** The start and duration of each kind of message when an election happened between two views. */
 const FLIGHTS = { "request-vote": [0, 420], vote: [340, 520], entry: [0, 480] };
 const ELECTION_MS = 760;
+/** The room for the legend of the ring, and for the text around the logs and the timeline, in rem. */
+const [LEGEND_HEIGHT, TEXT_HEIGHT] = [3, 12.5];
+
+const KEY = { name: "key", label: "Key", value: "greeting" };
+
+export const actions = [
+  {
+    label: "Put",
+    fields: [KEY, { name: "value", label: "Value", value: "hello" }],
+    words: ({ key, value }) => ["put", "--", key, value],
+  },
+  { label: "Get", fields: [KEY], words: ({ key }) => ["get", "--", key] },
+  {
+    label: "Transfer",
+    fields: [{ name: "to", label: "Leadership to", options: successors }],
+    words: ({ to }) => (to === "any" ? ["transfer"] : ["transfer", to]),
+  },
+];
+
+/** The nodes that can take over from the leader, as options. */
+function successors(app) {
+  const nodes = nodesOf(app.state, "raft");
+  const followers = nodes.filter((it) => it.health === "serving" && viewOf(it).role === "follower");
+  return [["any", "any follower"], ...followers.map((node) => [node.name, node.service])];
+}
 
 export class Drawing {
   constructor(app) {
@@ -69,29 +94,28 @@ export class Drawing {
     this.timeline = new Timeline(app);
     this.facts = element("p.soft.numbers#raft-facts");
     this.element = element(
-      "div.stack",
+      "div.halves.raft",
+      element("div", this.frame, ringLegend()),
       element(
-        "div.halves",
-        element("div.stack", this.frame, ringLegend()),
+        "div.stack",
         element(
-          "section.stack",
+          "section",
           { "aria-label": "Logs" },
-          element("h3", "Logs, aligned by index"),
+          element("div.row.between", element("h3", "Logs by index"), logLegend()),
           this.log.element,
-          logLegend(),
           this.facts,
         ),
+        this.timeline.element,
       ),
-      this.timeline.element,
     );
     this.before = new Map();
   }
 
   /** Places the nodes on a circle. Many nodes are smaller and have less text. */
-  layOut(nodes, width, size) {
+  layOut(nodes, width, height, size) {
     this.crowded = nodes.length > 12;
     this.radius = size * (this.crowded ? 1.2 : 1.8);
-    const side = Math.min(width + size * 2, size * (this.crowded ? 44 : 34));
+    const side = Math.min(width + size * 2, height - size * LEGEND_HEIGHT);
     const ringRadius = Math.min(
       side / 2 - size * (this.crowded ? 2.5 : 4.9),
       width / 2 - size * 3.6,
@@ -121,11 +145,11 @@ export class Drawing {
     const width = widthOf(this.frame);
     if (width === 0) return;
     const size = unit();
-    const key = `${width} ${size} ${nodes.map((each) => each.key).join()}`;
+    const key = `${width} ${app.drawingHeight} ${size} ${nodes.map((each) => each.key).join()}`;
     if (key !== this.layoutKey) {
       this.layoutKey = key;
       const before = this.radius;
-      this.layOut(nodes, width, size);
+      this.layOut(nodes, width, app.drawingHeight, size);
       if (before !== this.radius) this.keyed.reset();
       this.drawn = null;
     }
@@ -135,7 +159,8 @@ export class Drawing {
     setText(this.leaderLabel, leader ? `${truncate(leader.name, 12)} leads` : "no leader");
     set(this.leaderLabel, { "data-none": leader === null });
     if (this.drawn !== app.state.nodes || this.chosen !== app.chosen) {
-      Object.assign(this, { drawn: app.state.nodes, chosen: app.chosen });
+      this.drawn = app.state.nodes;
+      this.chosen = app.chosen;
       const raftLinks = [...links(app.state)].filter(([, [one]]) => one.system === "raft");
       this.links.show(new Map(raftLinks), this.places, app.chosen);
       this.keyedArcs.show(silences(nodes, leader, this.places, this.radius + size * 0.95));
@@ -148,9 +173,12 @@ export class Drawing {
     this.keyed.show(nodes.map((each) => [each.key, each]));
     enter(this.keyed.elements.values());
     this.animateMessages(nodes);
-    this.log.update(nodes, leader);
-    this.timeline.update(app);
+    // Each node has a row in the logs and a lane in the timeline.
+    const room = (app.drawingHeight / size - TEXT_HEIGHT) / nodes.length;
+    this.log.update(nodes, leader, clamp(room * 0.66, 1.75, 2.8));
+    this.timeline.update(app, clamp(room * 0.33, 0.85, 1.5));
     const view = leader ? viewOf(leader) : null;
+    set(this.facts, { "data-keys": view?.keys || null });
     setText(
       this.facts,
       view
@@ -200,9 +228,9 @@ function voteLabel(view) {
 
 const ringLegend = () =>
   legend("Legend of the ring", [
-    ["election timer, reset by heartbeats", { "data-timer": "reset" }],
-    ["election timer running out", { "data-timer": "runs" }],
-    ["the leader receives nothing from it", { "data-timer": "silent" }],
+    ["election timer", { "data-timer": "reset" }],
+    ["running out", { "data-timer": "runs" }],
+    ["not heard by the leader", { "data-timer": "silent" }],
     ["vote request", { "data-flight": "request-vote" }],
     ["vote", { "data-flight": "vote" }],
     ["entry", { "data-flight": "entry" }],

@@ -5,20 +5,18 @@ import { element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { clock, truncate } from "/page/format.js";
 import { clamp } from "/page/values.js";
 import { legend } from "./log.js";
-import { Terms } from "./terms.js";
+import { Terms, termColour } from "./terms.js";
 
 const DURATIONS = [
   ["30000", "30 s"],
   ["120000", "2 min"],
   ["600000", "10 min"],
 ];
-// No term has the colour of a candidate.
-const COLOURS = 5;
 
 export class Timeline {
   constructor(app) {
     this.app = app;
-    this.duration = 120_000;
+    this.duration = 30_000;
     this.end = null;
     this.picture = svg("svg.picture.strip#raft-strip", { role: "img" });
     this.frame = element("div.frame", { title: "Click to see that time" }, this.picture);
@@ -30,7 +28,7 @@ export class Timeline {
         onchange: () => this.show(this.end, Number(zoom.value)),
       },
       DURATIONS.map(([value, label]) =>
-        element("option", { value, selected: value === "120000" }, label),
+        element("option", { value, selected: value === "30000" }, label),
       ),
     );
     this.nowButton = element(
@@ -45,7 +43,7 @@ export class Timeline {
       { "aria-label": "Terms and leaders over time" },
       element(
         "div.row.between",
-        element("h3", "Terms and leaders over time"),
+        element("h3", "Leaders over time"),
         element(
           "div.row",
           pan("strip-earlier", "Earlier", "← Earlier", -0.5),
@@ -56,7 +54,7 @@ export class Timeline {
       ),
       this.frame,
       legend("Legend of the timeline", [
-        ["leader (coloured by term)", { class: "swatch block lead-0" }],
+        ["leader (coloured by term)", { class: "swatch block band-leader" }],
         ["follower", { class: "swatch block band-follower" }],
         ["candidate", { class: "swatch block band-candidate" }],
         ["unreachable", { class: "swatch block band-unreachable" }],
@@ -66,7 +64,9 @@ export class Timeline {
 
   /** Shows `duration` milliseconds up to `end`, or up to now if `end` is null. */
   show(end, duration = this.duration) {
-    Object.assign(this, { end, duration, drawn: 0 });
+    this.end = end;
+    this.duration = duration;
+    this.drawn = 0;
     this.app.draw(false);
   }
 
@@ -103,16 +103,18 @@ export class Timeline {
     this.app.history.pause();
   }
 
-  update(app) {
+  /** Draws a lane of `laneRem` rem for each node. */
+  update(app, laneRem) {
     const width = widthOf(this.frame);
     const time = performance.now();
     if (width === 0 || (time - this.drawn < 200 && this.width === width)) return;
-    Object.assign(this, { drawn: time, width });
+    this.drawn = time;
+    this.width = width;
     const size = unit();
     const to = this.to();
     const from = to - this.duration;
     const left = (this.left = size * 3);
-    const lane = size * (this.terms.lanes.size > 10 ? 0.9 : 1.35);
+    const lane = size * laneRem;
     const x = (at) => left + clamp((at - from) / this.duration, 0, 1) * (width - left);
     const bands = this.terms
       .between(from, to)
@@ -134,7 +136,10 @@ export class Timeline {
           terms.set(each.term, known ? [Math.min(known[0], x1), Math.max(known[1], x2)] : [x1, x2]);
         }
         const width = Math.max(1, x2 - x1);
-        shapes.push(svg("rect", { class: kindOf(each), x: x1, y, width, height: lane - 3, rx: 2 }));
+        const style = { "--colour": `var(--s${termColour(each.term)})` };
+        shapes.push(
+          svg("rect", { class: kindOf(each), style, x: x1, y, width, height: lane - 3, rx: 2 }),
+        );
       }
     });
     let nextLabelX = 0;
@@ -169,8 +174,8 @@ export class Timeline {
 }
 
 /** The colour of a part of a lane, as a class. */
-function kindOf({ role, term }) {
-  if (role === "leader") return `lead-${Math.abs(term) % COLOURS}`;
+function kindOf({ role }) {
+  if (role === "leader") return "band-leader";
   if (role.endsWith("candidate")) return "band-candidate";
   return role === "unreachable" ? "band-unreachable" : "band-follower";
 }

@@ -30,7 +30,7 @@ mod workload;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use command::Panel;
+use command::{Leader, Panel};
 use raft_protocol::store::Revision;
 
 use self::checks::RaftChecks;
@@ -39,6 +39,12 @@ pub use self::role::{NODE, ROLES};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
 
+/// `raft:leader` is the node that has won the latest election.
+pub static LEADER_TARGET: Leader = Leader {
+    role: "raft-node",
+    term: Some(|view| view["term"].as_u64().filter(|_| view["role"] == "leader")),
+};
+
 /// The page in the console.
 pub static PANEL: Panel = Panel {
     system: "raft",
@@ -46,6 +52,7 @@ pub static PANEL: Panel = Panel {
     about: "A key-value store that stays consistent while a majority of its nodes runs.",
     scripts: &[
         ("raft.js", include_str!("../panel/raft.js")),
+        ("raft.css", include_str!("../panel/raft.css")),
         ("log.js", include_str!("../panel/log.js")),
         ("stage.js", include_str!("../panel/stage.js")),
         ("timeline.js", include_str!("../panel/timeline.js")),

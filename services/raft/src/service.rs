@@ -327,19 +327,22 @@ impl Service {
             ServerEvent::SteppedDown(term) => {
                 (Some((term, None)), format!("stepped down in term {}", term.0))
             }
-            ServerEvent::BecameFollower(leader, term) => {
-                (Some((term, Some(leader))), format!("follows {} in term {}", leader.0, term.0))
-            }
+            ServerEvent::BecameFollower(leader, term) => (
+                Some((term, Some(leader))),
+                format!("follows node {} in term {}", leader.0, term.0),
+            ),
             ServerEvent::LostLeader(term) => {
                 (Some((term, None)), format!("has no leader in term {}", term.0))
             }
-            ServerEvent::SnapshotTaken(index) => (None, format!("snapshot up to {index}")),
+            ServerEvent::SnapshotTaken(index) => {
+                (None, format!("took a snapshot up to index {index}"))
+            }
             ServerEvent::SnapshotInstalled(index) => {
-                (None, format!("snapshot up to {index} received"))
+                (None, format!("received a snapshot up to index {index}"))
             }
             // This event may come from replaying old entries. A removed node soon reports
             // `LostLeader`.
-            ServerEvent::Removed => (None, "removed from the cluster".to_owned()),
+            ServerEvent::Removed => (None, "was removed from the cluster".to_owned()),
         };
         if let Some((term, leader)) = leadership {
             self.0.leadership.send_replace(Leadership { term, leader });
