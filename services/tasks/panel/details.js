@@ -173,7 +173,10 @@ class Output {
     this.close();
     this.running = new AbortController();
     const { signal } = this.running;
-    Object.assign(this, { chunks: [], size: 0, hasFailed: false, isTruncated: false });
+    this.chunks = [];
+    this.size = 0;
+    this.hasFailed = false;
+    this.isTruncated = false;
     this.status = "Following the output…";
     setText(this.note, this.status);
     const onOutput = (line) => signal.aborted || this.add(line);

@@ -10,7 +10,8 @@ const POLL_MS = 1000;
 const BACKOFF_FACTOR = 4;
 const MAX_BACKOFF_MS = 10_000;
 
-async function request(words, options) {
+/** Runs a command, and returns its JSON. */
+export async function request(words, options) {
   let response = null;
   const onOutput = (line) => (response = line.response ?? response);
   await run("tasks", words, { ...options, onOutput });
@@ -24,7 +25,9 @@ export const query = (words, signal) => request(words, { signal, isQuiet: true }
 export class Poller {
   /** `words` is a function that returns the next command. */
   constructor(words, onResponse) {
-    Object.assign(this, { words, onResponse, element: element("p.error", { role: "alert" }) });
+    this.words = words;
+    this.onResponse = onResponse;
+    this.element = element("p.error", { role: "alert" });
   }
 
   /** Queries now. The response to an earlier query is dropped. */

@@ -72,7 +72,9 @@ async function act({ actions, poller }, { action, name, isRepeated }) {
 
 export class ScheduleList {
   constructor(app) {
-    Object.assign(this, { actions: new Actions(app), schedules: [], page: 0 });
+    this.actions = new Actions(app);
+    this.schedules = [];
+    this.page = 0;
     this.poller = new Poller(
       () => ["schedule", "list"],
       (schedules) => this.draw(list(schedules).map(record), this.page),
@@ -297,7 +299,9 @@ async function fetchDefinition(name) {
 /** Edits the schedule `name`, or adds one if that is empty. It does not poll. */
 export class ScheduleEditor {
   constructor(app, name) {
-    Object.assign(this, { actions: new Actions(app), original: null, steps: [] });
+    this.actions = new Actions(app);
+    this.original = null;
+    this.steps = [];
     const heading = name ? `Edit the schedule ${name}` : "New schedule";
     this.title = element("h2", { tabindex: -1 }, heading);
     const onsubmit = (event) => {
@@ -316,6 +320,7 @@ export class ScheduleEditor {
     this.draw(this.original);
   }
 
+  /** @param {Record<string, any>} schedule */
   draw({ name, spec, steps, ...rest }) {
     const attributes = { name: "name", value: name, required: true, readonly: Boolean(name) };
     this.name = element("input", attributes);

@@ -99,6 +99,43 @@ export const taskTable = (name, tasks) =>
     ]),
   );
 
+/** The newest tasks, as many as fit under the timeline. */
+export class LatestTasks {
+  constructor() {
+    this.limit = 3;
+    this.rows = element("div#tasks-latest");
+    this.poller = new Poller(
+      () => ["list", `--limit=${this.limit}`],
+      (tasks) => this.draw(list(tasks).map(record)),
+    );
+    this.element = element("div", this.poller.element, this.rows);
+  }
+
+  setLimit(limit) {
+    if (limit === this.limit) return;
+    this.limit = limit;
+    this.poller.refresh();
+  }
+
+  draw(tasks) {
+    const rows = tasks.map((task) => [
+      task.id,
+      taskLink(task.id),
+      stateTag(task.state),
+      text(task.attempt || ""),
+      truncate(task.worker, 24),
+      duration(task),
+      element("code", truncate(shortCommand(task.spec), 45)),
+    ]);
+    const headings = ["Task", "State", "Attempt", "Worker", "Duration", "Command"];
+    const hint = "Submit tasks. Then kill a worker, and see its tasks run again when it restarts.";
+    patch(
+      this.rows,
+      rows.length > 0 ? table("Latest tasks", headings, rows) : element("p.soft", hint),
+    );
+  }
+}
+
 export class TaskList {
   constructor(parameters) {
     this.form = this.createForm();
@@ -161,7 +198,7 @@ export class TaskList {
 
   words() {
     const options = this.filter.flatMap(([name, value]) => {
-      const values = name === "label" ? value.split(",").map((it) => it.trim()) : [value];
+      const values = name === "label" ? `${value}`.split(",").map((it) => it.trim()) : [value];
       return values.filter(Boolean).map((it) => `--${name}=${it}`);
     });
     if (options.some((option) => /^--label=[^=]*$/.test(option)))

@@ -1,24 +1,45 @@
 // The panel of the job runner: the numbers of the queue, and one of these pages.
 //
-//   #/tasks/?state=failed     the timeline and the table of tasks, with filters
+//   #/tasks/?state=failed     the timeline and the latest tasks; below them all tasks, with filters
 //   #/tasks/task/7            a task
 //   #/tasks/schedules         the schedules
 //   #/tasks/schedules/NAME    a schedule and its runs
 //   #/tasks/edit/NAME         the form of a schedule; without a name, of a new one
 
-import { element, set, setText } from "/page/dom.js";
+import { element, set, setText, unit } from "/page/dom.js";
 import { count, some } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
-import { list, number, record, text } from "/page/values.js";
+import { clamp, list, number, record, text } from "/page/values.js";
 import { TaskPage } from "./details.js";
-import { Poller } from "./requests.js";
+import { Poller, request } from "./requests.js";
 import { ScheduleEditor, ScheduleList, SchedulePage } from "./schedules.js";
-import { TaskList } from "./table.js";
+import { LatestTasks, TaskList } from "./table.js";
 import { Timeline } from "./timeline.js";
 
-const isWorker = (node) => node.role === "task-worker" || record(node.view).slots !== undefined;
+export const actions = [
+  {
+    label: "Submit",
+    fields: [
+      { name: "tasks", label: "Tasks", type: "number", value: 6, min: 1, max: 50 },
+      { name: "seconds", label: "Each takes (s)", type: "number", value: 15, min: 0, max: 600 },
+    ],
+    async run({ tasks, seconds }) {
+      const [command, ids] = [`sleep ${seconds}`, []];
+      while (ids.length < tasks) ids.push(record(await request(["submit", "--", command])).id);
+      return `Queued ${some(ids.length, "task")} with the command "${command}": ${ids.join(", ")}.`;
+    },
+  },
+  {
+    label: "Run",
+    fields: [{ name: "command", label: "Command", value: "echo hello" }],
+    words: ({ command }) => ["run", "--", command],
+  },
+];
 
-/** Creates the page of an address, and returns it with the name of its tab. */
+/**
+ * Creates the page of an address, and returns it with the name of its tab.
+ * @returns {[TaskList | TaskPage | ScheduleList | SchedulePage | ScheduleEditor, string]}
+ */
 function openPage(app, hash) {
   const [path, search = ""] = hash.split("?");
   const [, , kind, encoded = ""] = path.split("/");
@@ -37,7 +58,13 @@ function openPage(app, hash) {
 
 export class Drawing {
   constructor(app) {
-    Object.assign(this, { app, rates: [], workers: [], timeline: new Timeline() });
+    this.app = app;
+    this.rates = [];
+    this.workers = [];
+    this.timeline = new Timeline(app);
+    this.latest = new LatestTasks();
+    this.overview = element("div.stack", this.timeline.element, this.latest.element);
+    this.more = element("div.tasks");
     this.numbers = element("p.numbers#tasks-numbers");
     this.note = element("p.soft");
     this.tabs = {
@@ -50,9 +77,9 @@ export class Drawing {
     };
     const tabs = element("nav.row", { "aria-label": "Pages" }, Object.values(this.tabs));
     this.content = element("div");
-    this.element = element("div.stack.tasks", [
+    this.element = element("div.stack.tasks#tasks-box", [
       element("div.row.between", tabs, this.numbers),
-      [this.note, this.timeline.element, this.content],
+      [this.overview, this.content, this.note],
     ]);
     // Each page shows its own errors, which have the same cause as those of this poller.
     this.poller = new Poller(
@@ -66,6 +93,7 @@ export class Drawing {
   start() {
     window.addEventListener("hashchange", this.onNavigation);
     this.poller.refresh();
+    this.latest.poller.refresh();
     this.route();
   }
 
@@ -76,25 +104,32 @@ export class Drawing {
     previous?.close();
     const [page, tab] = openPage(this.app, location.hash);
     this.page = page;
-    this.content.replaceChildren(page.element);
-    this.timeline.element.hidden = !(page instanceof TaskList);
+    const isList = page instanceof TaskList;
+    previous?.element.remove();
+    (isList ? this.more : this.content).append(page.element);
+    this.overview.hidden = !isList;
+    this.content.hidden = isList;
     for (const [name, link] of Object.entries(this.tabs))
       set(link, { "aria-current": name === tab && "true" });
     if (!previous) return;
     // The link that had the focus may be gone.
-    page.title.focus({ preventScroll: true });
-    window.scrollTo(0, 0);
+    const isFiltered = isList && page.filter.length > 0;
+    (isList && !isFiltered ? this.tabs.tasks : page.title).focus({ preventScroll: !isFiltered });
+    if (!isFiltered) window.scrollTo(0, 0);
   }
 
-  update(app) {
+  update(app, jumped) {
     const nodes = nodesOf(app.state, "tasks");
     if (!this.page && nodes.length > 0) this.start();
     const workers = app.live && !this.poller.hasFailed ? this.workers : [];
     this.count(nodes, workers, app.now);
     const note = "The timeline shows the past. Tasks and schedules are those of the present.";
     setText(this.note, app.live ? "" : note);
-    this.timeline.setWorkers(workers, app.now);
-    this.timeline.update(nodes.filter(isWorker), app.now);
+    this.element.style.setProperty("--height", `${app.drawingHeight}px`);
+    if (!this.page || this.overview.hidden) return;
+    this.timeline.update(app, jumped, workers);
+    const room = (app.drawingHeight - this.timeline.height) / unit() - (app.live ? 6 : 8);
+    this.latest.setLimit(clamp(Math.floor(room / 1.55), 1, 20));
   }
 
   /** The queue, and the tasks per second over the last five seconds. */
@@ -128,6 +163,7 @@ export class Drawing {
   close() {
     window.removeEventListener("hashchange", this.onNavigation);
     this.poller.close();
+    this.latest.poller.close();
     this.page?.close();
   }
 }

@@ -2,22 +2,22 @@
 // reported, so that a dead worker keeps its row and its attempts.
 
 import { element, patch, set, svg, unit, widthOf } from "/page/dom.js";
-import { clock, short } from "/page/format.js";
+import { age, clock, short } from "/page/format.js";
+import { activeFaults, nodesOf } from "/page/state.js";
 import { byName, clamp, list, number, record, text } from "/page/values.js";
+import { Cluster, isCut, isWorker } from "./cluster.js";
 
 const WINDOW_MS = 60_000;
 /** How often the bars move. */
 const STEP_MS = 500;
-/** How long a row stays when neither the console nor the master lists its worker. */
-const RETENTION_MS = 60 * 60_000;
-/** The maximum number of attempts that are kept for a worker. */
+/** The maximum number of attempts, and of outages, that are kept for a worker. */
 const ATTEMPTS_LIMIT = 200;
 const SLOTS_LIMIT = 16;
 const OUTCOMES = {
   running: "running",
   succeeded: "✓ succeeded",
   failed: "✕ failed or stopped",
-  unknown: "? outcome not reported",
+  unknown: "? not reported",
 };
 const SYMBOLS = { running: "", succeeded: "✓ ", failed: "✕ ", unknown: "? " };
 const ARROWS = { ArrowLeft: -1, ArrowUp: -1, ArrowRight: 1, ArrowDown: 1 };
@@ -25,162 +25,180 @@ const ARROWS = { ArrowLeft: -1, ArrowUp: -1, ArrowRight: 1, ArrowDown: 1 };
 /** What is known about one worker. */
 class Lane {
   attempts = new Map();
-  /** The periods in which the console could not reach it. */
+  /** The periods in which it was down or cut off. */
   outages = [];
-  slots = 1;
 
   /** Records the node of the worker in the console, which is undefined if it has disappeared. */
   observe(node, now) {
-    const isReachable = node !== undefined && node.health !== "unreachable";
+    const isOut = !node || isCut(node, now);
     const outage = this.outages.find((it) => it.to === Infinity);
-    if (isReachable && outage && now > outage.from) outage.to = now;
-    if (!isReachable && !outage) this.outages.push({ from: node?.since || now, to: Infinity });
-    this.outages = this.outages.filter((it) => it.to > now - WINDOW_MS);
-    Object.assign(this, { isObserved: true, isReachable, health: node?.health });
-    const view = record(node?.view);
-    this.slots = number(view.slots, this.slots);
-    for (const attempt of this.attempts.values()) attempt.isRunning = false;
-    const seen = isReachable ? now : this.outages.at(-1).from;
-    for (const it of [...list(view.history), ...list(view.running)].map(record)) {
-      const isRunning = isReachable && it.ended === null;
-      this.attempts.set(`${it.task}/${it.attempt}`, { ...it, seen, isRunning });
-    }
-    for (const [key, it] of this.attempts) {
-      const isExcess = this.attempts.size > ATTEMPTS_LIMIT && !it.isRunning;
-      if (isExcess || (it.ended ?? it.seen) < now - WINDOW_MS) this.attempts.delete(key);
-    }
+    if (!isOut && outage) outage.to = now;
+    if (isOut && !outage) this.outages.push({ from: now, to: Infinity });
+    this.outages = this.outages.slice(-ATTEMPTS_LIMIT);
+    // An attempt ends now, unless the worker still reports it.
+    for (const it of this.attempts.values()) it.end = Math.min(it.end, now);
+    // After a restart, the view is that of the old process for a moment.
+    const isCurrent = node && node.health !== "unreachable" && node.started <= node.viewed;
+    const view = isCurrent ? record(node.view) : {};
+    for (const it of [...list(view.history), ...list(view.running)].map(record))
+      this.attempts.set(`${it.task}/${it.attempt}`, {
+        ...it,
+        started: number(it.started),
+        end: number(it.ended, Infinity),
+      });
+    for (const [key, it] of this.attempts)
+      if (this.attempts.size > ATTEMPTS_LIMIT && it.end < Infinity) this.attempts.delete(key);
   }
 
   /** The attempts, each in the first row that is free at its start. */
   bars(now) {
-    const attempts = [...this.attempts].filter(([, it]) => it.started <= now + STEP_MS);
+    const attempts = [...this.attempts].filter(
+      ([, it]) => it.started <= now && now - WINDOW_MS < it.end,
+    );
     const free = [];
     return attempts
       .toSorted(([, a], [, b]) => a.started - b.started)
       .map(([key, it]) => {
-        const end = it.isRunning ? Infinity : (it.ended ?? it.seen);
         const index = free.findIndex((until) => until <= it.started);
         const row = index < 0 ? Math.min(free.length, SLOTS_LIMIT - 1) : index;
-        free[row] = end;
+        free[row] = it.end;
         const result = it.ended === null ? "unknown" : it.exit_code === 0 ? "succeeded" : "failed";
-        return { ...it, key, end, row, outcome: it.isRunning ? "running" : result };
+        return { ...it, key, row, outcome: now < it.end ? "running" : result };
       });
-  }
-
-  /** The state of the worker in words, and the name of its colour. */
-  status() {
-    const isUnreachable = this.isObserved && !this.isReachable;
-    if (this.worker?.silent) return [isUnreachable ? "silent, unreachable" : "silent", "silent"];
-    if (isUnreachable) return ["unreachable", "unreachable"];
-    if (this.worker?.draining) return ["draining", "paused"];
-    if (this.health === "not_serving") return ["not serving", "paused"];
-    if (!this.isObserved) return [this.worker ? "not observed" : "gone", null];
-    const running = [...this.attempts.values()].filter((it) => it.isRunning).length;
-    return [`${running} of ${this.slots} busy`, null];
   }
 }
 
+/** Follows the history of the console, so that a replay has the attempts too. */
+class Recorder {
+  lanes = new Map();
+
+  observe(state) {
+    const workers = nodesOf(state, "tasks").filter(isWorker);
+    for (const { name } of workers) if (!this.lanes.has(name)) this.lanes.set(name, new Lane());
+    for (const [name, lane] of this.lanes)
+      lane.observe(
+        workers.find((it) => it.name === name),
+        state.at,
+      );
+  }
+}
+
+/** The state of a worker in words, and the name of its colour. `listed` is the master's entry. */
+function statusOf({ node, listed }, now) {
+  if (node?.health === "unreachable") return ["down", "unreachable"];
+  if (node && isCut(node, now)) return [short(activeFaults(node, now)[0][1], 20), "lost"];
+  if (listed?.silent) return ["misses heartbeats", "silent"];
+  if (!node) return [listed ? "not observed" : "gone", null];
+  const view = record(node.view);
+  if (listed?.draining || view.is_draining) return ["draining", "paused"];
+  if (node.health === "not_serving") return ["has no master", "paused"];
+  return [`${list(view.running).length} of ${number(view.slots)} slots busy`, null];
+}
+
 export class Timeline {
-  constructor() {
-    this.lanes = new Map();
-    this.picture = svg("svg.picture.attempts#tasks-lanes", {
-      role: "group",
-      "aria-label": "Attempts of the last minute by worker. The arrow keys select one.",
-      onkeydown: (event) => this.moveFocus(event),
-    });
+  constructor(app) {
+    this.cluster = new Cluster(app);
+    this.lanes = svg("g.attempts", { onkeydown: (event) => this.moveFocus(event) });
+    const label =
+      "The master, and the attempts of the last minute by worker. Arrow keys select one.";
+    this.picture = svg(
+      "svg.picture#tasks-lanes",
+      { role: "group", "aria-label": label },
+      this.lanes,
+      this.cluster.element,
+    );
     const entry = (swatch, label) => element("li", swatch, label);
     const legend = element(
       "ul.legend#tasks-legend",
       Object.entries(OUTCOMES).map(([outcome, label]) =>
         entry(element("i.swatch.block", { "data-outcome": outcome }), label),
       ),
-      entry(element("i.swatch.block.outage"), "worker unreachable"),
-      element("li", "A bar shows the id of its task. A silent worker has missed heartbeats."),
+      entry(element("i.swatch.block.outage"), "down or cut off"),
+      entry(element("i.swatch.line-retry"), "next attempt"),
     );
-    this.frame = element("div.frame", this.picture);
-    this.element = element("section.stack", element("h2", "The last minute"), this.frame, legend);
+    this.element = element("div.frame", this.picture, legend);
   }
 
-  lane(name, now) {
-    if (!this.lanes.has(name)) this.lanes.set(name, new Lane());
-    return Object.assign(this.lanes.get(name), { listed: now });
+  /** `listed` are the workers that the master lists, which the console may not observe. */
+  update(app, jumped, listed) {
+    const [{ now }, width] = [app, Math.max(280, widthOf(this.element))];
+    const key = [Math.floor(now / STEP_MS), width, app.drawingHeight, app.chosen].join();
+    if (this.drawn === key && !jumped) return;
+    this.drawn = key;
+    const [{ lanes }, nodes] = [app.history.follow(Recorder), nodesOf(app.state, "tasks")];
+    const masters = nodes.filter((node) => !isWorker(node));
+    const expiring = record(masters.find((it) => it.health !== "unreachable")?.view?.expiring);
+    const names = new Set([...lanes.keys(), ...listed.map((it) => text(it.name))]);
+    const workers = [...names].toSorted(byName).map((name) => ({
+      name,
+      node: nodes.find((it) => it.name === name && isWorker(it)),
+      listed: listed.find((it) => it.name === name),
+      bars: lanes.get(name)?.bars(now) ?? [],
+      outages: lanes.get(name)?.outages ?? [],
+      expiresIn: number(expiring[name], null),
+    }));
+    this.draw(
+      app,
+      width,
+      masters,
+      workers.filter((it) => it.node || it.listed || it.bars.length > 0),
+    );
   }
 
-  /** Records the workers that the master lists. */
-  setWorkers(workers, now) {
-    for (const lane of this.lanes.values()) lane.worker = null;
-    for (const worker of workers) this.lane(text(worker.name), now).worker = worker;
-  }
-
-  /** Records the nodes that are workers, and draws them. */
-  update(nodes, now) {
-    // The viewer has moved to another time of the history.
-    if (now < this.now - 2 * STEP_MS) this.lanes.clear();
-    this.now = now;
-    for (const node of nodes) this.lane(node.name, now);
-    for (const [name, lane] of this.lanes) {
-      const node = nodes.find((it) => it.name === name);
-      if (node || lane.isObserved) lane.observe(node, now);
-      if (lane.listed < now - RETENTION_MS) this.lanes.delete(name);
-    }
-    if (this.element.hidden) return;
-    const [step, width] = [Math.floor(now / STEP_MS), Math.max(300, widthOf(this.frame))];
-    if (this.drawn === `${step} ${width}`) return;
-    this.drawn = `${step} ${width}`;
-    this.draw(now, width);
-  }
-
-  draw(now, width) {
+  draw({ now, drawingHeight }, width, masters, workers) {
     const size = unit();
-    const left = size * 8.5;
+    // A narrow picture has the masters above the workers, and a status above the attempts.
+    const isNarrow = width < size * 42;
+    const [nodeX, left, top] = (isNarrow ? [2.6, 5, 4.2] : [7.8, 19.5, 0.1]).map((it) => it * size);
+    const height = isNarrow
+      ? size * 6
+      : clamp((drawingHeight * 0.47) / workers.length, size * 4.1, size * 6);
     const x = (time) => left + clamp(1 + (time - now) / WINDOW_MS, 0, 1) * (width - left - 4);
-    const layout = { now, size, width, x, row: size * 1.25 };
-    let y = 1;
-    const names = [...this.lanes.keys()].toSorted(byName);
-    const lanes = names.map((name) => {
-      const { group, height } = this.drawLane(name, y, layout);
-      y += height;
-      return group;
-    });
-    if (lanes.length === 0) {
-      lanes.push(svg("text", { y: size * 1.5 }, "No worker is running."));
-      y += size * 2.5;
-    }
+    const layout = { now, size, width, height, x, nodeX, isNarrow };
+    const lanes = workers.map((worker, at) => drawLane(worker, top + at * height, layout));
+    const y = top + Math.max(workers.length, masters.length, 1) * height;
+    if (lanes.length === 0)
+      lanes.push(svg("text", { x: left, y: top + size * 1.5 }, "No worker is running."));
+    const hub = isNarrow ? { x: 1, y: top / 2 } : { x: size * 5, y: (top + y) / 2 };
+    const masterSpot = (at) =>
+      isNarrow
+        ? { x: nodeX + at * size * 4.5, y: hub.y }
+        : { x: size * 2.2, y: hub.y + (at - (masters.length - 1) / 2) * height };
+    const members = [
+      ...masters.map((node, at) => ({ node, spot: masterSpot(at) })),
+      ...workers.map(({ node }, at) => ({
+        node,
+        spot: { x: nodeX, y: top + (at + 0.5) * height },
+      })),
+    ];
+    this.cluster.update(
+      members.filter((it) => it.node),
+      hub,
+      now,
+    );
     const [axis, interval] = [svg("g", { "data-key": "axis" }), width < 700 ? 30_000 : 10_000];
     for (let at = now - (now % interval); at > now - WINDOW_MS; at -= interval) {
       const position = { x: Math.min(x(at), width - size * 2), y: y + size };
       axis.append(
-        svg("path", { d: `M${x(at)} 0V${y + 3}` }),
+        svg("path", { d: `M${x(at)} ${top}V${y + 3}` }),
         svg("text", { ...position, "text-anchor": "middle" }, clock(at)),
       );
     }
     // The picture is one stop of the Tab key.
     const bars = lanes.flatMap((lane) => [...lane.querySelectorAll("a")]);
-    const focused = document.activeElement?.dataset.key;
+    const focused = document.activeElement?.getAttribute("data-key");
     (bars.find((bar) => bar.dataset.key === focused) ?? bars[0])?.setAttribute("tabindex", 0);
     set(this.picture, { width, height: y + size * 1.5, viewBox: `0 0 ${width} ${y + size * 1.5}` });
-    patch(this.picture, axis, lanes);
-  }
-
-  drawLane(name, top, layout) {
-    const [{ now, size, width, x, row }, lane] = [layout, this.lanes.get(name)];
-    const bars = lane.bars(now);
-    // A lane never shrinks, so that the page below it stays in place.
-    lane.rows = Math.max(lane.rows ?? 2, ...bars.map((bar) => bar.row + 1));
-    const height = lane.rows * row + size * 0.6;
-    const [status, outcome] = lane.status();
-    const outage = ({ from, to }) =>
-      svg("rect.outage", { x: x(from), y: top, width: x(to) - x(from), height });
-    const group = svg(
-      "g",
-      { "data-key": `worker ${name}`, "data-worker": name, role: "group", "aria-label": name },
-      svg("text.worker-name", { y: top + size * 1.25 }, short(name, 14)),
-      svg("text", { y: top + size * 2.35, "data-outcome": outcome }, status),
-      svg("path", { d: `M0 ${top + height}H${width}` }),
-      svg("g", lane.outages.map(outage)),
-      bars.map((bar) => drawBar(bar, top + size * 0.4 + bar.row * row, layout)),
+    patch(
+      this.lanes,
+      axis,
+      drawRetries(
+        workers.flatMap((it) => it.bars),
+        x,
+      ),
+      lanes,
     );
-    return { group, height };
+    this.height = y + size * 1.5;
   }
 
   moveFocus(event) {
@@ -191,11 +209,48 @@ export class Timeline {
   }
 }
 
-function drawBar(bar, y, { size, x, row }) {
+/** Draws the row of a worker, and sets the `y` of the middle of each of its bars. */
+function drawLane(worker, top, layout) {
+  const [
+    { name, node, bars, outages, expiresIn },
+    { now, size, width, height, x, nodeX, isNarrow },
+  ] = [worker, layout];
+  const [status, outcome] = statusOf(worker, now);
+  const lease = expiresIn !== null && `expires in ${age(expiresIn * 1000)}`;
+  const lines = [!node && short(name, 18), status, lease].filter(Boolean);
+  const captions = (isNarrow ? [lines.join(" · ")] : lines).map((line, at) => {
+    const y = top + (isNarrow ? size : height / 2 + (at + 0.8 - lines.length / 2) * size);
+    return svg("text", { x: nodeX + size * 2.4, y, "data-outcome": outcome }, line);
+  });
+  const margin = size * (isNarrow ? 1.4 : 0.2);
+  const row = (height - margin - 2) / Math.max(3, ...bars.map((bar) => bar.row + 1));
+  for (const bar of bars) bar.y = top + margin + (bar.row + 0.5) * row;
+  const outage = ({ from, to }) =>
+    x(from) < x(to) && svg("rect.outage", { x: x(from), y: top, width: x(to) - x(from), height });
+  return svg(
+    "g",
+    { "data-key": `worker ${name}`, "data-worker": name, role: "group", "aria-label": name },
+    svg("g", outages.map(outage), captions),
+    svg("path", { d: `M${nodeX + size * 2.4} ${top + height}H${width}` }),
+    bars.map((bar) => drawBar(bar, row, layout)),
+  );
+}
+
+/** Joins the end of each attempt to the start of the next one of its task. */
+function drawRetries(bars, x) {
+  const byKey = new Map(bars.map((bar) => [bar.key, bar]));
+  const lines = bars.map((bar) => {
+    const last = byKey.get(`${bar.task}/${bar.attempt - 1}`);
+    return last ? `M${x(last.end)} ${last.y}L${x(bar.started)} ${bar.y}` : "";
+  });
+  return svg("path.retry", { d: lines.join("") });
+}
+
+function drawBar(bar, row, { size, x }) {
   const [task, from] = [number(bar.task), x(bar.started)];
   const width = Math.max(3, x(bar.end) - from);
   const name = `task ${task}, attempt ${number(bar.attempt)}`;
-  const fits = (label) => (label.length * 0.48 + 0.4) * size < width;
+  const fits = (label) => row > size * 0.85 && (label.length * 0.48 + 0.4) * size < width;
   const label = [name, `task ${task}`, `${task}`].map((it) => SYMBOLS[bar.outcome] + it);
   const content = [...label, `${task}`].find(fits);
   return svg(
@@ -205,8 +260,8 @@ function drawBar(bar, y, { size, x, row }) {
     svg(
       "g",
       { "data-outcome": bar.outcome },
-      svg("rect", { x: from, y, width, height: row - 3, rx: 3 }),
-      content && svg("text", { x: from + size * 0.25, y: y + size * 0.8 }, content),
+      svg("rect", { x: from, y: bar.y - (row - 3) / 2, width, height: row - 3, rx: 3 }),
+      content && svg("text", { x: from + size * 0.25, y: bar.y + size * 0.27 }, content),
     ),
   );
 }

@@ -25,11 +25,16 @@ pub static COMMANDS: Commands = Commands::of::<Tasks>();
 #[command(
     name = "tasks",
     after_help = "Examples:
+  ensemble tasks run -- 'echo hello'
+  ensemble tasks run --all -- date
+  ensemble tasks submit --attempts 3 --backoff 2s -- 'sleep 2; exit 1'
+  ensemble tasks list
+  ensemble tasks workers
+
+In a terminal:
   ensemble tasks run -- 'make -C /src test'
-  ensemble tasks submit --attempts 3 --backoff 10s -- curl --fail https://example.org
-  ensemble tasks list --state failed
   ensemble tasks retry --state failed --label team=web
-  ensemble tasks schedule add backup '0 3 * * *' -- 'tar -cf /backup/home.tar /home'"
+  ensemble tasks schedule add disk-report '0 3 * * *' -- df -h"
 )]
 enum Tasks {
     /// Run a command on a worker as if it ran here: with its output, its exit code, and Ctrl-C

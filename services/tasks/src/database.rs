@@ -181,6 +181,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const READERS: u32 = 4;
+/// SQLite would write large sorts and statement journals to /tmp, which a container may lack.
+const NO_TEMPORARY_FILES: &str = "PRAGMA temp_store = MEMORY";
 
 /// An open database.
 #[derive(Debug)]
@@ -218,6 +220,14 @@ impl Database {
         let options: AnyConnectOptions = url.parse().context("not a path or postgres://…")?;
         let options = options.disable_statement_logging();
         let reader = AnyPoolOptions::new().max_connections(READERS).test_before_acquire(false);
+        let reader = reader.after_connect(move |connection, _| {
+            Box::pin(async move {
+                if !is_shared {
+                    sqlx::query(NO_TEMPORARY_FILES).execute(connection).await?;
+                }
+                Ok(())
+            })
+        });
         let reader = reader.acquire_timeout(CONNECT_TIMEOUT).connect_lazy_with(options.clone());
         let database =
             Self { options, reader, is_shared, idle_timeout: Duration::ZERO, _lock: lock };
@@ -252,6 +262,7 @@ impl Database {
                 let durable =
                     "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON;";
                 sqlx::raw_sql(durable).execute(&mut connection).await?;
+                sqlx::query(NO_TEMPORARY_FILES).execute(&mut connection).await?;
             }
             Ok(connection)
         };

@@ -39,13 +39,16 @@ pub mod task;
 mod worker;
 mod workload;
 
-use command::Panel;
+use command::{Leader, Panel};
 
 pub use self::access::warnings;
 pub use self::commands::COMMANDS;
 pub use self::role::{MASTER, ROLES, WORKER};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;
+
+/// `tasks:leader` is the master, if there is only one.
+pub static LEADER_TARGET: Leader = Leader { role: "task-master", term: None };
 
 /// The page in the console.
 pub static PANEL: Panel = Panel {
@@ -54,6 +57,8 @@ pub static PANEL: Panel = Panel {
     about: "Runs commands on workers, and loses none. Click a task for its attempts and output.",
     scripts: &[
         ("tasks.js", include_str!("../panel/tasks.js")),
+        ("tasks.css", include_str!("../panel/tasks.css")),
+        ("cluster.js", include_str!("../panel/cluster.js")),
         ("requests.js", include_str!("../panel/requests.js")),
         ("timeline.js", include_str!("../panel/timeline.js")),
         ("table.js", include_str!("../panel/table.js")),

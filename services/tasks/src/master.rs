@@ -10,12 +10,13 @@ mod dispatch;
 mod metrics;
 mod output;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chassis::Events;
 use serde::Serialize;
 use sqlx::{AnyConnection, Connection as _};
 use tasks_protocol::FailureDetector;
@@ -129,6 +130,8 @@ pub(crate) struct View {
     queue: Counts,
     /// The workers that are connected to this master.
     workers: Vec<WorkerView>,
+    /// The seconds until the lease expires, for each worker that is disconnected or silent.
+    expiring: BTreeMap<String, u64>,
     /// The error of the last transaction, if it failed.
     database_error: Option<String>,
 }
@@ -178,6 +181,9 @@ pub(crate) struct Writer {
     jobs: mpsc::Receiver<Job>,
     sessions: Sessions,
     detector: FailureDetector<String>,
+    /// The worker of each session that has been connected to this master, while its lease lasts.
+    names: BTreeMap<String, String>,
+    events: Events,
     /// The start of the detector's clock.
     started: Instant,
     clock: Clock,
@@ -192,7 +198,7 @@ pub(crate) struct Writer {
 
 impl Master {
     /// Creates a master and its writer.
-    pub(crate) fn new(mut database: Database, config: Config) -> (Self, Writer) {
+    pub(crate) fn new(mut database: Database, config: Config, events: Events) -> (Self, Writer) {
         database.idle_timeout = (config.lease / 5).clamp(CHECK_INTERVAL, 3 * CHECK_INTERVAL);
         let (sender, jobs) = mpsc::channel(QUEUE_LIMIT);
         let shared = Arc::new(Shared {
@@ -212,6 +218,8 @@ impl Master {
             jobs,
             sessions: Sessions::default(),
             detector: FailureDetector::default(),
+            names: BTreeMap::new(),
+            events,
             started,
             clock: Clock::new(started, now_ms()),
             config,
@@ -444,6 +452,10 @@ impl Writer {
                 Effect::SlotFreed { .. } => ended += 1,
                 Effect::Stop(session, attempt_id) => self.sessions.stop(&session, attempt_id),
                 Effect::Finished(task) => log_end(&task),
+                Effect::Requeued { task, attempt, reason } => {
+                    let event = format!("requeued task {task} after attempt {attempt}: {reason}");
+                    self.events.publish(&event);
+                }
                 Effect::Backlog => self.has_backlog = true,
                 Effect::Drain(..) | Effect::SessionEnded(_) | Effect::Ready => (),
             }
@@ -498,15 +510,41 @@ impl Writer {
         self.detector.check(self.started.elapsed(), sessions);
         let silent: BTreeSet<_> = self.detector.silent().cloned().collect();
         self.sessions.mark_silent(&silent);
-        reader.set_silent(silent);
+        reader.set_silent(silent.clone());
+        self.report_expiring(&silent);
         self.shared.view.lock().expect("no holder panics").workers = self.sessions.list();
         let expire = self.detector.expired().map(|(session, stored)| {
-            info!(session, "the lease of a worker has expired");
+            let worker = self.names.get(session).map_or("a worker", String::as_str);
+            self.events.publish(&format!("gives up on {worker}: its lease has expired"));
             job((session.clone(), stored.heartbeats), |txn, (session, heartbeats)| {
                 Box::pin(txn.expire(session, *heartbeats))
             })
         });
         expire.collect()
+    }
+
+    /// Shows observers for how long the tasks of a missing worker still wait for it.
+    fn report_expiring(&mut self, silent: &BTreeSet<String>) {
+        let connected: BTreeMap<_, _> = self.sessions.names().collect();
+        self.names.retain(|session, _| self.detector.expires_at(session).is_some());
+        let mut view = self.shared.view.lock().expect("no holder panics");
+        let before = std::mem::take(&mut view.expiring);
+        for (session, worker) in &self.names {
+            // With a shared database, it may have connected to another master.
+            let has_left = !self.database.is_shared && !connected.contains_key(session);
+            if (has_left || silent.contains(session))
+                && let Some(end) = self.detector.expires_at(session)
+            {
+                let seconds = end.saturating_sub(self.started.elapsed()).as_secs();
+                view.expiring.insert(worker.clone(), seconds);
+                if !before.contains_key(worker) {
+                    self.events.publish(&format!(
+                        "lost contact with {worker}, and waits up to {seconds} s for it"
+                    ));
+                }
+            }
+        }
+        self.names.extend(connected);
     }
 
     fn set_database_error(&self, failure: Option<Error>) {

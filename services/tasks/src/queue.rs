@@ -120,6 +120,8 @@ pub(crate) enum Effect {
     Ready,
     /// A task has finished.
     Finished(Box<FinishedTask>),
+    /// An attempt has failed or was interrupted for this reason, and its task will run again.
+    Requeued { task: i64, attempt: u32, reason: String },
     /// Periodic work is left for the next transaction.
     Backlog,
 }

@@ -183,7 +183,7 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
         retention: Duration::from_secs(retention_hours * 3600),
         notifies: notifier.is_some(),
     };
-    let (master, writer) = Master::new(database, config);
+    let (master, writer) = Master::new(database, config, chassis.events.clone());
     let (mut background, metrics) = (JoinSet::new(), Metrics::default());
     chassis.telemetry.registry().register(Box::new(metrics.clone()))?;
     background.spawn(writer.run());

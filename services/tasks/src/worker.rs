@@ -207,6 +207,7 @@ impl Worker {
                         Ok(()) => break,
                         Err(error) => warn!(master, error = format!("{error:#}"), "disconnected"),
                     }
+                    self.events.publish("lost its master, and reconnects");
                     self.update_view(|view| view.master = None);
                     self.is_ready.send_replace(false);
                     if started.elapsed() > delay {
@@ -360,7 +361,7 @@ impl Worker {
             self.add_report(report);
         }
         self.events
-            .publish("the lease has expired: the tasks run elsewhere, and a new session starts");
+            .publish("starts a new session: the lease has expired, and its tasks run elsewhere");
         self.unacknowledged.retain(|(_, report)| self.attempts.contains_key(&report.attempt_id));
         self.ended_sessions.push(std::mem::replace(&mut self.session, chassis::secret()));
         self.write_session();
@@ -508,6 +509,9 @@ impl Worker {
             let stop_mode = state.stop_mode.subscribe();
             tokio::spawn(self.runner.clone().run(attempt_id, spec, stop_mode));
             let (AttemptId { task, attempt }, started) = (attempt_id, now_ms());
+            if attempt > 1 {
+                self.events.publish(&format!("runs attempt {attempt} of task {task}"));
+            }
             let attempt_view = AttemptView { task, attempt, started, ended: None, exit_code: None };
             self.view.lock().expect("no holder panics").running.push(attempt_view);
         }

@@ -12,8 +12,9 @@ export function tokenName(value) {
 
 export const clientName = (label) => truncate(text(label), 12) || "a client";
 
-/** The view of a node. One that is down has lost its token and its clients. */
-const viewOf = (node) => (node.health === "unreachable" ? {} : record(node.view));
+/** The view of a node. One that is down or has just restarted has lost its token and its clients. */
+export const viewOf = (node) =>
+  node.health === "unreachable" || node.viewed < node.started ? {} : record(node.view);
 
 /** The token and the clients of a node at `spot`, on the side that faces `towards`. */
 export function drawMarks(node, spot, towards, radius) {
@@ -83,7 +84,7 @@ function drawRow(row, { node, clock }) {
   };
   const [lock, waiters] = [record(view.lock), list(view.waiters).slice(0, 2).map(clientName)];
   const more = number(view.waiting) - waiters.length;
-  setText(row.name, truncate(node.name, 12));
+  setText(row.name, truncate(node.label ?? node.name, 12));
   setText(row.token, view.has_token === true ? tokenName(view.fencing_token) : "");
   setText(row.waiting, waiters.join(", ") + (more > 0 ? ` +${more}` : ""));
   drawBar(row.lock, lock.end_ms, `${clientName(lock.label)}: `);

@@ -1,23 +1,82 @@
 // Draws the ring, the token as it moves from node to node, the clients and the leases.
 
-import { Leases, drawMarks } from "./leases.js";
+import { Holders } from "./holders.js";
+import { Leases, clientName, drawMarks, tokenName, viewOf } from "./leases.js";
 import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
-import { truncate, some } from "/page/format.js";
+import { run } from "/page/run.js";
 import { nodesOf } from "/page/state.js";
 import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
-import { list, number, record, text } from "/page/values.js";
+import { clamp, list, number, record, text } from "/page/values.js";
+
+/** Each one takes a connection, and a browser opens only six to the console. */
+const CONTENDERS = ["Bob", "Carol", "Dave"];
+
+const runningNodes = (app) =>
+  nodesOf(app.state, "tokenring").filter((node) => node.health !== "unreachable");
+const lockWords = ({ node, client, seconds }) => [
+  "lock",
+  "--node",
+  node,
+  "--label",
+  client,
+  "--hold",
+  `${seconds}`,
+];
+const holdField = (value) => ({
+  name: "seconds",
+  label: "Hold (s)",
+  type: "number",
+  value,
+  min: 1,
+  max: 600,
+});
+
+export const actions = [
+  {
+    label: "Lock",
+    fields: [
+      { name: "client", label: "Client", value: "Alice" },
+      {
+        name: "node",
+        label: "At node",
+        options: (app) => runningNodes(app).map(({ name, label }) => [name, label]),
+      },
+      holdField(10),
+    ],
+    words: lockWords,
+  },
+  {
+    label: "Contend",
+    fields: [
+      { name: "clients", label: "More clients", type: "number", value: 3, min: 1, max: 3 },
+      holdField(3),
+    ],
+    async run({ clients, seconds }, app) {
+      const [nodes, lines] = [runningNodes(app), []];
+      if (nodes.length === 0) throw new Error("No node is running. Start a majority of them.");
+      const contend = async (client, at) => {
+        const node = nodes[(at + 2) % nodes.length].name;
+        const report = (line) => line && lines.push(`${client} at ${node}: ${line}`);
+        const onOutput = (output) => report(output.text);
+        await run("tokenring", lockWords({ node, client, seconds }), { onOutput });
+      };
+      await Promise.all(CONTENDERS.slice(0, Number(clients)).map(contend));
+      return lines.join("\n");
+    },
+  },
+];
 
 export class Drawing {
   constructor(app) {
-    this.app = app;
+    this.holders = new Holders();
     this.flights = new Flights();
     this.rim = svg("circle.rim");
     this.nodes = svg("g");
     this.marks = svg("g");
     this.leases = new Leases();
-    this.fencingToken = svg("text.big-under", { "text-anchor": "middle", dy: "0.35em" });
-    this.lock = svg("text.glyph-role", { "text-anchor": "middle" });
+    this.fencingToken = svg("text.glyph-role", { "text-anchor": "middle" });
+    this.lock = svg("text.big", { "text-anchor": "middle" });
     this.picture = svg(
       "svg.picture#token-ring",
       { role: "group", "aria-label": "The ring and its token: arrow keys walk among the nodes" },
@@ -28,7 +87,13 @@ export class Drawing {
       this.marks,
       this.flights.layer,
     );
-    this.element = element("div.frame", this.picture, this.leases.element);
+    this.frame = element("div.frame", this.picture);
+    const note = element(
+      "p.soft",
+      "A node may use the token until its lease ends. The others promise not to vote for a new token before that.",
+    );
+    const details = element("div.stack", this.holders.element, this.leases.element, note);
+    this.element = element("div.halves.tokenring", this.frame, details);
     this.keyed = new Keyed(
       this.nodes,
       (_key, { node }) =>
@@ -46,12 +111,12 @@ export class Drawing {
   }
 
   update(app, jumped) {
-    const width = widthOf(this.element);
+    const width = widthOf(this.frame);
     const members = ring(nodesOf(app.state, "tokenring"));
     if (members.length === 0 || width === 0) return;
     const size = unit();
-    const side = Math.min(width, size * 32);
-    const [middle, radius] = [side / 2, side / 2 - size * 4.5];
+    const side = Math.min(width, app.drawingHeight);
+    const [middle, radius] = [side / 2, side / 2 - size * 3.8];
     members.forEach((member, at) => {
       const turn = (at / members.length) * 2 * Math.PI;
       member.spot = {
@@ -63,8 +128,8 @@ export class Drawing {
       this.side = side;
       set(this.picture, { viewBox: `0 0 ${side} ${side}`, width: side, height: side });
       set(this.rim, { cx: middle, cy: middle, r: radius });
-      set(this.fencingToken, { x: middle, y: middle });
-      set(this.lock, { x: middle, y: middle + size * 2 });
+      set(this.fencingToken, { x: middle, y: middle + size * 1.5 });
+      set(this.lock, { x: middle, y: middle });
       this.keyed.reset();
     }
     this.keyed.show(members.map((member) => [member.node.key, member]));
@@ -73,11 +138,17 @@ export class Drawing {
     const marks = members.map(({ node, spot }) =>
       drawMarks(node, spot, { ...spot, y: 0 }, size * 1.6),
     );
-    this.marks.replaceChildren(svg("g", marks));
-    this.leases.update(
-      members.map(({ node }) => node),
-      (node) => number(record(node.view).clock_ms),
+    const arrows = members.map((_, at) =>
+      svg("path.rim", {
+        d: `M${middle - 4} ${middle - radius - 6}l8 6l-8 6`,
+        transform: `rotate(${((at + 0.5) * 360) / members.length} ${middle} ${middle})`,
+      }),
     );
+    this.marks.replaceChildren(svg("g", arrows, marks));
+    const nodes = members.map(({ node }) => node);
+    const room = app.drawingHeight - size * (8.6 + 1.55 * nodes.length);
+    this.holders.update(app, nodes, clamp(room, size * 8, size * 19));
+    this.leases.update(nodes, (node) => number(record(node.view).clock_ms));
     this.drawToken(members, jumped);
   }
 
@@ -88,19 +159,15 @@ export class Drawing {
       .toSorted((a, b) => number(a.view.fencing_token) - number(b.view.fencing_token))
       .at(-1);
     const newest = Math.max(...members.map(({ view }) => number(view.fencing_token)));
-    setText(this.fencingToken, newest);
-    const lock = record(holder?.view.lock);
-    const label = text(lock.label);
-    setText(
-      this.lock,
-      lock.fencing_token ? truncate(`locked${label ? `: ${label}` : ""}`, 40) : "free",
-    );
+    setText(this.fencingToken, `fencing token ${tokenName(newest)}`);
+    setText(this.lock, describeLock(members, holder));
     if (!holder) return;
     const { spot } = holder;
     if (this.spot && !jumped && this.holder !== holder.node.key) {
-      this.flights.launch({ from: this.spot, to: spot, kind: "response", lasts: 250 });
+      this.flights.launch({ from: this.spot, to: spot, kind: "token", radius: 9, lasts: 250 });
     }
-    Object.assign(this, { spot, holder: holder.node.key });
+    this.spot = spot;
+    this.holder = holder.node.key;
   }
 
   close() {
@@ -108,17 +175,29 @@ export class Drawing {
   }
 }
 
+function describeLock(members, holder) {
+  if (holder?.view.lock) return `${clientName(holder.view.lock.label)} has the lock`;
+  if (members.filter(({ view }) => view.is_ready).length * 2 <= members.length)
+    return "No majority";
+  // Between two nodes that work, the token is only on its way.
+  const hasFailed = (name) =>
+    members.some(({ node, view }) => node.name === name && !view.is_ready);
+  const isLost = !holder && members.some(({ view }) => view.is_ready && hasFailed(view.holder));
+  return isLost ? "The token is lost" : "The lock is free";
+}
+
 /** The nodes in the order of the ring, each with its caption. */
 function ring(nodes) {
-  const members = nodes.map((node) => ({ node, view: record(node.view) }));
+  const members = nodes.map((node) => ({ node, view: viewOf(node) }));
   const longest = members.map(({ view }) => list(view.ring)).sort((a, b) => b.length - a.length)[0];
   const order = (longest ?? []).map((member) => text(record(member).name));
   members.sort((a, b) => order.indexOf(a.node.name) - order.indexOf(b.node.name));
   return members.map((member) => {
     const waiting = number(member.view.waiting);
-    let role = waiting > 0 ? some(waiting, "client") : "";
+    let role = waiting > 0 ? `${waiting} waiting` : "";
     if (member.view.lock) role = "holds the lock";
     if (member.view.is_ready === false) role = "no majority";
+    if (member.node.health === "unreachable") role = "down";
     return { ...member, role };
   });
 }

@@ -34,12 +34,15 @@ impl Default for LockChecks {
 
 impl Checks for LockChecks {
     fn observe(&mut self, time: Time, node: &Observation, changes: Changes, _: &Processes) {
+        // A restarted node does not know the fencing token until the next announcement. Its restart
+        // may be observed before its first view.
+        if changes.process {
+            self.highest.remove(node.key);
+        }
         let Some(view) = node.view.filter(|_| changes.view) else { return };
         let (at, key) = (time.at, node.key);
         if let Some(fencing_token) = field(view, "fencing_token") {
-            // A restarted node does not know the fencing token until the next announcement.
-            let before =
-                self.highest.insert(key.to_owned(), fencing_token).filter(|_| !changes.process);
+            let before = self.highest.insert(key.to_owned(), fencing_token);
             let before = before.filter(|before| fencing_token < *before);
             let violation = before
                 .map(|before| format!("{key}: {before}, then {fencing_token} at {}", clock(at)));
@@ -101,6 +104,10 @@ mod tests {
         let mut harness = CheckHarness::new(LockChecks::default());
         harness.observe(&ObservedNode::new("tokenring/l1", view(7, None)));
         let restarted = ObservedNode::new("tokenring/l1", view(6, None));
+        harness.observe(&ObservedNode {
+            started: restarted.started.map(|at| at + 1),
+            ..ObservedNode::new("tokenring/l1", view(7, None))
+        });
         harness.observe(&ObservedNode {
             started: restarted.started.map(|at| at + 1),
             ..restarted.clone()

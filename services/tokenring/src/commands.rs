@@ -25,7 +25,11 @@ const TRY_WAIT: Duration = Duration::from_secs(30);
 #[command(
     name = "tokenring",
     after_help = "Examples:
+  ensemble tokenring lock --hold 1
+  ensemble tokenring lock --node l3 --label backup --hold 2
   ensemble tokenring status
+
+In a terminal:
   ensemble tokenring lock -- ./deploy.sh
   ensemble tokenring lock --try -- rsync --archive data backup:
   ensemble tokenring --timeout 60 lock -- sh -c 'echo fencing token $ENSEMBLE_FENCE'
@@ -47,7 +51,7 @@ enum TokenRing {
 ///
 /// The command gets the fencing token in ENSEMBLE_FENCE. If the lock is lost, its process group
 /// gets SIGTERM, and SIGKILL before another client gets the lock. Without a command, the lock is
-/// held until Ctrl-C, or until `unlock` in a shell.
+/// held for the time of --hold, until Ctrl-C, or until `unlock` in a shell.
 #[derive(Debug, clap::Args)]
 struct Lock {
     /// Fail at once if another client holds the lock
@@ -56,6 +60,12 @@ struct Lock {
     /// The purpose of the lock, shown to observers [default: the command]
     #[arg(long)]
     label: Option<String>,
+    /// Wait at this node only, such as l3 [default: any node that responds]
+    #[arg(long)]
+    node: Option<String>,
+    /// Release the lock after this time, instead of running a command
+    #[arg(long, value_name = "SECONDS", conflicts_with = "command")]
+    hold: Option<u32>,
     /// The command and its arguments, run without a shell
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -108,7 +118,14 @@ impl Lock {
         label.truncate(label.floor_char_boundary(200));
         let options = LockOptions { label, is_try: self.r#try, ..LockOptions::default() };
         let wait = session.timeout().unwrap_or(if self.r#try { TRY_WAIT } else { options.wait });
-        let locked = client.lock(&LockOptions { wait, ..options }).await;
+        let chosen = match &self.node {
+            Some(name) => {
+                let address = session.node("tokenring", name)?.address;
+                Client::new(session.connector().clone(), &[address], session.deadline())?
+            }
+            None => client.clone(),
+        };
+        let locked = chosen.lock(&LockOptions { wait, ..options }).await;
         let guard = locked.map_err(|error| match error {
             LockError::Failed(error) => error.into(),
             LockError::Taken | LockError::TimedOut => Failure::from(error).code(NOT_LOCKED),
@@ -124,11 +141,13 @@ impl Lock {
         session
             .value(format!("{fencing_token}\n"), text, json!({ "fencing_token": fencing_token }))
             .await;
-        if session.is_shell() {
+        if session.is_shell() && self.hold.is_none() {
             client.shell_lock.lock().expect("not poisoned").replace(guard);
             return Ok(());
         }
+        let hold = Duration::from_secs(self.hold.unwrap_or_default().into());
         tokio::select! {
+            () = tokio::time::sleep(hold), if self.hold.is_some() => Ok(guard.unlock().await?),
             () = session.interrupted() => Ok(guard.unlock().await?),
             reason = guard.lost() => {
                 // A stopping node waits for this.

@@ -1,6 +1,7 @@
 //! The gRPC service of a node, and the effects of the protocol.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -41,6 +42,9 @@ struct Shared {
     prints_token: bool,
     /// The highest fencing token of a lock that was released or revoked here.
     ended: watch::Sender<FencingToken>,
+    /// The fencing token of the last lock that was renewed. Only such locks become events, because
+    /// a node can grant thousands of short ones per second.
+    renewed: AtomicU64,
 }
 
 impl Service {
@@ -54,8 +58,18 @@ impl Service {
     ) -> Self {
         let requests = PendingRequests::new(inbox, Request::Cancel);
         let (is_ready, ended) = (watch::Sender::default(), watch::Sender::default());
-        let shared =
-            Shared { requests, peers, storage, events, ring, is_ready, prints_token, ended };
+        let renewed = AtomicU64::default();
+        let shared = Shared {
+            requests,
+            peers,
+            storage,
+            events,
+            ring,
+            is_ready,
+            prints_token,
+            ended,
+            renewed,
+        };
         Self(Arc::new(shared))
     }
 
@@ -113,15 +127,15 @@ impl EffectHandler<TokenRing> for Service {
                     RevokeReason::Superseded => "there is a newer token",
                     RevokeReason::Stopping => "this node is stopping",
                 };
-                format!("revoked lock {fencing_token}: {cause}")
+                format!("revoked lock {fencing_token:?}: {cause}")
             }
             Notification::Ready(is_ready) => {
                 self.0.is_ready.send_replace(is_ready);
                 let what = if is_ready { "a" } else { "no" };
-                format!("in contact with {what} majority")
+                format!("is in contact with {what} majority")
             }
             Notification::Event(Event::Expired(fencing_token)) => {
-                format!("destroyed token {fencing_token}: no majority confirms it")
+                format!("destroyed token {fencing_token:?}: no majority confirms it")
             }
             Notification::Event(Event::BecameVoter(round)) => {
                 format!("votes from round {round} on")
@@ -133,7 +147,7 @@ impl EffectHandler<TokenRing> for Service {
                 return tracing::debug!(%fencing_token, "received the token");
             }
             Notification::Event(Event::Created(fencing_token)) => {
-                format!("created token {fencing_token}")
+                format!("created token {fencing_token:?} with the votes of a majority")
             }
             Notification::Event(Event::Suspected(node)) => {
                 format!("cannot reach {}", self.name(node))
@@ -192,6 +206,11 @@ impl LockService for Service {
         let (fencing_token, received) = (FencingToken(fencing_token), Instant::now());
         let renew = || self.submit(|request_id| Request::Renew(request_id, fencing_token));
         renew().await?;
+        if self.0.renewed.fetch_max(fencing_token.0, Ordering::Relaxed) < fencing_token.0 {
+            self.0
+                .events
+                .publish(&format!("keeps the token: a client holds lock {fencing_token:?}"));
+        }
         let mut ended = self.0.ended.subscribe();
         let wait = Duration::from_millis(wait_ms.min(MAX_RENEWAL_WAIT_MS).into());
         if timeout(wait, ended.wait_for(|ended| fencing_token <= *ended)).await.is_ok() {
@@ -209,6 +228,9 @@ impl LockService for Service {
         let fencing_token = FencingToken(request.into_inner().fencing_token);
         self.submit(|request_id| Request::Unlock(request_id, fencing_token)).await?;
         self.0.ended.send_replace(fencing_token);
+        if self.0.renewed.load(Ordering::Relaxed) == fencing_token.0 {
+            self.0.events.publish(&format!("released lock {fencing_token:?}"));
+        }
         Ok(Response::new(pb::UnlockResponse {}))
     }
 

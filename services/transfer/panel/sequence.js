@@ -67,13 +67,13 @@ const decimalBytes = (size) => (size < 1e6 ? `${count(size / 1000)} kB` : `${cou
 
 export const duration = (ms) => (ms < 10_000 ? `${Math.round(ms)} ms` : age(ms));
 
-export function sequenceLegend({ hasPackets }) {
+export function sequenceLegend() {
   const packet = (kind, words) =>
     element("li", element("i.swatch.block.sequence-packet", { "data-kind": kind }), words);
   return element(
     "ul.legend",
     { "aria-label": "Legend" },
-    hasPackets && [packet("first", "data on its way"), packet("repeated", "sent again")],
+    [packet("first", "data on its way"), packet("repeated", "sent again")],
     element("li", element("b.sequence-loss", "×"), "lost"),
     element("li", element("i.swatch.line-progress"), "received in order"),
   );

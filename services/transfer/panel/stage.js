@@ -40,7 +40,7 @@ export class Details {
       chart.sequence.update(transfer);
     }).inOrder();
     this.none = element("p.soft", "Click a client and send it a request to start a transfer.");
-    const legend = sequenceLegend({ hasPackets: true });
+    const legend = sequenceLegend();
     this.element = element("div", this.none, this.charts.parent, legend);
   }
 

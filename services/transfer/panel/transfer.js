@@ -1,116 +1,181 @@
-// Draws each transfer as it runs: its bytes and losses over time, and its rate and window.
+// Draws the latest transfer: its path, its progress, and charts of what congestion control sees.
 
-import { Sequence, sequenceLegend } from "./sequence.js";
-import { Keyed, element, set, svg } from "/page/dom.js";
-import { bytes, count } from "/page/format.js";
+import { Chart, decimalBytes } from "./chart.js";
+import { Path, isCut } from "./path.js";
+import { IDLE_TIMEOUT_MS, Recorder, connectionsOf } from "./samples.js";
+import { injectFault } from "/page/control.js";
+import { element, patch, set, setText, unit, widthOf } from "/page/dom.js";
+import { count, truncate } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
-import { list, number, record, text } from "/page/values.js";
+import { number, text } from "/page/values.js";
 
-/** The number of samples in a chart. */
-const SAMPLES = 120;
-const [WIDTH, HEIGHT] = [480, 64];
+export const actions = [
+  {
+    label: "Send",
+    fields: [
+      { name: "size", label: "Size (MB)", type: "number", value: 20, min: 1, max: 1000 },
+      { name: "limit", label: "Limit (MB/s)", type: "number", value: 1, min: 1, max: 1000 },
+    ],
+    words: ({ size, limit }) => ["generate", "--size", `${size}M`, "--limit", `${limit}M`],
+  },
+  {
+    label: "Apply",
+    fields: [
+      { name: "loss", label: "Loss (%)", type: "number", value: 10, min: 0, max: 100 },
+      { name: "delay", label: "Delay (ms)", type: "number", value: 40, min: 0, max: 2000 },
+    ],
+    async run(values, app) {
+      const [loss, delay] = [Number(values.loss), Number(values.delay)];
+      for (const { key } of nodesOf(app.state, "transfer")) {
+        await injectFault(key, { fault: "heal" });
+        if (loss > 0) await injectFault(key, { fault: "drop", probability: loss / 100 });
+        if (delay > 0) await injectFault(key, { fault: "delay", min_ms: delay, max_ms: delay });
+      }
+      return `In each direction, ${loss} % of the datagrams are lost, and the others wait ${delay} ms.`;
+    },
+  },
+];
+
+const CHARTS = [
+  { title: "Progress", series: { done: "received in order" }, format: decimalBytes, min: 1000 },
+  {
+    title: "Rate",
+    series: { throughput: "measured", rate: "target" },
+    format: (rate) => `${decimalBytes(rate)}/s`,
+    min: 1000,
+  },
+  {
+    title: "Window",
+    series: { inFlight: "in flight", cwnd: "allowed" },
+    format: decimalBytes,
+    min: 1000,
+  },
+  {
+    title: "Round-trip time",
+    series: { rttMs: "smoothed" },
+    format: (ms) => `${count(ms)} ms`,
+    min: 4,
+  },
+];
 
 export class Drawing {
-  constructor() {
-    this.rows = new Keyed(
-      element("div.stack#transfers"),
-      () => new Row(),
-      (row, view) => row.update(view, this.now),
-    ).inOrder();
-    this.none = element("p.soft", "No transfer has run yet. Start one with ");
-    this.none.append(element("code", "ensemble transfer put FILE"), ".");
-    this.legend = sequenceLegend({ hasPackets: false });
-    this.element = element("div.stack", this.none, this.rows.parent, this.legend);
-  }
-
-  update(app, jumped) {
-    // A jump in time would leave a gap in the samples.
-    if (jumped) this.rows.reset();
-    const transfers = nodesOf(app.state, "transfer").flatMap((node) => {
-      const view = record(node.view);
-      const all = [...list(view.transfers), ...list(view.recent)].map(record);
-      return all.map((each) => [`${node.key} ${text(each.id)}`, each]);
-    });
-    this.now = app.now;
-    this.rows.show(transfers);
-    this.legend.hidden = transfers.length === 0;
-    this.none.hidden = transfers.length > 0;
-  }
-}
-
-/** One transfer. */
-class Row {
-  constructor() {
-    this.samples = [];
-    this.title = element("h3");
-    this.bar = element("progress", { max: 1 });
-    this.facts = element("p.soft.numbers");
-    this.window = line("window");
-    this.rate = line("rate");
-    this.sequence = new Sequence();
-    this.chart = svg(
-      "svg",
-      { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, width: WIDTH, height: HEIGHT, role: "img" },
-      this.window,
-      this.rate,
+  constructor(app) {
+    this.path = new Path(app);
+    this.bar = element("progress", { max: 1, value: 0, "aria-label": "Received" });
+    this.status = element("p.numbers#transfer-status");
+    this.charts = CHARTS.map((options) => new Chart(options));
+    this.losses = element("li.numbers");
+    this.element = element(
+      "div.transfer",
+      [this.path.element, this.bar, this.status],
+      element(
+        "div.charts",
+        this.charts.map((chart) => chart.element),
+      ),
+      element(
+        "ul.legend",
+        element("li", element("i.swatch.block.outage"), "server down or cut off"),
+        this.losses,
+      ),
     );
-    this.charts = element("div.sequences", this.sequence.element, this.chart);
-    this.node = element("section", this.title, this.bar, this.facts, this.charts);
+    this.table = element("tbody");
+    const heads = ["File", "Received", "State"].map((it) => element("th", { scope: "col" }, it));
+    this.more = element(
+      "section",
+      element("h2", "Latest transfers"),
+      element("table#transfers", element("thead", element("tr", heads)), this.table),
+    );
   }
 
-  update(view, now) {
-    const [done, size] = [number(view.done), number(view.size)];
-    const isRunning = view.state === "running";
-    const last = this.samples.at(-1);
-    this.began ??= now;
-    if ((isRunning || last) && last?.done !== done) {
-      this.samples.push({
-        time: now - this.began,
-        done,
-        rate: number(view.rate),
-        window: number(view.cwnd),
-        lost: number(view.lost),
-      });
-      if (this.samples.length > SAMPLES) this.samples.shift();
-    }
-    this.title.textContent =
-      `${text(view.name)} ${view.is_upload ? "from" : "to"} ${text(view.peer)}` +
-      (isRunning ? "" : `: ${text(view.state)}`);
-    this.bar.value = view.state === "done" || size === 0 ? 1 : done / size;
-    this.facts.textContent =
-      `${bytes(done)} of ${bytes(size)} · ${bytes(view.rate)}/s · window ${bytes(view.cwnd)}, ` +
-      `${bytes(view.in_flight)} in flight · RTT ${number(view.smoothed_rtt_us) / 1000} ms · ` +
-      `${count(view.lost)} of ${count(view.sent)} packets lost` +
-      (number(view.max_datagram_size) > 0
-        ? ` · datagrams of ${number(view.max_datagram_size)} bytes`
-        : "");
-    this.draw(size);
-  }
+  update(app) {
+    const [nodes, width, now, rem] = [
+      nodesOf(app.state, "transfer"),
+      widthOf(this.element),
+      app.now,
+      unit(),
+    ];
+    if (nodes.length === 0 || width === 0) return;
+    const recorder = app.history.follow(Recorder);
+    const transfer = recorder.transfers.findLast((it) => it.began <= now);
+    const samples = transfer?.samples.filter((it) => it.at <= now) ?? [];
+    const last = samples.at(-1);
+    const server = nodes.find((it) => it.key === transfer?.server) ?? nodes[0];
+    const phase = phaseOf(last, server, now);
+    this.path.update({
+      servers: [server, ...nodes.filter((it) => it !== server)],
+      width,
+      now,
+      isFlowing: phase === "running",
+      isUpload: transfer?.isUpload ?? true,
+      loss: last?.loss ?? 0,
+    });
+    set(this.element, { "data-phase": phase });
+    set(this.bar, { value: phase === "done" ? 1 : (last?.done ?? 0) / (transfer?.size || 1) });
+    setText(this.status, describe(transfer, last, phase));
+    setText(this.losses, describeLosses(samples));
 
-  /** The rate and the window each fill the height of their chart. */
-  draw(size) {
-    this.charts.hidden = this.samples.length < 2;
-    if (this.charts.hidden) return;
-    const points = (name) => {
-      const max = Math.max(1, ...this.samples.map((sample) => sample[name]));
-      return this.samples
-        .map((sample, at) => `${xOf(at)},${HEIGHT - (sample[name] / max) * (HEIGHT - 4)}`)
-        .join(" ");
-    };
-    set(this.rate, { points: points("rate") });
-    set(this.window, { points: points("window") });
-    set(this.chart, { "aria-label": "Rate and window over time" });
-    const progress = this.samples.map(({ time, done }) => [time, done]);
-    const losses = progress.filter((_, at) => this.samples[at].lost > this.samples[at - 1]?.lost);
-    this.sequence.update({ size, from: progress[0][0], to: progress.at(-1)[0], progress, losses });
+    const began = transfer?.began ?? now;
+    const end = phase === "running" || phase === "stalled" ? now : (last?.at ?? now);
+    const secondsAt = (time) => (Math.min(end, Math.max(began, time)) - began) / 1000;
+    const outages = recorder.outages
+      .filter((it) => it.server === server.key && it.from < end && began < it.to)
+      .map((it) => ({ from: secondsAt(it.from), to: secondsAt(it.to) }));
+    const seconds = Math.max(phase === "done" ? 5 : 25, secondsAt(end));
+    const height = width < rem * 45 ? rem * 8 : (app.drawingHeight - rem * 13.6) / 2;
+    this.charts.forEach((chart, at) =>
+      chart.update({ samples, outages, seconds, height, max: at === 0 ? transfer?.size : 0 }),
+    );
+    patch(this.table, nodes.flatMap(connectionsOf).toReversed().map(drawRow));
   }
 }
 
-const xOf = (at) => (at * WIDTH) / (SAMPLES - 1);
+/** The phase of the transfer with this last sample, or null if there is none. */
+function phaseOf(last, server, now) {
+  if (!last) return null;
+  if (last.state === "done") return "done";
+  const isConnected =
+    server.health !== "unreachable" && connectionsOf(server).some((it) => it.id === last.id);
+  if (last.state === "running" && isConnected) return isCut(server, now) ? "stalled" : "running";
+  // A client waits longer than the server, so it may still resume.
+  const mayResume = last.state === "running" || last.state.startsWith("no response");
+  return mayResume && now < last.at + IDLE_TIMEOUT_MS ? "stalled" : "failed";
+}
 
-const line = (name) =>
-  svg("polyline", {
-    fill: "none",
-    stroke: name === "rate" ? "var(--accent)" : "var(--soft)",
-    "stroke-width": name === "rate" ? 2 : 1,
-  });
+function describe(transfer, last, phase) {
+  if (!last)
+    return "Press Send. Then add loss and delay, or kill the server and see the transfer resume.";
+  const outcome = {
+    done: `complete after ${last.seconds.toFixed(1)} s`,
+    stalled: `stalled; a client retries for ${IDLE_TIMEOUT_MS / 1000} s`,
+    failed: `failed: ${last.state === "running" ? "the server stopped" : truncate(last.state, 60)}`,
+  };
+  const parts = [
+    `${truncate(transfer.name, 30)}: ${decimalBytes(last.done)} of ${decimalBytes(transfer.size)}`,
+    last.resumedFrom > 0 && `resumed with ${decimalBytes(last.resumedFrom)} on disk`,
+    outcome[phase],
+  ];
+  return parts.filter(Boolean).join(" · ");
+}
+
+function describeLosses(samples) {
+  // Each connection counts from zero.
+  const ends = samples.filter((it, at) => it.id !== samples[at + 1]?.id);
+  const [lost, sent] = ["lost", "sent"].map((field) =>
+    ends.reduce((sum, it) => sum + it[field], 0),
+  );
+  return sent === 0
+    ? ""
+    : `${count(lost)} of ${count(sent)} packets lost (${count((100 * lost) / sent)} %)`;
+}
+
+function drawRow(view) {
+  const cells = [
+    `${truncate(view.name, 60)} ${view.is_upload ? "from" : "to"} ${text(view.peer)}`,
+    `${decimalBytes(number(view.done))} of ${decimalBytes(number(view.size))}`,
+    text(view.state),
+  ];
+  return element(
+    "tr",
+    cells.map((cell) => element("td", cell)),
+  );
+}

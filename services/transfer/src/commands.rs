@@ -1,5 +1,5 @@
-//! `ensemble transfer …`, in the terminal and the shell. Only `list` and `check` work in the
-//! console, because the others need the files of the user.
+//! `ensemble transfer …`, in the terminal and the shell. `put` and `get` do not work in the
+//! console, because they need the files of the user.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -24,21 +24,27 @@ pub static COMMANDS: Commands = Commands::of::<Transfer>();
 
 /// The width of the progress bar, in characters.
 const BAR_WIDTH: usize = 24;
+/// Generated data always gets this name, so that repeated transfers do not fill the disk.
+const GENERATED_NAME: &str = "ensemble-generated.bin";
 
 /// Send and receive files over UDP
 #[derive(Debug, Parser)]
 #[command(
     name = "transfer",
-    after_help = "Without a key anyone on the path can read the files. Set TRANSFER_KEY to the \
-                  same text at the server and here, or use --key.
+    after_help = "Examples:
+  ensemble transfer generate --size 1M
+  ensemble transfer generate --size 2M --limit 1M
+  ensemble transfer list
 
-Examples:
+In a terminal:
   ensemble transfer put notes.txt
   ensemble transfer put *.jpg 10.0.0.7:12300 --limit 20M
   ensemble transfer put photos 10.0.0.7:12300/backup/
   pg_dump shop | ensemble transfer put - 10.0.0.7:12300/shop.sql
-  ensemble transfer list
-  ensemble transfer get notes.txt --into /tmp --resume"
+  ensemble transfer get notes.txt --into /tmp --resume
+
+Without a key anyone on the path can read the files. Set TRANSFER_KEY to the same text at the \
+server and here, or use --key."
 )]
 enum Transfer {
     /// Send files and directories, with their modes and times
@@ -63,6 +69,18 @@ enum Transfer {
         force: bool,
         #[command(flatten)]
         options: Options,
+    },
+    /// Send generated data, which replaces the file ensemble-generated.bin of the server
+    Generate {
+        /// The number of bytes, from 1k to 1G
+        #[arg(long, default_value = "20M", value_parser = parse_size)]
+        size: u64,
+        /// The maximum rate in bytes per second, such as 500k or 20M
+        #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+        limit: Option<u64>,
+        /// A file with the key [default: the variable TRANSFER_KEY]
+        #[arg(long, value_name = "FILE")]
+        key: Option<Secret>,
     },
     /// List the files of a server
     List {
@@ -98,6 +116,7 @@ impl Run for Transfer {
             Self::List { location, .. } => {
                 location.as_ref().is_some_and(|location| split(Path::new(location)).is_some())
             }
+            Self::Generate { .. } => false,
             Self::Check(_) => return Usage::REQUEST,
         };
         let certs = if has_address { Certs::Never } else { Certs::ToFindNodes };
@@ -109,6 +128,13 @@ impl Run for Transfer {
             Self::Put { files, options } => put(session, files, &options).await,
             Self::Get { names, into, force, options } => {
                 get(session, &names, &into, force, &options).await
+            }
+            Self::Generate { size, limit, key } => {
+                let client = Options { resume: false, limit, key }.connect(session, None).await?;
+                let work = move |on_progress: OnProgress<'_>| {
+                    client.put_generated(size, GENERATED_NAME, on_progress)
+                };
+                run_with_progress(session, "sent", GENERATED_NAME, work).await.map(drop)
             }
             Self::List { location, key } => list(session, &location.unwrap_or_default(), key).await,
             Self::Check(check) => check.run(session, &PANEL).await,
@@ -325,16 +351,24 @@ fn size(bytes: u64) -> String {
     unit.map_or(format!("{bytes} B"), |(unit, name)| format!("{:.1} {name}", bytes as f64 / unit))
 }
 
-/// Reads `500k`, `20M` or `1G` bytes per second.
-fn parse_rate(text: &str) -> Result<u64, String> {
+/// Reads `500k`, `20M` or `1G` bytes.
+fn parse_bytes(text: &str) -> Option<f64> {
     let (digits, unit) = match text.char_indices().last() {
         Some((at, 'k' | 'K')) => (&text[..at], 1e3),
         Some((at, 'M')) => (&text[..at], 1e6),
         Some((at, 'G')) => (&text[..at], 1e9),
         _ => (text, 1.0),
     };
-    let rate = digits.parse::<f64>().ok().map(|number| number * unit);
-    let rate = rate.filter(|rate| (1e3..1e12).contains(rate));
+    digits.parse::<f64>().ok().map(|number| number * unit)
+}
+
+fn parse_size(text: &str) -> Result<u64, String> {
+    let size = parse_bytes(text).filter(|size| (1e3..=1e9).contains(size));
+    size.map(|size| size as u64).ok_or_else(|| "give 1k to 1G, such as 20M".to_owned())
+}
+
+fn parse_rate(text: &str) -> Result<u64, String> {
+    let rate = parse_bytes(text).filter(|rate| (1e3..1e12).contains(rate));
     rate.map(|rate| rate as u64).ok_or_else(|| "give 1k to 999G, such as 20M".to_owned())
 }
 

@@ -3,45 +3,23 @@
 //! buffers with one copy.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::time::Duration;
 
-use chassis::platform::{FileExt as _, read_vectored_at, write_vectored_at};
+use chassis::platform::FileExt as _;
 use protocol::{Effect, Input, Outbox, Protocol as _};
 use transfer_protocol::{
     Chunk, Message, Notification, Packet, Record, Request, Timer, Transfer, compat,
 };
 
-use crate::partial::{self, Partial};
+use crate::content::Content;
+use crate::partial;
 use crate::socket::{MAX_UDP_PAYLOAD, Peer, Socket};
-use crate::source::{Source, changed};
+use crate::source::changed;
 use crate::wire::{self, Cipher, DATA_HEADER, SEAL_HEADER, SEAL_OVERHEAD, Side};
 
 /// The hash is computed in blocks of this length, between other work.
 const HASH_BLOCK: u64 = 128 << 10;
-
-#[derive(Debug)]
-pub(crate) enum Content {
-    /// Not known yet.
-    None,
-    /// A file to send.
-    Source(Source),
-    /// A file that is being received.
-    Partial(Partial),
-    /// A directory listing in an unnamed temporary file, and its length.
-    List(File, u64),
-}
-
-impl Content {
-    fn file(&mut self) -> io::Result<&File> {
-        match self {
-            Self::Source(Source { file, .. }) | Self::List(file, _) => Ok(file),
-            Self::Partial(partial) => partial.file(),
-            Self::None => Err(io::Error::other("there is no file yet")),
-        }
-    }
-}
 
 /// The state that all transfers of an endpoint share.
 pub(crate) struct Shared {
@@ -96,6 +74,8 @@ pub(crate) struct Connection {
     pub(crate) is_done: bool,
     /// Whether it has replaced an older transfer of the same file.
     pub(crate) has_taken_over: bool,
+    /// The bytes of an upload that the server had from an earlier transfer.
+    pub(crate) resumed_from: u64,
     progress: Option<LastProgress>,
     pub(crate) cipher: Option<Cipher>,
     timers: BTreeMap<Timer, Duration>,
@@ -126,6 +106,7 @@ impl Connection {
             is_address_validated: false,
             is_done: false,
             has_taken_over: false,
+            resumed_from: 0,
             progress: None,
             cipher: None,
             timers: BTreeMap::new(),
@@ -287,16 +268,11 @@ impl Connection {
         let mut batch = std::mem::take(&mut self.batch);
         let header = DATA_HEADER + if shared.key.is_some() { SEAL_HEADER } else { 0 };
         let mut datagrams = batch.datagrams.chunks_mut(batch.stride);
-        let file = self.content.file()?;
         for contiguous in batch.chunks.chunk_by(|one, next| one.start + one.length == next.start) {
             let slices = contiguous.iter().zip(&mut datagrams).map(|(chunk, datagram)| {
                 IoSliceMut::new(&mut datagram[header..][..chunk.length as usize])
             });
-            let mut slices = slices.collect::<Vec<_>>();
-            let length = contiguous.iter().map(|chunk| chunk.length).sum::<u64>();
-            if read_vectored_at(file, &mut slices, contiguous[0].start)? as u64 != length {
-                return Err(changed());
-            }
+            self.content.read(&mut slices.collect::<Vec<_>>(), contiguous[0].start)?;
         }
         if let Some(cipher) = &mut self.cipher {
             batch.datagrams.chunks_mut(batch.stride).for_each(|datagram| cipher.seal(datagram));
@@ -319,7 +295,6 @@ impl Connection {
             return Ok(());
         }
         let writes = std::mem::take(&mut self.writes);
-        let file = self.content.file()?;
         let is_next =
             |one: &PendingWrite, next: &PendingWrite| one.offset + one.chunk.length == next.offset;
         let bytes = |chunk: &Chunk| &buffer[chunk.start as usize..][..chunk.length as usize];
@@ -328,13 +303,7 @@ impl Connection {
                 .iter()
                 .map(|write| IoSlice::new(bytes(&write.chunk)))
                 .collect::<Vec<_>>();
-            let length = contiguous.iter().map(|write| write.chunk.length).sum::<u64>();
-            if write_vectored_at(file, &slices, contiguous[0].offset)? as u64 != length {
-                // Rare: the disk is almost full, and a second write returns the reason.
-                contiguous
-                    .iter()
-                    .try_for_each(|write| file.write_all_at(bytes(&write.chunk), write.offset))?;
-            }
+            self.content.write(&slices, contiguous[0].offset)?;
         }
         self.writes = writes;
         self.writes.clear();
@@ -358,12 +327,7 @@ impl Connection {
 
     /// Hashes the next block. Returns whether more of the file can be hashed.
     fn hash(&mut self, now: Duration, shared: &mut Shared) -> io::Result<bool> {
-        let size = match &self.content {
-            Content::None => return Ok(false),
-            Content::Source(source) => source.size(),
-            Content::Partial(partial) => partial.target.size,
-            Content::List(_, size) => *size,
-        };
+        let Some(size) = self.content.size() else { return Ok(false) };
         let Some(hashable_length) = self.transfer.hashable_length() else {
             // A transfer that begins again needs the hash again.
             self.is_hash_known = false;
@@ -375,7 +339,7 @@ impl Connection {
                 source.check()?;
             }
             shared.block.resize(length as usize, 0);
-            self.content.file()?.read_exact_at(&mut shared.block, self.hashed)?;
+            self.content.read(&mut [IoSliceMut::new(&mut shared.block)], self.hashed)?;
             self.hasher.update(&shared.block);
             self.hashed += length;
             return Ok(true);

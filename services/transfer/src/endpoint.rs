@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use protocol::{Input, NodeId};
 use transfer_protocol::{Message, Packet, Request};
 
-use crate::connection::{Connection, Content, Shared};
+use crate::connection::{Connection, Shared};
+use crate::content::Content;
 use crate::socket::{Peer, Socket};
 use crate::wire::{self, Cipher, Side};
 
@@ -181,7 +182,7 @@ impl Endpoint {
     /// transfer.
     pub(crate) fn store(&mut self, local_id: u64) {
         let Some(connection) = self.connections.get_mut(&local_id) else { return };
-        if matches!(connection.content, Content::List(..)) {
+        if matches!(connection.content, Content::Memory(_)) {
             return self.request(local_id, Request::Stored);
         }
         let Content::Partial(partial) = std::mem::replace(&mut connection.content, Content::None)

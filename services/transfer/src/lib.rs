@@ -6,7 +6,7 @@
 //! | `endpoint.rs`, `connection.rs`, `socket.rs` | the driver: one thread and one socket |
 //! | `wire.rs` | datagrams, and their encryption |
 //! | `files.rs` | a directory, and names that cannot lead out of it |
-//! | `source.rs`, `partial.rs` | a file that is sent, and one that is still arriving |
+//! | `content.rs`, `source.rs`, `partial.rs` | the bytes that are sent or are still arriving |
 //! | `server.rs`, `role.rs` | the process `transfer-server`, its limits and settings |
 //! | `client.rs`, `addresses.rs`, `commands.rs` | `ensemble transfer …` |
 //! | `checks.rs`, `panel/` | its guarantees and its panel in the console |
@@ -18,6 +18,7 @@ mod checks;
 pub mod client;
 mod commands;
 mod connection;
+mod content;
 mod endpoint;
 mod files;
 mod partial;
@@ -43,6 +44,10 @@ pub static PANEL: Panel = Panel {
     about: "Sends files over UDP: the window, the rate and the losses of each transfer as it runs.",
     scripts: &[
         ("transfer.js", include_str!("../panel/transfer.js")),
+        ("transfer.css", include_str!("../panel/transfer.css")),
+        ("chart.js", include_str!("../panel/chart.js")),
+        ("path.js", include_str!("../panel/path.js")),
+        ("samples.js", include_str!("../panel/samples.js")),
         ("sequence.js", include_str!("../panel/sequence.js")),
         ("stage.js", include_str!("../panel/stage.js")),
     ],

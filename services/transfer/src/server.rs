@@ -17,7 +17,8 @@ use serde::Serialize;
 use transfer_protocol::{self as protocol, Notification, Request};
 
 use self::admission::Listing;
-use crate::connection::{Connection, Content};
+use crate::connection::Connection;
+use crate::content::Content;
 use crate::endpoint::{Endpoint, Waker};
 use crate::files::RootDirectory;
 use crate::partial::{ResumeLimit, trim};
@@ -86,6 +87,10 @@ struct TransferView {
     peer: String,
     /// Whether the server receives the file.
     is_upload: bool,
+    /// The bytes of an upload that the server had from an earlier transfer.
+    resumed_from: u64,
+    /// Whether it is a directory listing instead of a file.
+    is_list: bool,
     /// `running`, `done`, or why it failed.
     state: String,
     #[serde(flatten)]
@@ -294,14 +299,14 @@ impl Server {
             Notification::Failed(reason) => Some(escape(reason.as_bytes())),
         };
         let connection = &self.endpoint.connections[&local_id];
-        let is_list = matches!(connection.content, Content::List(..));
         let state = failure.clone().unwrap_or_else(|| "done".to_owned());
         let view = TransferView { state, ..self.transfer_view(local_id, connection) };
         let (name, peer) = (&view.name, &view.peer);
         match failure {
             None if view.is_upload => {
                 self.view.stored += 1;
-                self.events.publish(&format!("stored {name} from {peer}"));
+                let resumed = if view.resumed_from > 0 { ", after resuming it" } else { "" };
+                self.events.publish(&format!("stored {name} from {peer}{resumed}"));
             }
             None => {
                 self.view.sent += 1;
@@ -312,7 +317,7 @@ impl Server {
                 self.remove(local_id);
             }
         }
-        if !is_list {
+        if !view.is_list {
             self.view.recent.push_front(view);
             self.view.recent.truncate(MAX_RECENT);
         }
@@ -343,6 +348,8 @@ impl Server {
             name: self.label(&connection.name),
             peer: connection.peer.address.to_string(),
             is_upload: !matches!(connection.content, Content::Source(_) | Content::List(..)),
+            resumed_from: connection.resumed_from,
+            is_list: matches!(connection.content, Content::List(..)),
             state: "running".to_owned(),
             progress: connection.transfer.view(),
         }

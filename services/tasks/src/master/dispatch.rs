@@ -145,6 +145,7 @@ impl Sessions {
                 Effect::TaskChanged(_)
                 | Effect::Stop(..)
                 | Effect::Finished(_)
+                | Effect::Requeued { .. }
                 | Effect::Backlog => (),
             }
         }
@@ -160,6 +161,11 @@ impl Sessions {
         if let Some(session) = self.connected.get(session) {
             session.send(WorkerMessage::Stop(attempt_id));
         }
+    }
+
+    /// Each session with the name of its worker.
+    pub(super) fn names(&self) -> impl Iterator<Item = (String, String)> {
+        self.connected.iter().map(|(session, it)| (session.to_string(), it.worker.to_string()))
     }
 
     pub(super) fn list(&self) -> Vec<WorkerView> {

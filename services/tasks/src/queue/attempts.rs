@@ -289,9 +289,9 @@ impl Transaction<'_> {
                     WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2
                     RETURNING failures, is_cancelled, spec, concurrency_key";
         let exit_code = result.exit_code.map_or(-1, i64::from);
-        let (attempt, dropped) = (i64::from(attempt), result.dropped_bytes);
+        let dropped = result.dropped_bytes;
         let reason = if result.cancelled { "cancelled" } else { &*result.reason };
-        let fail = sql!(fail, task, attempt, session, exit_code, reason, dropped);
+        let fail = sql!(fail, task, i64::from(attempt), session, exit_code, reason, dropped);
         let Some(row) = self.fetch_first(fail).await? else { return Ok(()) };
         self.effects.push(Effect::SlotFreed { session: session.to_owned(), is_short: false });
         let failures: i64 = row.get(0);
@@ -303,6 +303,8 @@ impl Transaction<'_> {
             return self.finish(task, State::Failed, reason).await;
         }
         self.archive_attempt(task, None).await?;
+        let reason = result.exit_code.map_or("it failed".into(), |it| format!("exit code {it}"));
+        self.effects.push(Effect::Requeued { task, attempt, reason });
         let factor = 1_u64 << (failures - 1).min(30);
         let backoff = spec.backoff_ms.saturating_mul(factor).min(MAX_BACKOFF_MS) as i64;
         let requeue = "UPDATE tasks SET state = 0, run_at = $2, session = '' WHERE id = $1";
@@ -341,6 +343,9 @@ impl Transaction<'_> {
             return self.finish(task, State::Failed, &reason).await;
         }
         self.archive_attempt(task, Some(reason)).await?;
+        if !not_started {
+            self.effects.push(Effect::Requeued { task, attempt, reason: reason.clone() });
+        }
         self.effects.extend([Effect::TaskChanged(task), Effect::Ready]);
         self.execute(sql!("UPDATE tasks SET state = 1, session = '' WHERE id = $1", task))
             .await

@@ -165,7 +165,7 @@ async fn worker_whose_heartbeats_get_no_response_loses_its_task() {
     let fault = Injection::Partition { peers: Vec::new(), direction: Direction::In };
     fault.inject(&Connector::new(None), &cluster.worker_addresses[0]).await.unwrap();
     let master = cluster.masters[0].as_ref().unwrap();
-    until_logged(master, "the lease of a worker has expired").await;
+    until_logged(master, "its lease has expired").await;
     cluster.workers[0] = None;
     cluster.start_worker(0);
     task.finish(&cluster, 2..).await;

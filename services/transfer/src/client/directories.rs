@@ -11,7 +11,7 @@ use command::bytes::escape;
 use transfer_protocol::{Action, Attributes, ServerHello, View};
 
 use super::{Client, OnProgress, Summary, read_list, receive_list};
-use crate::connection::Content;
+use crate::content::Content;
 use crate::files::{Kind, RootDirectory, attributes, check_name, list, open_regular};
 use crate::partial::{Overwrite, Partial, ResumeLimit, Target, trim};
 
@@ -79,12 +79,7 @@ impl Client {
                 Step::Directory(attributes, name) => {
                     let action = Action::Put { name, size: 0, attributes, resume: false };
                     let open_destination = &mut |_: &ServerHello| bail!("the server sends a file");
-                    self.run(
-                        action,
-                        Content::List(tempfile::tempfile()?, 0),
-                        on_progress,
-                        open_destination,
-                    )?;
+                    self.run(action, Content::Memory(Vec::new()), on_progress, open_destination)?;
                 }
             }
         }

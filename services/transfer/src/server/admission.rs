@@ -14,7 +14,8 @@ use std::time::Duration;
 use transfer_protocol::{Action, Attributes, ClientHello, Message, ServerHello, Transfer, compat};
 
 use super::Server;
-use crate::connection::{Connection, Content};
+use crate::connection::Connection;
+use crate::content::Content;
 use crate::endpoint::{Incoming, PEER};
 use crate::files::{attributes, list, open_regular};
 use crate::partial::{Overwrite, Partial, Target};
@@ -108,7 +109,11 @@ impl Server {
                 self.check_room(size - from)?;
                 let content = Content::Partial(partial);
                 let connection = self.accept(incoming, content, size, attributes, from)?;
-                connection.has_taken_over = has_taken_over;
+                (connection.has_taken_over, connection.resumed_from) = (has_taken_over, from);
+                if from > 0 {
+                    let (name, percent) = (self.label(name), 100.0 * from as f64 / size as f64);
+                    self.warn(&format!("resumes {name}: {percent:.0} % of it is already on disk"));
+                }
             }
             Action::Get { name } => match self.root.find(name)? {
                 (_, None) => {

@@ -1,0 +1,50 @@
+// Draws the masters and the workers as nodes, and the connection of each worker.
+
+import { Keyed, patch, svg, unit } from "/page/dom.js";
+import { NodeGlyph, enter, walk } from "/page/glyph.js";
+import { activeFaults } from "/page/state.js";
+import { record } from "/page/values.js";
+
+export const isWorker = (node) =>
+  node.role === "task-worker" || record(node.view).slots !== undefined;
+
+/** Whether a node is down, partitioned or suspended. */
+export const isCut = (node, now) =>
+  node.health === "unreachable" ||
+  activeFaults(node, now).some(([kind]) => kind === "partition" || kind === "pause");
+
+export class Cluster {
+  constructor(app) {
+    this.wires = svg("g");
+    this.glyphs = new Keyed(
+      svg("g"),
+      (_key, { node }) =>
+        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
+          radius: unit() * 1.65,
+          label: false,
+        }),
+      (glyph, { node, spot }) => {
+        glyph.place(spot);
+        glyph.update(node, app.now, app.chosen === node.key);
+      },
+    );
+    this.element = svg("g", this.wires, this.glyphs.parent);
+    walk(this.element, () => this.glyphs.elements.values());
+  }
+
+  /** Each member is a `node` and its `spot`. Their wires meet at the point `hub`. */
+  update(members, hub, now) {
+    const wires = members.map(({ node, spot }) => {
+      const isConnected = !isCut(node, now) && record(node.view).master !== null;
+      return svg("path.wire", {
+        d: `M${spot.x} ${spot.y}H${hub.x}V${hub.y}`,
+        "data-cut": !isConnected,
+      });
+    });
+    // Where wires share a way, one that works covers one that is cut.
+    wires.sort((a, b) => b.hasAttribute("data-cut") - a.hasAttribute("data-cut"));
+    patch(this.wires, wires);
+    this.glyphs.show(members.map((member) => [member.node.key, member]));
+    enter(this.glyphs.elements.values());
+  }
+}
