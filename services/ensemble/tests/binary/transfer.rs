@@ -19,8 +19,9 @@ fn client_needs_no_temporary_directory() {
         |words: &[&str]| sandbox.succeed(&[&["transfer", "--endpoints", &address], words].concat());
     transfer(&["generate", "--size", "1k"]);
     transfer(&["generate", "--size", "300k"]);
-    let files: Vec<Value> = serde_json::from_str(&transfer(&["list", "--json"])).expect("a list");
-    let sizes = files.iter().map(|file| file["size"].as_u64()).collect::<Vec<_>>();
+    let size = |line| serde_json::from_str::<Value>(line).expect("JSON")["size"].as_u64();
+    let files = transfer(&["list", "--json"]);
+    let sizes = files.lines().map(size).collect::<Vec<_>>();
     assert_eq!(sizes, [Some(300_000)], "the second transfer replaces the first");
     std::fs::create_dir(sandbox.path().join("photos")).expect("created");
     transfer(&["put", "photos"]);
