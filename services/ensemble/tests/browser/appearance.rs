@@ -186,7 +186,8 @@ fn axe_violations(page: &Page) -> Vec<Value> {
 const CLIPPED: &str = "
     const clipped = [];
     for (const picture of document.querySelectorAll('main svg.picture')) {
-      const frame = picture.closest('.frame, #scene, #details').getBoundingClientRect();
+      const frame = picture.closest('.frame, #scene, #details, #drawing, .below')
+        .getBoundingClientRect();
       for (const text of picture.querySelectorAll('text')) {
         const box = text.getBoundingClientRect();
         if (box.width === 0 || getComputedStyle(text).visibility === 'hidden') continue;

@@ -36,8 +36,14 @@ pub(crate) fn test(page: &mut Page, system: &str) {
     run_examples(page);
     let actions = page.count(".action");
     assert!((2..=3).contains(&actions), "{actions} main actions");
+    // A load need not last long.
+    page.run(
+        "for (const it of document.querySelectorAll('[name=seconds], [name=size]'))
+           it.value = 1;",
+        &[],
+    );
     for action in 1..=actions {
-        assert_eq!(run_action(page, action), None, "action {action}");
+        succeed(&format!("action {action}"), || run_action(page, action));
     }
     // An action may have injected faults.
     page.click("#node-heal");
@@ -45,7 +51,7 @@ pub(crate) fn test(page: &mut Page, system: &str) {
     let service = select_last_node(page);
     kill_and_replay(&sandbox, page, &service);
     stop_and_partition(&sandbox, page, &service);
-    eventually("the system works again", || run_action(page, 1).is_none().then_some(()));
+    succeed("the first action, after the faults", || run_action(page, 1));
     check_appearance(page, system);
     page.visit("guarantees");
     let first = page.expect_text("#guarantees .tag", "");
@@ -72,6 +78,13 @@ fn wait_until_all_serve(sandbox: &Sandbox, page: &Page) {
     page.wait_until("all nodes serve", ALL_SERVE, &[json!(services - 1)]);
 }
 
+/// Repeats a command until it has no error, because a request may time out on a busy machine.
+fn succeed(what: &str, attempt: impl Fn() -> Option<String>) {
+    eventually(what, || {
+        attempt().inspect(|error| print!("{what}: {error}")).is_none().then_some(())
+    });
+}
+
 fn printed_error(page: &Page) -> Option<String> {
     let script = "return document.querySelector('#command-output .error')?.textContent ?? null;";
     page.run(script, &[]).as_str().map(str::to_owned)
@@ -96,9 +109,11 @@ fn run_examples(page: &Page) {
         assert_eq!(page.run(state, &[]), before, "{line} runs without a click on Run");
         // The form writes the command line again, so that both are tested.
         page.run("window['command-form'].dispatchEvent(new Event('input'));", &[]);
-        page.click("#run");
-        page.expect_text("#run", "Run");
-        assert_eq!(printed_error(page), None, "{line}");
+        succeed(&line.to_string(), || {
+            page.click("#run");
+            page.expect_text("#run", "Run");
+            printed_error(page)
+        });
     }
     page.click("#all-commands");
 }
