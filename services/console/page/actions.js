@@ -55,12 +55,27 @@ export class ActionForm {
     }
     const select = element("select", { name });
     const create = (key) => element("option", { value: key, selected: key === value });
-    this.selects.push({ options, keyed: new Keyed(select, create, setText).inOrder() });
+    const entry = {
+      options,
+      keyed: new Keyed(select, create, setText).inOrder(),
+      shown: [],
+      chosen: null,
+    };
+    select.onchange = () => (entry.chosen = entry.shown[select.selectedIndex]);
+    this.selects.push(entry);
     return select;
   }
 
   update(app) {
-    for (const { options, keyed } of this.selects) keyed.show(options(app));
+    for (const entry of this.selects) {
+      const { options, keyed, chosen } = entry;
+      entry.shown = options(app);
+      // The user's choice stays while its node is down, so that no other node takes its place.
+      if (chosen && !entry.shown.some(([value]) => value === chosen[0]))
+        entry.shown = [...entry.shown, chosen];
+      keyed.show(entry.shown);
+      if (chosen && keyed.parent.value !== String(chosen[0])) keyed.parent.value = chosen[0];
+    }
   }
 
   async submit() {

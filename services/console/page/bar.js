@@ -91,7 +91,7 @@ export class Bar {
       ]),
     );
     this.connection(app);
-    this.showGuarantees(app, failed);
+    this.showGuarantees(app, failed, systems);
     this.recording(app.history);
     const view = tabs.find(([key]) => key === name)?.[1] ?? "Ensemble";
     document.title = `${failed > 0 ? "● " : ""}${view} · Ensemble console`;
@@ -124,9 +124,9 @@ export class Bar {
     this.last.state = state;
   }
 
-  showGuarantees(app, failed) {
+  showGuarantees(app, failed, systems) {
     const all = [...app.state.guarantees.values()];
-    const checked = all.filter((each) => each.passed !== null);
+    const checked = all.filter((each) => each.passed !== null && systems.includes(each.system));
     const state = failed > 0 ? "failed" : checked.length > 0 ? "passed" : "inconclusive";
     const pill = byId("guarantee-summary");
     set(pill, { "data-state": state });

@@ -4,6 +4,9 @@
 import { Keyed, element, icon, set, setText } from "./dom.js";
 import { clock } from "./format.js";
 
+const isCommand = (item) => item.node === undefined || item.node === item.system;
+const identity = (command) => `${command.started} ${command.text}`;
+
 export class Feed {
   constructor(app, { heading = "Events", max = 200, id = "feed", newestLast = false } = {}) {
     this.app = app;
@@ -69,7 +72,12 @@ export class Feed {
       this.events = events;
       this.actions = actions;
       this.scope = scope;
-      this.items = [...actions, ...events]
+      // A command that has ended replaces the event of its start.
+      const ended = new Set(actions.map(identity));
+      this.items = [
+        ...actions,
+        ...events.filter((it) => !isCommand(it) || !ended.has(identity(it))),
+      ]
         .filter((item) => ["", item.system, item.node].includes(scope))
         .sort((a, b) => a.started - b.started || b.isCause - a.isCause)
         .slice(-this.max);
@@ -78,6 +86,8 @@ export class Feed {
       this.rows.show(listed.map((item) => [item, item]));
     }
     const { position } = this;
+    // The end of a replay shows the newest events again.
+    if (this.app.live && !this.live.hidden) this.list.scrollTop = 0;
     this.live.hidden = this.app.live;
     set(this.previous, { "aria-disabled": position <= 0 ? "true" : null });
     set(this.next, { "aria-disabled": this.app.live ? "true" : null });
@@ -92,27 +102,20 @@ export class Feed {
   }
 }
 
-/** The text of an item. A node that knows a peer only by its address writes "ADDRESS (id 2)". */
-function describe({ text, system }, nodes) {
-  return text.replace(
-    /(?<!\S)\S+:\d+ \(id (\d+)\)/g,
-    (peer, id) => nodes.get(`${system}/${id}`)?.service ?? peer,
+/** The text of an item, in which a peer such as "ADDRESS (id 2)" or "l2" has its service name. */
+function describe(item, nodes) {
+  if (isCommand(item)) return item.text;
+  return item.text.replace(
+    /(?<!\S)(?:\S+:\d+ \(id (\d+)\)|[a-z]\d+\b)/g,
+    (peer, id) => nodes.get(`${item.system}/${id ?? peer}`)?.service ?? peer,
   );
 }
 
 function row(item, onclick) {
-  const isCommand = item.node === undefined;
-  const kind = isCommand
-    ? item.ok
-      ? "action"
-      : "action-failed"
-    : item.isCause
-      ? "cause"
-      : "event";
   const href = item.traceId && `#/traces/${encodeURIComponent(item.traceId)}`;
   return element(
     "li",
-    { "data-kind": kind },
+    { "data-kind": kindOf(item) },
     // The keyboard reaches an event by the buttons for the previous and the next one.
     element(
       "button",
@@ -120,11 +123,16 @@ function row(item, onclick) {
       element("time.numbers.soft", clock(item.started, true)),
       element(
         "span",
-        element("b", isCommand ? "A user: " : `${item.service} `),
+        element("b", isCommand(item) ? "A user: " : `${item.service} `),
         element("span.words"),
         item.ok === false ? " (failed)" : "",
       ),
     ),
     href ? element("a", { href }, "trace") : null,
   );
+}
+
+function kindOf(item) {
+  if (isCommand(item)) return item.ok === false ? "action-failed" : "action";
+  return item.isCause ? "cause" : "event";
 }

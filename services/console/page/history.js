@@ -28,6 +28,7 @@ export class History {
       snapshot: (data) => this.snapshot(data),
       frame: (data) => this.frame(data),
       locked,
+      resumed: () => (this.hasGap = true),
     });
   }
 
@@ -67,11 +68,14 @@ export class History {
   }
 
   snapshot(data) {
-    const first = this.recording === null;
+    // After a gap, a live page starts again with the history that the console has.
+    const first = this.recording === null || (this.hasGap && this.mode === "live");
+    this.hasGap = false;
+    if (first) this.live = emptyState();
     if (first) this.recording = new Recording(data);
     else this.recording.record(asFrame(this.live, data));
     this.live = applySnapshot(this.live, data);
-    this.notify(!first);
+    this.notify(true);
     if (first) this.backfill();
   }
 

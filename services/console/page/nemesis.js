@@ -2,7 +2,7 @@
 // partitions it. The panel of a node has the faults that need parameters.
 
 import { control, faultsUnavailable, injectFault } from "./control.js";
-import { Keyed, element, set, setText } from "./dom.js";
+import { Keyed, element, icon, patch, set, setText } from "./dom.js";
 import { truncate, words } from "./format.js";
 import { activeFaults, conditionOf, leads, roleOf } from "./state.js";
 
@@ -62,7 +62,12 @@ export class Nemesis {
     this.buttons = BUTTONS.map((each) =>
       element(
         `button#node-${each.label.toLowerCase()}`,
-        { onclick: () => this.attempt(this.obstacle(each), () => each.act(this.node)) },
+        {
+          onclick: ({ detail }) => {
+            // The second click of a double click does nothing.
+            if (detail !== 2) this.attempt(this.obstacle(each), () => each.act(this.node));
+          },
+        },
         each.label,
       ),
     );
@@ -147,12 +152,13 @@ export class Nemesis {
   }
 
   drawChip(chip, node) {
-    setText(chip, truncate(node.label, 14));
+    const isLeader = leads(node) && node.health !== "unreachable";
+    patch(chip, truncate(node.label, 14), isLeader && icon("crown", "0.8em"));
     set(chip, {
       title: this.describe(node),
       "aria-pressed": String(node.key === this.app.chosen),
       "data-health": node.health,
-      "data-leads": leads(node) && node.health !== "unreachable",
+      "data-leads": isLeader,
       "data-faulty": activeFaults(node, this.app.now).length > 0,
     });
   }

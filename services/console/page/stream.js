@@ -7,7 +7,7 @@ const STALE_MS = 12_000;
 const BACKOFF_MS = [300, 700, 1500, 3000, 6000, 10_000];
 
 export class Stream {
-  /** `on` has snapshot(data), frame(data), locked(). */
+  /** `on` has snapshot(data), frame(data), locked(), and resumed() after a time without a stream. */
   constructor(on) {
     this.on = on;
     this.lastEventAt = 0;
@@ -22,6 +22,13 @@ export class Stream {
     document.addEventListener("visibilitychange", () => {
       if (!document.hidden && !this.connected) this.start();
     });
+    // A browser opens only six connections to a server, so hidden tabs give theirs to a new one.
+    this.tabs = new BroadcastChannel("streams");
+    this.tabs.onmessage = () => {
+      if (!document.hidden) return;
+      this.stop();
+      this.hasYielded = true;
+    };
   }
 
   /** Milliseconds since the last event. */
@@ -34,10 +41,18 @@ export class Stream {
     return this.lastEventAt !== 0 && this.silence() > STALE_MS;
   }
 
-  start() {
+  stop() {
     clearTimeout(this.timer);
     this.source?.close();
+    this.source = null;
     this.connected = false;
+  }
+
+  start() {
+    this.stop();
+    this.tabs.postMessage("started");
+    if (this.hasYielded) this.on.resumed();
+    this.hasYielded = false;
     const source = (this.source = new EventSource("/events"));
     for (const kind of ["snapshot", "frame", "alive"]) {
       source.addEventListener(kind, (event) => {

@@ -105,6 +105,7 @@ pub(crate) struct Partition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Event {
     pub(crate) at: u64,
+    /// The key of a node, or the name of a system for the start of a command.
     pub(crate) node: String,
     pub(crate) text: String,
     /// Whether it was done to the node, such as a kill or a partition.

@@ -214,7 +214,7 @@ impl ClusterState {
         }
     }
 
-    fn add_cause(&mut self, at: u64, node: &str, text: String) {
+    pub(crate) fn add_cause(&mut self, at: u64, node: &str, text: String) {
         // Causes have room of their own, so that a flood of other events cannot hide them.
         if self.events.len() < 2 * FRAME_EVENTS_LIMIT {
             let (node, text) = (node.to_owned(), truncate_text(text, EVENT_LIMIT));

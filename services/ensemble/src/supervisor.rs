@@ -171,6 +171,7 @@ impl Services {
                 profiles: Vec::new(),
                 host: supervisor.host,
                 client_certs: supervisor.client_certs.clone(),
+                keeps_console: plan.units.iter().all(|it| it.role.name == console::CONSOLE.name),
                 services: Vec::new(),
             },
             phases: Vec::new(),

@@ -116,7 +116,10 @@ export class Curve {
 
   update({ size, rumor, arrivals, doubts }, heightRem = 7.1) {
     const rounds = [...arrivals.values()].map((it) => it.round).filter(Number.isInteger);
-    setText(this.status, rumor ? describeSpread(size, rumor, arrivals, rounds) : "No rumor yet.");
+    setText(
+      this.status,
+      rumor ? describeSpread(size, rumor, arrivals, rounds) : "No running node has a rumor.",
+    );
     setText(this.doubts, describeDoubts(doubts, this.prefix));
     this.picture.style.display = rumor ? "" : "none";
     const width = widthOf(this.element);

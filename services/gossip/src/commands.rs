@@ -82,6 +82,7 @@ enum Action {
         prefix: String,
         /// The maximum number of keys [default: all]
         #[arg(long, value_name = "NUMBER")]
+        #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
         limit: Option<usize>,
     },
     Check(Check),

@@ -114,7 +114,9 @@ export class Drawing {
       const all = [...this.messages].sort(([, a], [, b]) => compare(a, b)).slice(-MESSAGES_LIMIT);
       this.messages = new Map(all);
       const last = this.chat.lastChild;
-      this.keyedLines.show(all.filter(([, message]) => message.delivered));
+      // A group that forms anew, after all nodes were down, has lost its messages and its clocks.
+      const epoch = all.at(-1)?.[1].timestamp.epoch;
+      this.keyedLines.show(all.filter(([, it]) => it.delivered && it.timestamp.epoch === epoch));
       if (this.chat.lastChild !== last) this.chat.scrollTop = this.chat.scrollHeight;
     }
     this.shown = app.state.nodes;
@@ -237,7 +239,7 @@ function drawLine(row, message) {
   row.shown = message;
   const content =
     message.members.length > 0
-      ? `the members are ${message.members.join(", ")}`
+      ? `new view: ${message.members.join(", ")}`
       : [element("b", truncate(message.name, 20)), ` ${message.text}`];
   const { clock, sender } = message.timestamp;
   row.style.setProperty(

@@ -15,7 +15,7 @@ const ATTEMPTS_LIMIT = 200;
 const SLOTS_LIMIT = 16;
 const OUTCOMES = {
   running: "running",
-  succeeded: "✓ succeeded",
+  succeeded: "✓ exit code 0",
   failed: "✕ failed or stopped",
   unknown: "? not reported",
 };

@@ -1,7 +1,7 @@
 // Draws the ring, the token as it moves from node to node, the clients and the leases.
 
 import { Holders } from "./holders.js";
-import { Leases, clientName, drawMarks, tokenName, viewOf } from "./leases.js";
+import { Leases, clientName, drawMarks, viewOf } from "./leases.js";
 import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
 import { run } from "/page/run.js";
@@ -159,7 +159,7 @@ export class Drawing {
       .toSorted((a, b) => number(a.view.fencing_token) - number(b.view.fencing_token))
       .at(-1);
     const newest = Math.max(...members.map(({ view }) => number(view.fencing_token)));
-    setText(this.fencingToken, `fencing token ${tokenName(newest)}`);
+    setText(this.fencingToken, `fencing token ${newest}`);
     setText(this.lock, describeLock(members, holder));
     if (!holder) return;
     const { spot } = holder;

@@ -19,7 +19,7 @@ export const actions = [
     words: ({ size, limit }) => ["generate", "--size", `${size}M`, "--limit", `${limit}M`],
   },
   {
-    label: "Apply",
+    label: "Inject",
     fields: [
       { name: "loss", label: "Loss (%)", type: "number", value: 10, min: 0, max: 100 },
       { name: "delay", label: "Delay (ms)", type: "number", value: 40, min: 0, max: 2000 },

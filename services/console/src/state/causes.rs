@@ -46,7 +46,7 @@ impl ClusterState {
                 self.add_cause(event.at, &key, event.text);
             }
         }
-        let mut removed = Vec::new();
+        let (mut removed, mut added) = (Vec::new(), Vec::new());
         for node in self.nodes.values_mut() {
             let service = status.services.iter().find(|service| service.name == node.service);
             match service.map(|service| service.process) {
@@ -54,10 +54,17 @@ impl ClusterState {
                 None if node.health == Health::Unreachable => removed.push(node.key.clone()),
                 None => (),
                 process => {
+                    if node.process.is_none() {
+                        added.push((node.started.unwrap_or(at), node.key.clone()));
+                    }
                     node.process = process;
                     self.changed.insert(node.key.clone());
                 }
             }
+        }
+        // The supervisor reports a first start before the console knows the node.
+        for (started, key) in added {
+            self.add_cause(started, &key, "is up".to_owned());
         }
         for key in removed {
             self.remove_node(at, &key);

@@ -93,7 +93,8 @@ impl Frontend for Browser {
 
     fn read(&self, name: &OsStr) -> io::Result<Vec<u8>> {
         let file = name.to_str().and_then(|name| self.files.get(name));
-        file.cloned().ok_or_else(|| io::Error::other("the browser did not send this file"))
+        file.cloned()
+            .ok_or_else(|| io::Error::other("the page has no such file, and no standard input"))
     }
 }
 
@@ -185,6 +186,12 @@ async fn execute(
     let name = format!("{} {name}", request.system);
     let span = (!request.is_quiet).then(|| ConsoleSpan::start(&console.0.telemetry, name));
     let parent = span.as_ref().map_or_else(Span::unsampled, |span| span.span().clone());
+    let text = format!("{} {}", request.system, request.words.join(" "));
+    let (text, started_at) = (truncate_text(text, COMMAND_LINE_LIMIT), now());
+    if !request.is_quiet {
+        // The action follows only when the command has ended, and never if it is cancelled.
+        console.state().add_cause(started_at, &request.system, text.clone());
+    }
     let (started, mut last, mut failure) = (Instant::now(), Value::Null, None);
     let running = parent.scope(async {
         while let Some(output) = execution.next().await {
@@ -207,15 +214,11 @@ async fn execute(
     let took_us = started.elapsed().as_micros() as u64;
     let Some(span) = span else { return send(json!({ "done": { "took_us": took_us } })).await };
     let trace_id = span.trace_id();
-    let text = truncate_text(
-        format!("{} {}", request.system, request.words.join(" ")),
-        COMMAND_LINE_LIMIT,
-    );
     console.record_span(span.end(&text, failure.as_deref()));
     send(json!({ "done": { "took_us": took_us, "trace_id": trace_id } })).await;
     let panel = catalog::PANELS.iter().find(|panel| panel.system == request.system);
     let action = Action {
-        started: now().saturating_sub(took_us.div_ceil(1_000)),
+        started: started_at,
         at: now(),
         system: panel.map_or("", |panel| panel.system),
         text,

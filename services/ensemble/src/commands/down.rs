@@ -18,8 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Stop systems or everything, and wait until the ports are free
 ///
-/// Data and logs are kept. The console stops with the last system. If nothing was started in this
-/// directory, and you run one topology elsewhere, the command applies to that one.
+/// Data and logs are kept. The console stops with the last system, unless it was started alone. If
+/// nothing was started in this directory, and you run one topology elsewhere, the command applies
+/// to that one.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble down
@@ -70,7 +71,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     }
     let selected = services::select(context, &directory, "down", &present).await?;
     state.services.retain(|it| selected.service(&it.service).is_none());
-    match state.systems().is_empty() {
+    match state.services.is_empty() || (state.systems().is_empty() && !state.keeps_console) {
         true => stop_all(&directory, pid, arguments.timeout).await,
         false => services::remove(directory, selected, arguments.timeout).await,
     }

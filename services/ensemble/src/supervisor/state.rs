@@ -32,6 +32,9 @@ pub(crate) struct State {
     pub(crate) host: Option<u32>,
     /// The client certificates for connections to the services.
     pub(crate) client_certs: Option<PathBuf>,
+    /// Whether the console was started alone, and so outlives the systems.
+    #[serde(default)]
+    pub(crate) keeps_console: bool,
     pub(crate) services: Vec<ServiceState>,
 }
 
@@ -298,6 +301,7 @@ mod tests {
             warnings: Vec::new(),
         };
         let state = State {
+            keeps_console: false,
             pid: 3,
             started_unix_ms: 1,
             profiles: vec!["p".to_owned()],

@@ -140,6 +140,8 @@ fn systems_are_controlled_by_name_and_the_last_one_stops_everything() {
     sandbox.succeed(&["restart", "text"]);
     let pids = sandbox.pids();
     sandbox.succeed(&["down", "text"]);
+    assert_eq!(Vec::from_iter(sandbox.pids().keys()), ["console"], "it was started alone");
+    sandbox.succeed(&["down", "console"]);
     assert_eq!(sandbox.wait_for_exit(), Some(0));
     sandbox.assert_all_stopped(&pids);
 }

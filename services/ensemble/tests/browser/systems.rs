@@ -177,8 +177,8 @@ fn check_appearance(page: &Page, system: &str) {
         set_scheme(page, scheme);
         page.run_frames(3);
         let name = format!("system-{system}-{width}-{scheme}");
-        inspect(page, &name, &mut problems);
         page.screenshot(&name);
+        inspect(page, &name, &mut problems);
     }
     assert!(problems.is_empty(), "{problems}");
 }

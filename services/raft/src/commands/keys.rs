@@ -99,6 +99,7 @@ Long values are shortened, except with --json."
         prefix: String,
         /// The maximum number of keys to list
         #[arg(long, value_name = "NUMBER")]
+        #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
         limit: Option<usize>,
         /// Only keys after this one
         #[arg(long, value_name = "KEY")]

@@ -73,7 +73,10 @@ impl AnyNode {
         addresses: &[String],
         deadline: Duration,
     ) -> anyhow::Result<Self> {
-        ensure!(!addresses.is_empty(), "no address of a node is known; specify one as HOST:PORT");
+        ensure!(
+            !addresses.is_empty(),
+            "no running node is known; start one, or name it as HOST:PORT"
+        );
         for address in addresses {
             ensure!(is_address(address), "{address}: not HOST:PORT, such as 127.0.0.1:50051");
         }
