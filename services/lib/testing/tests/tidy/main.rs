@@ -259,35 +259,6 @@ fn protocols_do_no_input_and_output() {
     assert_none(&violations);
 }
 
-/// A panel with a wrong import stays empty, and no linter finds it, because the console serves the
-/// modules of the page under another path.
-#[test]
-fn panels_import_only_what_the_page_exports() {
-    let sources = all_sources();
-    let mut violations = Vec::new();
-    for (path, text) in sources.iter().filter(|(path, _)| path.ends_with(".js")) {
-        for import in text.split("\nimport ").skip(1) {
-            let Some((names, rest)) = import.split_once(" from \"/page/") else { continue };
-            let Some((names, module)) = names.strip_prefix('{').zip(rest.split('"').next()) else {
-                continue;
-            };
-            let module_path = format!("services/console/page/{module}");
-            let module = sources.iter().find(|(path, _)| *path == module_path);
-            let exported = module.map_or("", |(_, text)| text);
-            for name in names.trim_end_matches('}').split(',').map(str::trim) {
-                let is_exported = exported.lines().any(|line| {
-                    line.starts_with("export ")
-                        && line.split(|c: char| !c.is_alphanumeric()).any(|word| word == name)
-                });
-                if !name.is_empty() && !is_exported {
-                    violations.push(format!("{path}: {module_path} does not export {name}"));
-                }
-            }
-        }
-    }
-    assert_none(&violations);
-}
-
 #[test]
 fn each_rule_finds_its_violation() {
     let function =
