@@ -30,6 +30,7 @@ x-container: &container
 
 x-role: &role
   <<: *container
+  pull_policy: never
   healthcheck: &health { test: [CMD, /role, health], interval: 5s, timeout: 5s, retries: 3 }
 
 # For a worker, which is ready while it is connected.
@@ -57,7 +58,7 @@ x-overlay-host: &overlay-host
   <<: *role
   restart: on-failure
   profiles: [overlay]
-  image: ensemble/host
+  image: localhost/ensemble/host:dev
 
 x-overlay-environment: &overlay-environment
   <<: *telemetry
@@ -81,11 +82,11 @@ x-overlay-process: &overlay-process
 
 x-overlay-team-leader: &overlay-team-leader
   <<: *overlay-process
-  image: ensemble/overlay-team-leader
+  image: localhost/ensemble/overlay-team-leader:dev
 
 x-overlay-worker: &overlay-worker
   <<: *overlay-process
-  image: ensemble/overlay-worker
+  image: localhost/ensemble/overlay-worker:dev
 
 # ── raft: five nodes of a replicated store ──────────────────────────────────────────────────────
 
@@ -102,7 +103,7 @@ x-raft-environment: &raft-environment
 x-raft-node: &raft-node
   <<: *role
   profiles: [raft]
-  image: ensemble/raft-node
+  image: localhost/ensemble/raft-node:dev
   # With a service name, the check tests whether the node is ready, which needs a known leader.
   # `/role health` without a name tests whether the process is alive.
   healthcheck: { <<: *health, test: [CMD, /role, health, etcdserverpb.KV] }
@@ -137,7 +138,7 @@ x-chord-health: &chord-health { interval: 1s, timeout: 5s, retries: 60 }
 x-chord-node: &chord-node
   <<: *chord-role
   restart: on-failure
-  image: ensemble/chord-node
+  image: localhost/ensemble/chord-node:dev
   healthcheck:
     <<: *chord-health
     test: [CMD, /role, health, ensemble.chord.v1.NodeService]
@@ -157,7 +158,7 @@ x-gossip-environment: &gossip-environment
 x-gossip-node: &gossip-node
   <<: *role
   profiles: [gossip]
-  image: ensemble/gossip-node
+  image: localhost/ensemble/gossip-node:dev
 
 # ── multicast: five nodes of an ordered chat ────────────────────────────────────────────────────
 
@@ -173,7 +174,7 @@ x-multicast-environment: &multicast-environment
 x-multicast-node: &multicast-node
   <<: *role
   profiles: [multicast]
-  image: ensemble/multicast-node
+  image: localhost/ensemble/multicast-node:dev
   # Ready while it is a member of the group.
   healthcheck: { <<: *health, test: [CMD, /role, health, ensemble.multicast.v1.MulticastService] }
 
@@ -228,7 +229,7 @@ x-tasks-master-environment: &tasks-master-environment
 # A worker has half of its grace to finish its tasks, and then returns them to the queue.
 x-tasks-worker: &tasks-worker
   <<: *tasks-role
-  image: ensemble/task-worker
+  image: localhost/ensemble/task-worker:dev
   healthcheck: *readiness
   stop_grace_period: 35s
   # The root is read-only: commands can write here.
@@ -267,7 +268,7 @@ x-tokenring-environment: &tokenring-environment
 x-tokenring-node: &tokenring-node
   <<: *role
   profiles: [tokenring]
-  image: ensemble/tokenring-node
+  image: localhost/ensemble/tokenring-node:dev
 
 services:
   # ── console: a web page for all systems ───────────────────────────────────────────────────────
@@ -277,7 +278,7 @@ services:
     profiles:
       [overlay, raft, chord, gossip, multicast, text, primes, pipeline, broker, tasks, tokenring,
        transfer]
-    image: ensemble/console
+    image: localhost/ensemble/console:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: console } }
     ports:
       - "127.0.0.1:${CONSOLE_PORT:-8080}:${CONSOLE_PORT:-8080}"
@@ -378,7 +379,7 @@ services:
 
   overlay-a:
     <<: *overlay-process
-    image: ensemble/overlay-leader
+    image: localhost/ensemble/overlay-leader:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: overlay-leader } }
     network_mode: service:host-1
     depends_on: [host-1]
@@ -458,7 +459,7 @@ services:
 
   chord-registry:
     <<: *chord-role
-    image: ensemble/chord-registry
+    image: localhost/ensemble/chord-registry:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: chord-registry } }
     hostname: chord-registry
     ports: ["127.0.0.1:${CHORD_REGISTRY_PORT:-50080}:${CHORD_REGISTRY_PORT:-50080}"]
@@ -634,7 +635,7 @@ services:
 
   tasks-master:
     <<: *tasks-role
-    image: ensemble/task-master
+    image: localhost/ensemble/task-master:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: task-master } }
     ports:
       - "127.0.0.1:${TASKS_MASTER_PORT:-50061}:${TASKS_MASTER_PORT:-50061}"
@@ -650,7 +651,7 @@ services:
   tasks-master-2:
     <<: *tasks-role
     profiles: [tasks-postgres]
-    image: ensemble/task-master
+    image: localhost/ensemble/task-master:dev
     ports: ["127.0.0.1:${TASKS_MASTER_2_PORT:-50065}:${TASKS_MASTER_2_PORT:-50065}"]
     volumes: ["secrets:/secrets"]
     environment:
@@ -699,7 +700,7 @@ services:
   text:
     <<: *role
     profiles: [text]
-    image: ensemble/text-server
+    image: localhost/ensemble/text-server:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: text-server } }
     ports: ["127.0.0.1:${TEXT_PORT:-5560}:${TEXT_PORT:-5560}"]
     environment: { <<: *telemetry, TEXT_ADDRESS: "text:${TEXT_PORT:-5560}" }
@@ -709,7 +710,7 @@ services:
   transfer:
     <<: *role
     profiles: [transfer]
-    image: ensemble/transfer-server
+    image: localhost/ensemble/transfer-server:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: transfer-server } }
     ports:
       - "127.0.0.1:${TRANSFER_PORT:-12300}:${TRANSFER_PORT:-12300}/udp"
@@ -728,7 +729,7 @@ services:
   primes:
     <<: *role
     profiles: [primes]
-    image: ensemble/primes-server
+    image: localhost/ensemble/primes-server:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: primes-server } }
     ports:
       - "127.0.0.1:${PRIMES_PORT:-5550}:${PRIMES_PORT:-5550}"
@@ -743,7 +744,7 @@ services:
 
   broker:
     <<: *broker-role
-    image: ensemble/broker
+    image: localhost/ensemble/broker:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: broker } }
     ports:
       - "127.0.0.1:${BROKER_CLIENT_INPUTS:-5555}:${BROKER_CLIENT_INPUTS:-5555}"
@@ -764,7 +765,7 @@ services:
 
   broker-prime:
     <<: *broker-role
-    image: ensemble/broker-prime
+    image: localhost/ensemble/broker-prime:dev
     healthcheck: *readiness
     build: { <<: *build, args: { <<: *build-args, ROLE: broker-prime } }
     ports: ["127.0.0.1:${BROKER_PRIME_SIDE_PORT:-50134}:${BROKER_PRIME_SIDE_PORT:-50134}"]
@@ -774,7 +775,7 @@ services:
 
   broker-prime-2:
     <<: *broker-role
-    image: ensemble/broker-prime
+    image: localhost/ensemble/broker-prime:dev
     healthcheck: *readiness
     ports: ["127.0.0.1:${BROKER_PRIME_2_SIDE_PORT:-50136}:${BROKER_PRIME_2_SIDE_PORT:-50136}"]
     environment:
@@ -784,7 +785,7 @@ services:
 
   broker-gcd:
     <<: *broker-role
-    image: ensemble/broker-gcd
+    image: localhost/ensemble/broker-gcd:dev
     healthcheck: *readiness
     build: { <<: *build, args: { <<: *build-args, ROLE: broker-gcd } }
     ports: ["127.0.0.1:${BROKER_GCD_SIDE_PORT:-50135}:${BROKER_GCD_SIDE_PORT:-50135}"]
@@ -794,7 +795,7 @@ services:
 
   broker-gcd-2:
     <<: *broker-role
-    image: ensemble/broker-gcd
+    image: localhost/ensemble/broker-gcd:dev
     healthcheck: *readiness
     ports: ["127.0.0.1:${BROKER_GCD_2_SIDE_PORT:-50137}:${BROKER_GCD_2_SIDE_PORT:-50137}"]
     environment:
@@ -806,7 +807,7 @@ services:
 
   pipeline-registry:
     <<: *pipeline-role
-    image: ensemble/pipeline-registry
+    image: localhost/ensemble/pipeline-registry:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: pipeline-registry } }
     hostname: pipeline-registry
     ports:
@@ -821,7 +822,7 @@ services:
 
   pipeline-source:
     <<: *pipeline-role
-    image: ensemble/pipeline-source
+    image: localhost/ensemble/pipeline-source:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: pipeline-source } }
     hostname: pipeline-source
     ports:
@@ -837,7 +838,7 @@ services:
 
   pipeline-worker-1:
     <<: *pipeline-role
-    image: ensemble/pipeline-worker
+    image: localhost/ensemble/pipeline-worker:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: pipeline-worker } }
     hostname: pipeline-worker-1
     ports:
@@ -851,7 +852,7 @@ services:
 
   pipeline-worker-2:
     <<: *pipeline-role
-    image: ensemble/pipeline-worker
+    image: localhost/ensemble/pipeline-worker:dev
     hostname: pipeline-worker-2
     ports:
       - "127.0.0.1:${PIPELINE_WORKER_2_PORT:-12352}:${PIPELINE_WORKER_2_PORT:-12352}"
@@ -864,7 +865,7 @@ services:
 
   pipeline-worker-3:
     <<: *pipeline-role
-    image: ensemble/pipeline-worker
+    image: localhost/ensemble/pipeline-worker:dev
     hostname: pipeline-worker-3
     ports:
       - "127.0.0.1:${PIPELINE_WORKER_3_PORT:-12353}:${PIPELINE_WORKER_3_PORT:-12353}"
@@ -877,7 +878,7 @@ services:
 
   pipeline-master-1:
     <<: *pipeline-role
-    image: ensemble/pipeline-master
+    image: localhost/ensemble/pipeline-master:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: pipeline-master } }
     hostname: pipeline-master-1
     ports: ["127.0.0.1:${PIPELINE_MASTER_1_PORT:-50146}:${PIPELINE_MASTER_1_PORT:-50146}"]
@@ -889,7 +890,7 @@ services:
 
   pipeline-master-2:
     <<: *pipeline-role
-    image: ensemble/pipeline-master
+    image: localhost/ensemble/pipeline-master:dev
     hostname: pipeline-master-2
     ports: ["127.0.0.1:${PIPELINE_MASTER_2_PORT:-50147}:${PIPELINE_MASTER_2_PORT:-50147}"]
     environment:

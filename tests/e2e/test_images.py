@@ -14,7 +14,7 @@ from support import cli, manifests, topology
 MAX_BYTES = 50_000_000
 LABELS = ["title", "description", "source", "version", "revision", "created", "licenses"]
 # These images run commands, which need a shell.
-WITH_SHELL = {"ensemble/task-worker"}
+WITH_SHELL = {"localhost/ensemble/task-worker:dev"}
 
 pytestmark = pytest.mark.usefixtures("images")
 
@@ -54,7 +54,8 @@ def test_every_image_is_small_has_labels_and_runs_without_root():
         assert config["Entrypoint"] == ["/role"], image
         for label in LABELS:
             assert config["Labels"].get(f"org.opencontainers.image.{label}"), image
-        assert f"ensemble/{config['Labels']['org.opencontainers.image.title']}" == image
+        role = config["Labels"]["org.opencontainers.image.title"]
+        assert image == f"localhost/ensemble/{role}:dev"
 
 
 def test_every_image_contains_only_its_binary_and_at_most_a_shell():

@@ -251,7 +251,7 @@ def test_docker_commands_succeed_on_two_machines(containers):
     for name, address in zip(names, MACHINES.values(), strict=True):
         network = ["--network", pods.NETWORK, "--ip", readdress(address)]
         run = ["docker", "run", "--detach", "--label", topology.EXTRA_LABEL]
-        topology.run(*run, "--name", name, *network, "ensemble/host")
+        topology.run(*run, "--name", name, *network, "localhost/ensemble/host:dev")
     terminal = Terminal(ROOT)
     for name, block in zip(names, tagged("two-machines-docker"), strict=True):
         commands = readdress(block.commands).replace("up --build", "up --build --detach --wait")

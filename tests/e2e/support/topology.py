@@ -84,11 +84,8 @@ def compose(*arguments: str, timeout: float = TIMEOUT, **environment: str) -> st
 
 
 def build() -> None:
-    """Builds the images of all systems, one at a time: concurrent builds can crash Docker 20.10."""
-    services = json.loads(compose(*ALL_PROFILES, "config", "--format", "json"))["services"]
-    by_image = {it.get("image", name): name for name, it in services.items() if "build" in it}
-    for service in by_image.values():
-        compose(*ALL_PROFILES, "build", "--quiet", service, timeout=BUILD_TIMEOUT)
+    """Builds the images of all systems."""
+    run("scripts/images", timeout=BUILD_TIMEOUT)
 
 
 def down(profiles: Iterable[str], *options: str) -> None:
