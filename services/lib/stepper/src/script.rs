@@ -85,7 +85,12 @@ impl Setup {
         }
     }
 
-    fn parse(simulation: &Simulation, words: &[&str]) -> Result<Self, String> {
+    /// Reads words such as `nodes=3`. The other parameters have their defaults.
+    ///
+    /// # Errors
+    ///
+    /// A parameter is unknown or out of range.
+    pub fn parse(simulation: &Simulation, words: &[&str]) -> Result<Self, String> {
         let parameters = simulation.all_parameters();
         let values = parameters.iter().map(|it| (it.name, it.default)).collect();
         let mut setup = Self { values, bug: None, is_test: false };

@@ -25,8 +25,8 @@ pub(super) fn decode_fingerprints(message: &[u8]) -> Option<Vec<u64>> {
     Some(fingerprints.iter().copied().map(u64::from_be_bytes).collect())
 }
 
-/// Returns `None` if the message is too long.
-pub(super) fn encode<M: Serialize>(message: &M) -> Option<Bytes> {
+/// Encodes a message for a peer. Returns `None` if it is too long.
+pub fn encode<M: Serialize>(message: &M) -> Option<Bytes> {
     let mut buffer = BytesMut::with_capacity(INITIAL_CAPACITY).writer();
     let mut serializer = rmp_serde::Serializer::new(&mut buffer).with_struct_map();
     message.serialize(&mut serializer).expect("messages have a length and can be encoded");
@@ -38,7 +38,8 @@ pub(super) fn encode<M: Serialize>(message: &M) -> Option<Bytes> {
     Some(bytes)
 }
 
-pub(super) fn decode<M: DeserializeOwned>(message: &[u8]) -> Result<M, rmp_serde::decode::Error> {
+/// Decodes a message from a peer.
+pub fn decode<M: DeserializeOwned>(message: &[u8]) -> Result<M, rmp_serde::decode::Error> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(message);
     deserializer.set_max_depth(DEPTH_LIMIT);
     M::deserialize(&mut deserializer)
