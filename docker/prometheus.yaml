@@ -12,7 +12,7 @@ scrape_configs:
     static_configs:
       - targets: ["collector:8889"]
 
-  # The metrics that each process serves.
+  # The metrics that each process serves. The targets of a system that does not run are down.
   - job_name: overlay
     static_configs:
       - targets: ["host-1:50051"]
@@ -33,4 +33,41 @@ scrape_configs:
   - job_name: chord
     static_configs:
       - targets: ["chord-registry:50080", "chord-1:50081", "chord-2:50082", "chord-3:50083"]
-      - targets: ["chord-4:50084", "chord-5:50085", "chord-6:50086"]
+      - targets: ["chord-4:50084", "chord-5:50085", "chord-6:50086", "chord-7:50087"]
+      - targets: ["chord-8:50088", "chord-9:50089"]
+  - job_name: gossip
+    static_configs:
+      - targets: ["gossip-1:50101", "gossip-2:50102", "gossip-3:50103", "gossip-4:50104"]
+      - targets: ["gossip-5:50105", "gossip-6:50106"]
+  - job_name: multicast
+    static_configs:
+      - targets: ["multicast-1:50111", "multicast-2:50112", "multicast-3:50113"]
+      - targets: ["multicast-4:50114", "multicast-5:50115"]
+  - job_name: text
+    static_configs:
+      - targets: ["text:5560"]
+  - job_name: primes
+    static_configs:
+      - targets: ["primes:50132"]
+  - job_name: pipeline
+    static_configs:
+      - targets: ["pipeline-registry:50141", "pipeline-source:50142", "pipeline-worker-1:50143"]
+      - targets: ["pipeline-worker-2:50144", "pipeline-worker-3:50145", "pipeline-master-1:50146"]
+      - targets: ["pipeline-master-2:50147"]
+  - job_name: broker
+    static_configs:
+      - targets: ["broker:50133", "broker-prime:50134", "broker-prime-2:50136", "broker-gcd:50135"]
+      - targets: ["broker-gcd-2:50137"]
+  - job_name: tasks
+    static_configs:
+      - targets: ["tasks-master:50061", "tasks-master-2:50065"]
+  - job_name: tasks-workers
+    static_configs:
+      - targets: ["tasks-worker-1:50062", "tasks-worker-2:50063", "tasks-worker-3:50064"]
+  - job_name: tokenring
+    static_configs:
+      - targets: ["tokenring-1:50091", "tokenring-2:50092", "tokenring-3:50093"]
+      - targets: ["tokenring-4:50094", "tokenring-5:50095"]
+  - job_name: transfer
+    static_configs:
+      - targets: ["transfer:50131"]

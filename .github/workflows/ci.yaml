@@ -1,59 +1,66 @@
-# Runs .ci/run for every change, and publishes the archives of scripts/release for every tag.
+# Runs the steps of .ci/run side by side for every change, and fault tests on macOS and Windows for
+# every change to main.
 name: ci
 
 on:
-  push: { branches: [main], tags: ["v*"] }
+  push: { branches: [main] }
   pull_request:
+  workflow_call:
 
 permissions: { contents: read }
 
+# A new commit cancels the run of its pull request, but never a run of main.
+concurrency:
+  group: ci-${{ github.event.pull_request.number || github.run_id }}
+  cancel-in-progress: true
+
 jobs:
-  check:
-    runs-on: ubuntu-22.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup component add clippy rustfmt
-      # Root, because it installs packages and partitions the networks of containers.
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
-
-  archives:
-    if: github.ref_type == 'tag'
-    needs: check
-    runs-on: ubuntu-22.04
-    timeout-minutes: 120
-    steps:
-      - uses: actions/checkout@v4
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" scripts/tools --platforms
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" scripts/release
-      - uses: actions/upload-artifact@v4
-        with: { name: archives, path: target/archives }
-
-  # The archives are built on Linux, so each kind of machine tests its own before a release.
-  try:
-    needs: archives
+  linux:
+    name: ${{ matrix.name }}
     strategy:
+      fail-fast: false
       matrix:
         include:
-          - { machine: ubuntu-22.04-arm, unpack: tar xf ensemble-linux-arm64.tar.gz }
-          - { machine: macos-latest, unpack: tar xf ensemble-macos-arm64.tar.gz }
-          - { machine: windows-latest, unpack: 7z x ensemble-windows-x86_64.zip }
-    runs-on: ${{ matrix.machine }}
-    timeout-minutes: 15
-    defaults: { run: { shell: bash } }
+          - { name: test, command: cargo test --workspace --locked }
+          - { name: check, command: scripts/check --without-tests }
+          - { name: containers, command: scripts/e2e -m "not kubernetes" }
+          - { name: kubernetes, command: scripts/e2e -m kubernetes }
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
-      - uses: actions/download-artifact@v4
-        with: { name: archives }
-      - run: ${{ matrix.unpack }}
-      - run: cd ensemble-*/ && ./ensemble test overlay && ./ensemble test raft
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/setup
+      - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
+        with: { key: "${{ matrix.name }}" }
+      - if: matrix.name == 'kubernetes'
+        uses: helm/kind-action@ef37e7f390d99f746eb8b610417061a60e82a6cc # v1.14.0
+        with: { cluster_name: kind }
+      - if: matrix.name == 'kubernetes'
+        run: echo "KUBECONFIG=$HOME/.kube/config" >>"$GITHUB_ENV"
+      # Root, because these install packages and partition the networks of containers.
+      - run: sudo --preserve-env env "PATH=$PATH" scripts/tools
+      - run: sudo --preserve-env env "PATH=$PATH" ${{ matrix.command }}
+      - name: Let the cache read the files of root
+        run: sudo chown -R "$USER" target ~/.cargo
 
-  release:
-    needs: try
-    runs-on: ubuntu-22.04
-    timeout-minutes: 15
-    permissions: { contents: write }
+  faults:
+    if: github.event_name == 'push'
+    strategy:
+      fail-fast: false
+      matrix: { machine: [macos-latest, windows-latest] }
+    runs-on: ${{ matrix.machine }}
+    timeout-minutes: 60
     steps:
-      - uses: actions/download-artifact@v4
-        with: { name: archives }
-      - run: gh release create "$GITHUB_REF_NAME" --generate-notes ./*
-        env: { GH_TOKEN: "${{ github.token }}", GH_REPO: "${{ github.repository }}" }
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with: { persist-credentials: false }
+      - run: rustup toolchain install
+      - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
+      - run: cargo run --release --locked -- test overlay
+      - run: cargo run --release --locked -- test raft
+      - if: failure()
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: report-${{ matrix.machine }}
+          path: .ensemble/test
+          include-hidden-files: true

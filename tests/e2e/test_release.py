@@ -1,0 +1,47 @@
+"""Tests the files of scripts/manifests, which deploy a release without the repository."""
+
+import json
+import pathlib
+import re
+
+import pytest
+
+from support import topology
+
+REGISTRY, TAG = "registry.invalid/owner/repository", "1.2.3"
+
+
+@pytest.fixture(scope="module")
+def files(tmp_path_factory) -> pathlib.Path:
+    directory = tmp_path_factory.mktemp("release")
+    topology.run("scripts/manifests", REGISTRY, TAG, str(directory))
+    return directory
+
+
+@pytest.fixture(scope="module")
+def published() -> set[str]:
+    """The names under which scripts/images pushes the images."""
+    roles = re.findall(r"([\w-]+):dev", topology.run("scripts/images", "--no-build"))
+    return {f"{REGISTRY}/{role}:{TAG}" for role in roles}
+
+
+def test_every_system_has_a_manifest_that_pulls_only_published_images(files, published):
+    for system in [*topology.SYSTEMS, "console"]:
+        text = (files / f"{system}.yaml").read_text()
+        images = set(re.findall(r"\bimage: (\S+)", text))
+        assert images, system
+        assert images <= published, system
+        assert "imagePullPolicy: Never" not in text, system
+
+
+def test_compose_archive_needs_no_build_and_no_other_file(files, published, tmp_path):
+    topology.run("tar", "-xf", str(files / "ensemble-compose.tar.gz"), "-C", str(tmp_path))
+    options = ["--file", str(tmp_path / "ensemble-compose/compose.yaml"), "--profile", "*"]
+    services = json.loads(topology.compose(*options, "config", "--format", "json"))["services"]
+    assert published <= {service["image"] for service in services.values()}
+    for name, service in services.items():
+        assert not {"build", "pull_policy"} & set(service), name
+        assert not service["image"].startswith("localhost/"), name
+        assert "mem_limit" in service, name
+        for volume in service.get("volumes", []):
+            assert volume["type"] != "bind" or pathlib.Path(volume["source"]).exists(), name
