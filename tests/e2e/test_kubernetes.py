@@ -1,148 +1,231 @@
-"""Validates the Kubernetes manifests, and runs their pods in Docker instead of a cluster."""
+"""Deploys the systems to a real cluster, and changes them while a client uses them."""
 
+import contextlib
+import dataclasses
 import pathlib
 
 import pytest
 
-from support import cli, manifests, rpc
-from support.wait import TIMEOUT, wait_until
+from support import cli, console, manifests
+from support.kubernetes import OWN_PODS, Namespace
+from support.load import Background
+from support.wait import wait_until
 
-OVERLAY = pathlib.Path("k8s/overlays/raft")
-STORE = "etcdserverpb.KV"
-CLUSTER = "ensemble.raft.v1.ClusterService"
-# The role of a member that votes, as GetStatus reports it.
-VOTER = 1
+TOKEN = "a-token-for-the-tests"
 
 pytestmark = pytest.mark.kubernetes
 
 
-@pytest.mark.parametrize("components", [(), ("tls", "tls-optional")], ids=["plain", "tls"])
-@pytest.mark.parametrize("overlay_path", manifests.overlays(), ids=lambda path: path.name)
-def test_manifests_are_valid(overlay_path, components):
-    resources, versions = manifests.render(overlay_path, *components), manifests.versions()
-    assert resources
-    # A field that both the oldest and the newest version have is in all versions between them.
-    assert manifests.problems(resources, [versions[0], versions[-1]]) == []
+@dataclasses.dataclass(frozen=True)
+class System:
+    """How to use and change a system. Commands follow `ensemble SYSTEM`."""
+
+    port: int
+    # A command that must succeed. KEY stands for a new word.
+    request: str
+    # A command that prints every KEY that was acknowledged.
+    listing: str | None = None
+    # A workload, with its initial size and a larger one.
+    scale: tuple[str, int, int] | None = None
+    # A pod that has a volume.
+    volume: str | None = None
+    # Whether the port for clients uses the certificates.
+    has_tls: bool = True
 
 
-def test_only_raft_and_the_console_have_their_own_certificates():
-    secrets = {
-        workload["metadata"]["name"]: volume["secret"]["secretName"]
-        for overlay in manifests.overlays()
-        for workload in manifests.workloads(manifests.render(overlay, "tls", "tls-optional"))
-        for volume in manifests.pod(workload)["volumes"]
-        if volume["name"] == "tls"
-    }
-    own = {name: secret for name, secret in secrets.items() if secret != "ensemble-tls"}
-    assert own == {"raft": "ensemble-tls-raft", "console": "ensemble-tls-console"}
+SYSTEMS = {
+    "raft": System(50071, "put KEY 1", "list", ("statefulset/raft", 3, 5), "raft-2"),
+    "chord": System(50081, "put KEY 1", "list", ("statefulset/chord", 6, 8)),
+    "gossip": System(50101, "put KEY 1", None, ("statefulset/gossip", 5, 7)),
+    "multicast": System(50111, "send KEY", None, ("statefulset/multicast", 3, 5)),
+    "tokenring": System(
+        50091, "lock -- sleep 0", None, ("statefulset/tokenring", 3, 5), "tokenring-2"
+    ),
+    "overlay": System(50051, "forward KEY"),
+    "tasks": System(50061, "run -- echo KEY", None, ("deployment/tasks-worker", 3, 9)),
+    "text": System(5560, "reverse KEY", None, ("deployment/text", 2, 3)),
+    "pipeline": System(
+        50141, "members", None, ("deployment/pipeline-worker", 3, 4), "pipeline-registry-0"
+    ),
+    "primes": System(5550, "7", None, ("deployment/primes", 2, 3), has_tls=False),
+    "broker": System(5559, "gcd 12 18", None, ("deployment/broker-gcd", 2, 3), has_tls=False),
+    "transfer": System(12300, "generate --size 10k", volume="transfer-0", has_tls=False),
+}
 
 
-def test_no_resource_belongs_to_two_overlays():
-    owners: dict[str, pathlib.Path] = {}
-    for overlay in manifests.overlays():
-        for resource in manifests.render(overlay):
-            name = manifests.name_of(resource)
-            assert owners.setdefault(name, overlay) == overlay, name
+class Client(Background):
+    """Sends requests from a pod to the Service of a system, during a `with` block."""
+
+    def __init__(self, namespace: Namespace, name: str):
+        self.namespace, self.name, self.system = namespace, name, SYSTEMS[name]
+        self.options = ""
+        self.acknowledged: list[str] = []
+        self.errors: list[str] = []
+        super().__init__(self.send_requests)
+
+    def run(self, command: str) -> str:
+        """Runs a command of the system."""
+        options = f"--endpoints {self.name}:{self.system.port} {self.options}"
+        return self.namespace.shell(f"TASKS_TOKEN={TOKEN} ensemble {self.name} {options} {command}")
+
+    def send_requests(self) -> None:
+        while not self.done.wait(1):
+            key = f"key-{len(self.acknowledged) + len(self.errors):05}"
+            try:
+                self.run(self.system.request.replace("KEY", key))
+                self.acknowledged.append(key)
+            except RuntimeError as error:
+                self.errors.append(str(error))
+
+    def check(self, step: str) -> None:
+        """Waits until all pods are ready and requests succeed. No write may be lost."""
+        self.namespace.wait_until_ready()
+        target = len(self.acknowledged) + 2
+
+        def works() -> bool:
+            keys = list(self.acknowledged)
+            assert len(keys) >= target, self.errors[-1:]
+            if self.system.listing:
+                listed = self.run(self.system.listing)
+                assert [key for key in keys if key not in listed] == []
+            return True
+
+        wait_until(f"{self.name} works after {step}", works, 1)
+        print(f"{self.name}, {step}: {len(self.acknowledged)} succeeded, {len(self.errors)} failed")
 
 
-def call(port: int, path: str, **fields):
-    """Calls a method of the node behind a port."""
-    return rpc.call(rpc.schema(port), port, path, **fields)
+def wait_for_voters(raft: Client, count: int) -> None:
+    wait_until(f"{count} members vote", lambda: raft.run("member list").count("voter") == count, 1)
 
 
-def members(port: int) -> dict[int, int]:
-    """The role of each member that a node knows."""
-    response = call(port, f"{CLUSTER}/GetStatus")
-    return {each.member.id: each.member.role for each in response.members}
+def set_member(raft: Client, ordinal: int, *, is_member: bool) -> None:
+    """Adds or removes a member of Raft."""
+    address = f"raft-{ordinal}.raft-nodes:50071"
 
-
-def put(port: int, key: str) -> None:
-    """Writes a key. Waits for a leader if necessary."""
-    fields = {"key": key.encode(), "value": b"1"}
-    wait_until(f"{key!r} is written", lambda: call(port, f"{STORE}/Put", **fields).header.revision)
-
-
-def has_key(port: int, key: str) -> bool:
-    """Whether a node finds a key. Waits for a leader if necessary."""
-    fields = {"key": key.encode()}
-    response = wait_until("the node responds", lambda: call(port, f"{STORE}/Range", **fields))
-    return response.count == 1
-
-
-def remove_member(port: int, ordinal: int) -> None:
-    """Removes a member from the cluster. Waits for a leader if necessary."""
-
-    def is_removed() -> bool:
+    def is_done() -> bool:
         # A request that failed may have taken effect.
-        if ordinal in members(port):
-            call(port, f"{CLUSTER}/RemoveMember", id=ordinal)
-        return ordinal not in members(port)
+        if (address in raft.run("member list")) == is_member:
+            return True
+        raft.run(f"member add {ordinal} {address}" if is_member else f"member remove {ordinal}")
+        return False
 
-    wait_until(f"member {ordinal} is removed", is_removed)
-
-
-def test_raft_pods_keep_their_keys_through_a_rolling_update_and_scaling(deploy):
-    pods = deploy(OVERLAY)
-    replicas = pods.workload["spec"]["replicas"]
-    pods.start(0, 10)
-    wait_until("the first pod is alive", lambda: pods.probe_passes(0, "livenessProbe"))
-    assert not pods.probe_passes(0, "readinessProbe"), "a pod is ready without the others"
-    for ordinal in range(1, replicas):
-        pods.start(ordinal, 10 + ordinal)
-    for ordinal in range(replicas):
-        pods.wait_until_ready(ordinal)
-    put(pods.port(0), "before")
-    # A rolling update. Every pod gets another address.
-    for ordinal in reversed(range(replicas)):
-        pods.stop(ordinal)
-        put(pods.port((ordinal + 1) % replicas), f"while {ordinal} is down")
-        pods.start(ordinal, 20 + ordinal)
-        pods.wait_until_ready(ordinal)
-    # Scale up.
-    for ordinal in (replicas, replicas + 1):
-        pods.start(ordinal, 10 + ordinal)
-    voters = dict.fromkeys(range(replicas + 2), VOTER)
-    for ordinal in voters:
-        port = pods.wait_until_ready(ordinal)
-        wait_until(f"{pods.name(ordinal)} knows all members", lambda it=port: members(it) == voters)
-        for key in ("before", *(f"while {it} is down" for it in range(replicas))):
-            assert has_key(port, key), pods.name(ordinal)
-    # Scale down: remove the member, then the pod.
-    for ordinal in (replicas + 1, replicas):
-        remove_member(pods.port(0), ordinal)
-        pods.stop(ordinal)
-        voters.pop(ordinal)
-    wait_until("only the initial members remain", lambda: members(pods.port(0)) == voters)
-    put(pods.port(1), "after")
-    # Scale up again, with the old volume.
-    pods.start(replicas, 10 + replicas)
-    assert has_key(pods.wait_until_ready(replicas), "after")
+    wait_until(f"the membership of raft-{ordinal} has changed", is_done, 1)
 
 
-def test_raft_pods_change_to_tls_one_by_one_without_failed_writes(deploy, tmp_path):
-    """Two rolling updates, as k8s/README.md describes them."""
-    pods = deploy(OVERLAY)
-    replicas = pods.workload["spec"]["replicas"]
-    names = [f"{pods.name(ordinal)}.{pods.service}" for ordinal in range(replicas)]
-    cli.ensemble("certs", "--out", str(tmp_path / "certs"), *names)
-    secret = pods.secret("ensemble-tls-raft")
-    secret.mkdir()
-    for file in (tmp_path / "certs/raft-1").iterdir():
-        (secret / file.name).write_bytes(file.read_bytes())
-    for ordinal in range(replicas):
-        pods.start(ordinal, 10 + ordinal)
-    for ordinal in range(replicas):
-        pods.wait_until_ready(ordinal)
-    # Clients use clear text during the first update, and TLS after it.
-    updates = {("tls", "tls-optional"): [], ("tls",): ["--certs", str(tmp_path / "certs/client")]}
-    for components, certs in updates.items():
-        pods.apply(manifests.render(OVERLAY, *components))
-        for ordinal in reversed(range(replicas)):
-            pods.stop(ordinal)
-            pods.start(ordinal, 20 + ordinal)
-            pods.wait_until_ready(ordinal)
-            # The names of the pods are unknown here, as with `kubectl port-forward`.
-            for other in range(replicas):
-                options = ["--endpoints", f"127.0.0.1:{pods.port(other)}", *certs]
-                command = ["put", f"{ordinal} {other}", "done"]
-                cli.ensemble("raft", *options, "--timeout", str(TIMEOUT), *command)
+def scale_up(client: Client) -> None:
+    workload, _, larger = client.system.scale
+    client.namespace.kubectl("scale", workload, f"--replicas={larger}")
+
+
+def scale_down(client: Client) -> None:
+    """Applies the overlay again, which restores the size of all systems except Raft."""
+    namespace, (workload, initial, larger) = client.namespace, client.system.scale
+    namespace.apply(client.name)
+    if client.name == "raft":
+        assert namespace.get(workload)["spec"]["replicas"] == larger, "apply has stopped voters"
+        wait_for_voters(client, larger)
+        for ordinal in reversed(range(initial, larger)):
+            set_member(client, ordinal, is_member=False)
+        namespace.kubectl("scale", workload, f"--replicas={initial}")
+    assert namespace.get(workload)["spec"]["replicas"] == initial
+
+
+def lose_volume(client: Client) -> None:
+    namespace, pod = client.namespace, client.system.volume
+    claim = f"persistentvolumeclaim/data-{pod}"
+    old = namespace.get(claim)["metadata"]["uid"]
+    if client.name == "raft":
+        set_member(client, 2, is_member=False)
+    namespace.kubectl("delete", claim, "--wait=false")
+    namespace.kubectl("delete", "pod", pod)
+    wait_until("there is a new claim", lambda: namespace.get(claim)["metadata"]["uid"] != old, 1)
+    if client.name == "raft":
+        set_member(client, 2, is_member=True)
+        wait_for_voters(client, 3)
+
+
+def turn_on_tls(client: Client) -> None:
+    """Changes a system and the console in the two steps of k8s/README.md."""
+    namespace, certs = client.namespace, client.namespace.directory / "certs"
+    resources = manifests.render(pathlib.Path("k8s/certificates"))
+    names = {name for each in resources for name in each["spec"].get("dnsNames", [])}
+    cli.ensemble("certs", "--out", str(certs), *names)
+    for suffix, owner in {"": "client", "-raft": "raft-1", "-console": "console"}.items():
+        source = f"--from-file={certs / owner}"
+        namespace.kubectl("create", "secret", "generic", f"ensemble-tls{suffix}", source)
+    for file in (certs / "client").iterdir():
+        namespace.shell(f"cat >{file.name}", stdin=file.read_text())
+    for components in (["tls", "tls-optional"], ["tls"]):
+        namespace.apply(client.name, *components)
+        namespace.apply("console", *components)
+        client.check(components[-1])
+        if client.system.has_tls:
+            client.options = "--certs /tmp"
+    if client.system.has_tls:
+        with pytest.raises(RuntimeError):
+            Client(namespace, client.name).run(client.system.request)
+
+
+@contextlib.contextmanager
+def console_session(namespace: Namespace, authority: pathlib.Path | None = None):
+    """Logs in with the token from the log, and waits until the console shows all other pods."""
+    count = len(namespace.pods()) - 1
+    with namespace.port_forward("deployment/console", 8080) as port:
+        session = console.Session(port, authority)
+        token = console.token_in(namespace.kubectl("logs", "deployment/console"))
+        session.call("/login", {"token": token})
+        session.wait_until_serving(count)
+        yield session
+
+
+def test_every_overlay_is_in_the_table():
+    assert {path.name for path in manifests.overlays()} == {*SYSTEMS, "console"}
+
+
+def test_raft_and_chord_keep_their_keys_through_scaling_and_appear_in_the_console(namespace):
+    for name in ("raft", "chord", "console"):
+        namespace.apply(name)
+    namespace.start_client("raft", "chord")
+    namespace.wait_until_ready()
+    with Client(namespace, "raft") as raft, Client(namespace, "chord") as chord:
+        raft.check("apply")
+        chord.check("apply")
+        for change in (scale_up, scale_down):
+            change(raft)
+            change(chord)
+            raft.check(change.__name__)
+            chord.check(change.__name__)
+    with console_session(namespace) as session:
+        wait_until(
+            "the console reads a key", lambda: session.run(f"raft get {raft.acknowledged[0]}")
+        )
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2400)
+@pytest.mark.parametrize("name", SYSTEMS)
+def test_system_works_after_every_change(namespace, name):
+    if name == "tasks":
+        values = [f"database={namespace.start_postgres()}", f"token={TOKEN}"]
+        options = [f"--from-literal={value}" for value in values]
+        namespace.kubectl("create", "secret", "generic", "tasks", *options)
+    namespace.apply(name)
+    namespace.start_client(name)
+    namespace.wait_until_ready()
+    with Client(namespace, name) as client:
+        client.check("apply")
+        for change in (scale_up, scale_down) if client.system.scale else ():
+            change(client)
+            client.check(change.__name__)
+        namespace.kubectl("rollout", "restart", "statefulsets,deployments", OWN_PODS)
+        client.check("restart")
+        if client.system.volume:
+            lose_volume(client)
+            client.check("lose_volume")
+        turn_on_tls(client)
+        with console_session(namespace, namespace.directory / "certs/ca.crt") as session:
+            if client.system.has_tls:
+                wait_until("spans arrive", lambda: session.call("/traces")["traces"], 1)
+    for each in (name, "console"):
+        namespace.kubectl("delete", "--kustomize", f"k8s/overlays/{each}")
+    wait_until("all pods are gone", lambda: not namespace.pods(), 1)

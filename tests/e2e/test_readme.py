@@ -17,7 +17,7 @@ import sys
 
 import pytest
 
-from support import cli, manifests, markdown, pods, programs, topology
+from support import cli, manifests, markdown, programs, topology
 from support.topology import ROOT
 from support.wait import TIMEOUT, wait_until
 
@@ -98,6 +98,8 @@ class Terminal:
         for people instead of scripts, and only the standard output is returned."""
         # A short fault test is enough, because `cargo test` runs one for every system.
         commands = re.sub(r"(?m)^(ensemble test \w+)$", r"\1 --quick", commands)
+        # The project of the user must stay as it is.
+        commands = commands.replace("compose -p ensemble ", f"compose -p {topology.PROJECT} ")
         # After a crash, a busy machine needs more than the default timeout of five seconds.
         request = r"\b(ensemble (multicast|raft)) (?!recover )"
         commands = re.sub(request, rf"\1 --timeout {TIMEOUT} ", commands)
@@ -244,12 +246,12 @@ def test_docker_commands_succeed_on_two_machines(containers):
     names = [f"{topology.PROJECT}-machine-{number}" for number in (1, 2)]
 
     def readdress(text: str) -> str:
-        return text.replace("10.0.0.", f"{pods.SUBNET}.")
+        return text.replace("10.0.0.", "10.244.77.")
 
     subnet = ["--subnet", readdress("10.0.0.0/24"), "--gateway", readdress("10.0.0.254")]
-    topology.run("docker", "network", "create", *subnet, pods.NETWORK)
+    topology.run("docker", "network", "create", *subnet, topology.EXTRA_NETWORK)
     for name, address in zip(names, MACHINES.values(), strict=True):
-        network = ["--network", pods.NETWORK, "--ip", readdress(address)]
+        network = ["--network", topology.EXTRA_NETWORK, "--ip", readdress(address)]
         run = ["docker", "run", "--detach", "--label", topology.EXTRA_LABEL]
         topology.run(*run, "--name", name, *network, "localhost/ensemble/host:dev")
     terminal = Terminal(ROOT)
@@ -264,6 +266,12 @@ def test_docker_commands_succeed_on_two_machines(containers):
 def test_example_succeeds_with_docker(containers, tag):
     for block in tagged(tag):
         Terminal(ROOT).run_block(block)
+
+
+def test_documented_down_removes_the_containers_of_another_profile(containers):
+    topology.compose("--profile", "text", "up", "--detach", "--no-build")
+    Terminal(ROOT).run(inline(r"docker compose [^`]*down") + " --volumes")
+    assert topology.leftovers() == []
 
 
 def test_containers_start_in_another_subnet(containers):
@@ -289,7 +297,7 @@ def test_collector_command_has_a_valid_configuration():
 
 
 def test_kubernetes_commands_apply_existing_overlays():
-    """There is no cluster, so no command is run."""
+    """test_kubernetes.py runs the same commands from k8s/README.md."""
     for block in tagged("kubernetes"):
         applied = {pathlib.Path(path) for path in re.findall(r"apply -k (\S+)", block.commands)}
         assert applied, block.commands

@@ -1,4 +1,4 @@
-# A broker and its workers. Overlays set the number of workers and the images.
+# A broker and its workers. Overlays set the number of workers.
 resources:
   - server
   - prime

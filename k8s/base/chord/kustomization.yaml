@@ -1,4 +1,4 @@
-# A hash ring based on Chord. Overlays set the number of nodes and the image.
+# A hash ring based on Chord. Overlays set the number of nodes.
 components:
   - ../../components/pod
   - ../../components/spans

@@ -19,7 +19,7 @@ spec:
       terminationGracePeriodSeconds: 20
       containers:
         - name: role
-          image: ensemble/chord-node
+          image: localhost/ensemble/chord-node:dev
           ports:
             - name: grpc
               containerPort: 50081

@@ -11,6 +11,7 @@ spec:
     metadata:
       labels:
         # The console connects to the nodes of these systems.
+        ensemble/overlay-client: "true"
         ensemble/raft-client: "true"
         ensemble/chord-client: "true"
         ensemble/gossip-client: "true"
@@ -26,7 +27,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: role
-          image: ensemble/console
+          image: localhost/ensemble/console:dev
           ports:
             - name: http
               containerPort: 8080
@@ -55,6 +56,7 @@ spec:
             # retried in the background.
             - name: CONSOLE_NODES
               value: >-
+                overlay=overlay-nodes:50051,
                 raft=raft-nodes:50071,
                 chord=chord-nodes:50081,
                 gossip=gossip:50101,
@@ -63,7 +65,7 @@ spec:
                 tasks-workers=tasks-workers:50062,
                 text=text:5560,
                 primes=primes:50132,
-                pipeline=pipeline:50141,
+                pipeline=pipeline-nodes:50141,
                 broker=broker:50133,
                 broker-prime=broker-prime:50134,
                 broker-gcd=broker-gcd:50134,

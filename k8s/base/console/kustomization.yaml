@@ -1,4 +1,4 @@
-# A web page that shows the systems in its namespace. Overlays set the image.
+# A web page that shows the systems in its namespace.
 components:
   - ../../components/pod
 resources:

@@ -1,4 +1,4 @@
-# A group that spreads rumors. Overlays set the number of members and the image.
+# A group that spreads rumors. Overlays set the number of members.
 components:
   - ../../components/pod
   - ../../components/spans

@@ -12,7 +12,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: role
-          image: ensemble/gossip-node
+          image: localhost/ensemble/gossip-node:dev
           ports:
             - name: grpc
               containerPort: 50101

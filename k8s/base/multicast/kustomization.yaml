@@ -1,4 +1,4 @@
-# A totally ordered chat. Overlays set the image.
+# A totally ordered chat.
 components:
   - ../../components/pod
   - ../../components/spans

@@ -1,5 +1,4 @@
-# The pipeline: a source, workers, masters and their registry. Overlays set the replicas and the
-# images.
+# The pipeline: a source, workers, masters and their registry. Overlays set the replicas.
 components:
   - ../../components/pod
   - ../../components/spans

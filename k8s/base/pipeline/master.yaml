@@ -13,7 +13,7 @@ spec:
     spec:
       containers:
         - name: role
-          image: ensemble/pipeline-master
+          image: localhost/ensemble/pipeline-master:dev
           env:
             - name: PIPELINE_ID
               valueFrom:

@@ -15,7 +15,7 @@ spec:
     spec:
       containers:
         - name: role
-          image: ensemble/pipeline-registry
+          image: localhost/ensemble/pipeline-registry:dev
           env:
             - name: PIPELINE_ADDRESS
               value: $(POD_IP):12345

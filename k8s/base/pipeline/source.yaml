@@ -12,7 +12,7 @@ spec:
     spec:
       containers:
         - name: role
-          image: ensemble/pipeline-source
+          image: localhost/ensemble/pipeline-source:dev
           env:
             - name: PIPELINE_ID
               valueFrom:

@@ -12,7 +12,7 @@ spec:
     spec:
       containers:
         - name: role
-          image: ensemble/pipeline-worker
+          image: localhost/ensemble/pipeline-worker:dev
           env:
             - name: PIPELINE_ID
               valueFrom:

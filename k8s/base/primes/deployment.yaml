@@ -9,7 +9,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: role
-          image: ensemble/primes-server
+          image: localhost/ensemble/primes-server:dev
           ports:
             - name: numbers
               containerPort: 5550

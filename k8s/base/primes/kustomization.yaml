@@ -1,4 +1,4 @@
-# The primes servers. Overlays set the replicas and the image.
+# The primes servers. Overlays set the replicas.
 components:
   - ../../components/pod
 resources:

@@ -1,9 +1,10 @@
-# A replicated key-value store based on Raft. Overlays set the number of nodes and the image.
+# A replicated key-value store based on Raft.
 components:
   - ../../components/pod
   - ../../components/spans
 resources:
   - statefulset.yaml
+  - size.yaml
   - services.yaml
   - budget.yaml
   - network-policy.yaml

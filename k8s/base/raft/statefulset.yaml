@@ -1,13 +1,13 @@
 # The nodes raft-0, raft-1, … keep their names and volumes when their pods are replaced.
 #
 # The first three are the initial members. Later nodes ask to join the cluster, so you can simply
-# increase `replicas`. Before you decrease it, remove the members: see k8s/README.md.
+# scale up. Before you scale down, remove the members: see k8s/README.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: raft
 spec:
-  replicas: 3
+  # No `replicas`: see size.yaml.
   serviceName: raft-nodes
   # A new cluster starts only when all initial members run, so no pod may wait for another one.
   podManagementPolicy: Parallel
@@ -21,7 +21,7 @@ spec:
       terminationGracePeriodSeconds: 15
       containers:
         - name: role
-          image: ensemble/raft-node
+          image: localhost/ensemble/raft-node:dev
           ports:
             - name: grpc
               containerPort: 50071

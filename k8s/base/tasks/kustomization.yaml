@@ -1,4 +1,4 @@
-# The job runner: masters and workers. Overlays set the replicas and the images.
+# The job runner: masters and workers. Overlays set the replicas.
 resources:
   - master
   - worker

@@ -9,7 +9,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: role
-          image: ensemble/text-server
+          image: localhost/ensemble/text-server:dev
           ports:
             - name: grpc
               containerPort: 5560

@@ -1,4 +1,4 @@
-# The text service. Overlays set the number of servers and the image.
+# The text service. Overlays set the number of servers.
 components:
   - ../../components/pod
   - ../../components/spans

@@ -1,4 +1,4 @@
-# A distributed lock by a token ring. Overlays set the image.
+# A distributed lock by a token ring.
 components:
   - ../../components/pod
   - ../../components/spans

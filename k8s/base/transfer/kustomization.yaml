@@ -1,4 +1,4 @@
-# The file transfer. Overlays set the image.
+# The file transfer.
 components:
   - ../../components/pod
 resources:

@@ -11,7 +11,7 @@ spec:
       port: 50131
       appProtocol: kubernetes.io/h2c
 ---
-# Clients send files here, by UDP. For clients outside the cluster make it a LoadBalancer.
+# Clients send files here, by UDP. The component `transfer-public` makes it a LoadBalancer.
 apiVersion: v1
 kind: Service
 metadata:

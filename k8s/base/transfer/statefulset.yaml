@@ -11,7 +11,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: role
-          image: ensemble/transfer-server
+          image: localhost/ensemble/transfer-server:dev
           ports:
             - name: transfer
               containerPort: 12300

@@ -36,7 +36,8 @@ spec:
           type: RuntimeDefault
       containers:
         - name: role
-          imagePullPolicy: IfNotPresent
+          # scripts/images loads the images. scripts/manifests changes this for a registry.
+          imagePullPolicy: Never
           startupProbe:
             periodSeconds: 1
             timeoutSeconds: 3

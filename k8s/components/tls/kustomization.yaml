@@ -6,10 +6,11 @@ patches:
   - path: pod.yaml
     target:
       kind: StatefulSet|Deployment
-  # Only the nodes send spans. The console is a Deployment.
   - path: spans.yaml
     target:
-      kind: StatefulSet
+      kind: StatefulSet|Deployment
+      # These send no spans.
+      labelSelector: app.kubernetes.io/instance notin (broker, console, primes, transfer)
   # Raft grants rights by certificate, so its nodes and the console have their own.
   - path: raft.yaml
     target:

@@ -1,12 +1,3 @@
-# Three nodes of the replicated store.
+# The replicated store. It starts with three nodes, and `kubectl scale` changes their number.
 resources:
   - ../../base/raft
-# Set `newName` to the image in your registry.
-images:
-  - name: ensemble/raft-node
-    newName: ensemble/raft-node
-    newTag: latest
-# Use an odd number. Before you decrease it, see k8s/README.md.
-replicas:
-  - name: raft
-    count: 3

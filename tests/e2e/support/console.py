@@ -2,7 +2,9 @@
 
 import http.client
 import json
+import pathlib
 import re
+import ssl
 
 from support import topology
 from support.wait import wait_until
@@ -22,13 +24,20 @@ def token_in(log: str) -> str:
 class Session:
     """A session with a console."""
 
-    def __init__(self, port: int):
-        self.port = port
+    def __init__(self, port: int, authority: pathlib.Path | None = None):
+        self.port, self.authority = port, authority
         self.cookie = ""
+
+    def connect(self) -> http.client.HTTPConnection:
+        """A new connection, with TLS if there is an authority."""
+        if not self.authority:
+            return http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
+        context = ssl.create_default_context(cafile=self.authority)
+        return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=TIMEOUT, context=context)
 
     def request(self, path: str, body: dict | None = None) -> tuple[int, str]:
         """Sends a GET request, or a POST request if there is a body. Returns status and text."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
+        connection = self.connect()
         headers = {"cookie": self.cookie} if self.cookie else {}
         try:
             if body is None:
@@ -61,7 +70,7 @@ class Session:
 
     def nodes(self) -> dict[str, dict]:
         """All nodes by key, from the first event of the stream."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
+        connection = self.connect()
         try:
             connection.request("GET", "/events", headers={"cookie": self.cookie})
             for line in connection.getresponse():
@@ -71,6 +80,19 @@ class Session:
         finally:
             connection.close()
         raise EOFError("the stream ended before the first event")
+
+    def wait_until_serving(self, count: int) -> set[str]:
+        """Waits until the console shows this many serving nodes, and returns their keys."""
+
+        def serving() -> set[str]:
+            nodes = self.nodes()
+            keys = {
+                key for key, node in nodes.items() if node["health"] == "serving" and node["view"]
+            }
+            assert len(keys) == count, {key: node["health"] for key, node in nodes.items()}
+            return keys
+
+        return wait_until(f"{count} nodes are serving", serving, 1)
 
 
 def log_in() -> Session:

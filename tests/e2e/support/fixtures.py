@@ -4,11 +4,12 @@ A fixture registers its teardown before it starts a container. So the container 
 the start fails, and it still exists when the report of a failure collects the logs.
 """
 
+import os
 import signal
 
 import pytest
 
-from support import cli, manifests, pods, rotel, system, topology
+from support import cli, kubernetes, rotel, system, topology
 from support.wait import wait_until
 
 
@@ -16,8 +17,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--all", action="store_true", help="also run the tests that are marked long")
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leaves out the long tests, except with `--all`."""
+    """Marks the tests that need a cluster. Leaves out the long tests, except with `--all`."""
+    for item in items:
+        if "namespace" in item.fixturenames:
+            item.add_marker("cluster")
     if not config.getoption("--all"):
         long = [item for item in items if item.get_closest_marker("long")]
         config.hook.pytest_deselected(items=long)
@@ -41,6 +46,8 @@ def pytest_runtest_makereport(item: pytest.Function):
     report = yield
     if report.failed and "docker" in item.fixturenames and (logs := topology.last_logs()):
         report.sections.append(("Last logs of the containers", logs))
+    if report.failed and report.when == "call" and "namespace" in item.funcargs:
+        report.sections.append(("Last logs of the pods", item.funcargs["namespace"].last_logs()))
     return report
 
 
@@ -91,9 +98,22 @@ def overlay(module_containers) -> None:
     wait_until("every container is healthy", lambda: topology.healthy(services))
 
 
+@pytest.fixture(scope="session")
+def cluster_images(request) -> None:
+    """Loads the images into the Kubernetes cluster. Skips the test if there is none."""
+    # Never ~/.kube/config by default, which may be a cluster in production.
+    if not os.environ.get("KUBECONFIG"):
+        pytest.skip("needs a Kubernetes cluster: set KUBECONFIG, see k8s/README.md")
+    if not (loader := kubernetes.loader()):
+        pytest.skip("the cluster is not one of kind: set E2E_LOAD_IMAGES, see k8s/README.md")
+    request.getfixturevalue("images")
+    topology.run("scripts/images", "--no-build", "--load", loader)
+
+
 @pytest.fixture
-def deploy(request, images, tmp_path):
-    """A function that returns the pods of a kustomize overlay. They share one network."""
-    request.addfinalizer(topology.remove_extra)
-    topology.run("docker", "network", "create", "--subnet", f"{pods.SUBNET}.0/24", pods.NETWORK)
-    return lambda overlay: pods.Pods(manifests.render(overlay), tmp_path)
+def namespace(request, cluster_images, tmp_path) -> kubernetes.Namespace:
+    """A new namespace in the Kubernetes cluster, which is deleted after the test."""
+    created = kubernetes.Namespace(tmp_path)
+    request.addfinalizer(created.delete)
+    created.create()
+    return created

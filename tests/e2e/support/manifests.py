@@ -112,6 +112,14 @@ def pod(workload: dict) -> dict:
     return workload["spec"]["template"]["spec"]
 
 
+def replicas(resources: list[dict], workload: dict) -> int:
+    """The number of its pods after the first `kubectl apply`."""
+    for each in of_kind(resources, "HorizontalPodAutoscaler"):
+        if each["spec"]["scaleTargetRef"]["name"] == workload["metadata"]["name"]:
+            return each["spec"]["minReplicas"]
+    return workload["spec"].get("replicas", 1)
+
+
 def selected(resources: list[dict], selector: dict) -> list[dict]:
     """The workloads whose pods have all these labels. An empty selector selects none here."""
     return [
@@ -207,7 +215,7 @@ def unknown_pods(resources: list[dict], text: str) -> list[str]:
         for name in POD.finditer(text)
         if not any(
             each["metadata"]["name"] == name[1]
-            and int(name[2]) < int(each["spec"]["replicas"])
+            and int(name[2]) < replicas(resources, each)
             and each["spec"]["serviceName"] == name[3]
             and int(name[4]) in ports(each)
             for each in of_kind(resources, "StatefulSet")
@@ -254,9 +262,8 @@ def container_problems(container: dict) -> list[str]:
     found += [
         f"{key} is not {value}" for key, value in HARDENED.items() if security.get(key) != value
     ]
-    image, _, tag = container["image"].partition(":")
-    if image not in images() or not tag:
-        found.append(f"{container['image']} is not an image of compose.yaml with a tag")
+    if container["image"] not in images():
+        found.append(f"{container['image']} is not an image of compose.yaml")
     if "memory" not in container.get("resources", {}).get("limits", {}):
         found.append("there is no memory limit")
     for variable in container.get("env", []):

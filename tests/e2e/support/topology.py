@@ -21,8 +21,9 @@ SYSTEMS = sorted(
 )
 # The options of `docker compose` for all systems.
 ALL_PROFILES = tuple(word for system in SYSTEMS for word in ("--profile", system))
-# The label of containers that are not in compose.yaml.
-EXTRA_LABEL = f"{PROJECT}=pod"
+# The label and the network of containers that are not in compose.yaml.
+EXTRA_LABEL = f"{PROJECT}=extra"
+EXTRA_NETWORK = f"{PROJECT}-extra"
 # The timeout of a command, in seconds. Only a command that hangs takes so long.
 TIMEOUT = 600
 # The timeout of a command that compiles everything, in seconds.
@@ -256,7 +257,7 @@ def remove_extra() -> None:
     found = run("docker", "container", "ls", "--all", "--quiet", "--filter", label).split()
     if found:
         run("docker", "rm", "--force", "--volumes", *found)
-    name = f"{PROJECT}-pods"
+    name = EXTRA_NETWORK
     if run("docker", "network", "ls", "--quiet", "--filter", f"name=^{name}$"):
         disconnect_removed_containers(name)
         run("docker", "network", "rm", name)

@@ -4,8 +4,8 @@ resources:
   - ../worker
 nameSuffix: -gcd
 images:
-  - name: ensemble/broker-worker
-    newName: ensemble/broker-gcd
+  - name: localhost/ensemble/broker-worker
+    newName: localhost/ensemble/broker-gcd
 labels:
   - pairs:
       app.kubernetes.io/name: broker-gcd

@@ -4,8 +4,8 @@ resources:
   - ../worker
 nameSuffix: -prime
 images:
-  - name: ensemble/broker-worker
-    newName: ensemble/broker-prime
+  - name: localhost/ensemble/broker-worker
+    newName: localhost/ensemble/broker-prime
 labels:
   - pairs:
       app.kubernetes.io/name: broker-prime

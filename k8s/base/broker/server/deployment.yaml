@@ -12,7 +12,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: role
-          image: ensemble/broker
+          image: localhost/ensemble/broker:dev
           ports:
             - name: client-inputs
               containerPort: 5555

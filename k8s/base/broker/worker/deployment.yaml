@@ -8,7 +8,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: role
-          image: ensemble/broker-worker
+          image: localhost/ensemble/broker-worker:dev
           ports:
             - name: grpc
               containerPort: 50134

@@ -9,7 +9,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: role
-          image: ensemble/task-master
+          image: localhost/ensemble/task-master:dev
           ports:
             - name: grpc
               containerPort: 50061

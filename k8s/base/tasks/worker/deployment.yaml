@@ -13,7 +13,7 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         - name: role
-          image: ensemble/task-worker
+          image: localhost/ensemble/task-worker:dev
           # The root is read-only: commands can write here.
           workingDir: /tmp
           ports:
@@ -63,7 +63,8 @@ spec:
           readinessProbe: *probe
           resources:
             requests:
-              cpu: 500m
+              # Commands may use all idle cores. Raise this to reserve some for them.
+              cpu: 50m
               memory: 256Mi
             limits:
               memory: 1Gi

@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from support import ring, rpc, system, topology
+from support import cli, rpc, system, topology
 from support.privileges import assert_unprivileged
-from support.wait import wait_until
+from support.wait import TIMEOUT, wait_until
 
 PROFILE = ("--profile", "chord")
 REGISTRY = "chord-registry"
@@ -35,14 +35,9 @@ def registered() -> list:
 @pytest.fixture(scope="module")
 def cluster(module_containers) -> None:
     """Runs the registry and a stable ring of six nodes."""
-
-    def start() -> bool:
-        # Compose gives up if a node does not join within a few seconds. A retry continues there.
-        topology.compose(*PROFILE, "up", "--detach", "--no-build")
-        return topology.healthy(ALL)
-
-    wait_until("every container is healthy", start)
-    ring.wait_until_stable()
+    topology.compose(*PROFILE, "up", "--detach", "--no-build")
+    wait_until("every container is healthy", lambda: topology.healthy(ALL))
+    cli.ensemble("chord", "check", "--strict", "--within", str(TIMEOUT))
 
 
 def test_nodes_register_in_order_with_the_ids_of_the_course_document():
@@ -58,7 +53,7 @@ def test_container_is_unprivileged(service):
 
 @pytest.mark.parametrize("service", ALL)
 def test_log_lines_are_json_except_the_compat_line(service):
-    role = topology.config(*PROFILE)["services"][service]["image"].partition("/")[2]
+    role = REGISTRY if service == REGISTRY else "chord-node"
     for line in topology.logs(service):
         if not COMPAT_LINE.fullmatch(line):
             assert json.loads(line).get("service") == role, line

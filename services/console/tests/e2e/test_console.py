@@ -1,27 +1,12 @@
-"""Tests the console in its container and in a pod."""
+"""Tests the console in its container."""
 
 import http.client
-import pathlib
-
-import pytest
 
 from support import console, topology
 from support.privileges import assert_unprivileged
 from support.wait import wait_until
 
 NODES = {f"overlay/{process}" for process in topology.PROCESSES}
-
-
-def wait_until_serving(session: console.Session, count: int) -> set[str]:
-    """Waits until the console shows this many serving nodes, and returns their keys."""
-
-    def serving() -> set[str]:
-        nodes = session.nodes()
-        keys = {key for key, node in nodes.items() if node["health"] == "serving" and node["view"]}
-        assert len(keys) == count, {key: node["health"] for key, node in nodes.items()}
-        return keys
-
-    return wait_until(f"{count} nodes are serving", serving)
 
 
 def test_request_creates_one_trace_with_spans_of_all_processes(overlay):
@@ -45,7 +30,7 @@ def test_request_creates_one_trace_with_spans_of_all_processes(overlay):
 
 def test_login_with_the_token_from_the_log_shows_all_processes(overlay):
     session = console.log_in()
-    assert wait_until_serving(session, len(NODES)) == NODES
+    assert session.wait_until_serving(len(NODES)) == NODES
     status, text = session.request("/")
     assert status == http.client.OK
     assert "<script" in text
@@ -57,18 +42,3 @@ def test_login_with_the_token_from_the_log_shows_all_processes(overlay):
 
 def test_container_is_unprivileged(overlay):
     assert_unprivileged(console.SERVICE, [("volume", "/secrets")])
-
-
-@pytest.mark.kubernetes
-def test_console_in_a_pod_finds_every_pod_behind_one_service(deploy):
-    ring, count = deploy(pathlib.Path("k8s/overlays/chord")), 3
-    for ordinal in range(count):
-        ring.start(ordinal, 10 + ordinal)
-    # The ring starts when all of its contacts run.
-    for ordinal in range(count):
-        ring.wait_until_ready(ordinal)
-    pods = deploy(pathlib.Path("k8s/overlays/console"))
-    pods.start(0, 30)
-    session = console.Session(pods.wait_until_ready(0))
-    session.call("/login", {"token": console.token_in(pods.logs(0))})
-    wait_until_serving(session, count)

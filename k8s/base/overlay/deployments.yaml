@@ -1,0 +1,96 @@
+# One pod for each process, because each has its own place in the graph.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: overlay-a
+spec:
+  selector:
+    matchLabels: &a {ensemble/process: A}
+  template:
+    metadata:
+      labels: *a
+    spec:
+      hostname: a
+      containers:
+        - name: role
+          image: localhost/ensemble/overlay-leader:dev
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: overlay-b
+spec:
+  selector:
+    matchLabels: &b {ensemble/process: B}
+  template:
+    metadata:
+      labels: *b
+    spec:
+      hostname: b
+      containers:
+        - name: role
+          image: localhost/ensemble/overlay-team-leader:dev
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: overlay-c
+spec:
+  selector:
+    matchLabels: &c {ensemble/process: C}
+  template:
+    metadata:
+      labels: *c
+    spec:
+      hostname: c
+      containers:
+        - name: role
+          image: localhost/ensemble/overlay-worker:dev
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: overlay-d
+spec:
+  selector:
+    matchLabels: &d {ensemble/process: D}
+  template:
+    metadata:
+      labels: *d
+    spec:
+      hostname: d
+      containers:
+        - name: role
+          image: localhost/ensemble/overlay-worker:dev
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: overlay-e
+spec:
+  selector:
+    matchLabels: &e {ensemble/process: E}
+  template:
+    metadata:
+      labels: *e
+    spec:
+      hostname: e
+      containers:
+        - name: role
+          image: localhost/ensemble/overlay-team-leader:dev
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: overlay-f
+spec:
+  selector:
+    matchLabels: &f {ensemble/process: F}
+  template:
+    metadata:
+      labels: *f
+    spec:
+      hostname: f
+      containers:
+        - name: role
+          image: localhost/ensemble/overlay-worker:dev

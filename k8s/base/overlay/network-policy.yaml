@@ -1,0 +1,17 @@
+# Nodes accept each other, and pods of any namespace with the label `ensemble/overlay-client`.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: overlay
+spec:
+  podSelector: &nodes
+    matchLabels: {}
+  ingress:
+    - from:
+        - podSelector: *nodes
+        - namespaceSelector: {}
+          podSelector:
+            matchExpressions:
+              - {key: ensemble/overlay-client, operator: In, values: ["true"]}
+      ports:
+        - port: grpc

@@ -1,0 +1,45 @@
+# A patch for every process. The graph is the built-in one, with the addresses of the pods.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: any
+spec:
+  replicas: 1
+  # Two pods must never have the same id.
+  strategy:
+    type: Recreate
+  template:
+    spec:
+      subdomain: overlay-nodes
+      terminationGracePeriodSeconds: 10
+      containers:
+        - name: role
+          ports:
+            - name: grpc
+              containerPort: 50051
+          env:
+            - name: ENSEMBLE_LISTEN
+              value: 0.0.0.0:50051
+            - name: OVERLAY_ID
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['ensemble/process']
+            - name: OVERLAY_ADDRESSES
+              value: >-
+                A=a.overlay-nodes:50051,
+                B=b.overlay-nodes:50051,
+                C=c.overlay-nodes:50051,
+                D=d.overlay-nodes:50051,
+                E=e.overlay-nodes:50051,
+                F=f.overlay-nodes:50051
+          startupProbe: &probe
+            grpc:
+              port: 50051
+          livenessProbe: *probe
+          readinessProbe: *probe
+          resources:
+            requests:
+              cpu: 50m
+              memory: 32Mi
+            limits:
+              memory: 512Mi

@@ -1,0 +1,9 @@
+# Lets cert-manager create and renew the secrets of the component `tls`.
+resources:
+  - authority.yaml
+  - certificates.yaml
+patches:
+  - path: names.yaml
+    target:
+      kind: Certificate
+      name: ensemble-tls.*

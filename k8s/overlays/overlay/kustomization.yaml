@@ -1,0 +1,3 @@
+# The processes A to F of the overlay network.
+resources:
+  - ../../base/overlay

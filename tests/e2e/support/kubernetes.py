@@ -1,0 +1,185 @@
+"""Uses the cluster that KUBECONFIG names, only in namespaces that the tests create."""
+
+import contextlib
+import functools
+import json
+import os
+import pathlib
+import re
+import secrets
+import shlex
+import shutil
+import sys
+import tempfile
+
+from support import cli, manifests, programs, topology
+from support.wait import TIMEOUT, wait_until
+
+KUBECTL = f"{sys.prefix}/bin/kubectl"
+OWN_PODS = "--selector=app.kubernetes.io/part-of=ensemble"
+USER = 65532
+
+
+def loader() -> str | None:
+    """The command that copies images from Docker into the cluster."""
+    if command := os.environ.get("E2E_LOAD_IMAGES"):
+        return command
+    context = topology.run(KUBECTL, "config", "current-context").strip()
+    if context.startswith("kind-"):
+        return f"kind load docker-image --name {context.removeprefix('kind-')}"
+    return None
+
+
+def load_programs(name: str, *paths: pathlib.Path) -> str:
+    """Loads an image with a shell and these programs and directories of this machine, so that the
+    cluster pulls nothing. Returns its name."""
+    image = f"localhost/ensemble-e2e/{name}:dev"
+    with tempfile.TemporaryDirectory() as directory:
+        root = pathlib.Path(directory, "root")
+        for each in ("bin", "etc"):
+            (root / each).mkdir(parents=True)
+        (root / "etc/passwd").write_text(f"test:x:{USER}:{USER}::/tmp:/bin/sh\n")
+        for path in [*(pathlib.Path("/bin", it) for it in ("sh", "sleep", "cat")), *paths]:
+            if path.is_dir():
+                shutil.copytree(path, f"{root}{path}", ignore_dangling_symlinks=True)
+                continue
+            topology.run("strip", "-o", f"{root}/bin/{path.name}", str(path))
+            libraries = re.findall(r"/\S+", topology.run("ldd", str(path)))
+            topology.run("cp", "--dereference", "--parents", *libraries, str(root))
+        topology.run("tar", "-C", str(root), "--mode=a+rX", "-cf", f"{root}.tar", ".")
+        topology.run("docker", "import", "--change", "ENV PATH=/bin", f"{root}.tar", image)
+    try:
+        topology.run(*shlex.split(loader()), image)
+    finally:
+        topology.run("docker", "rmi", image)
+    return image
+
+
+@functools.cache
+def client_image() -> str:
+    """An image with the command line."""
+    return load_programs("client", cli.build())
+
+
+class Namespace:
+    """A namespace with a random name."""
+
+    def __init__(self, directory: pathlib.Path):
+        self.name = f"{topology.PROJECT}-{secrets.token_hex(3)}"
+        self.directory = directory
+
+    def kubectl(self, *arguments: str, **options) -> str:
+        """Runs kubectl in this namespace."""
+        return topology.run(KUBECTL, "--namespace", self.name, *arguments, **options)
+
+    def get(self, *arguments: str) -> dict:
+        """The result of `kubectl get`."""
+        return json.loads(self.kubectl("get", *arguments, "--output=json"))
+
+    def create(self) -> None:
+        """Creates the namespace, which admits only unprivileged pods."""
+        self.kubectl("create", "namespace", self.name)
+        label = "pod-security.kubernetes.io/enforce=restricted"
+        self.kubectl("label", "namespace", self.name, label)
+
+    def delete(self) -> None:
+        """Deletes the namespace with all that is in it."""
+        self.kubectl("delete", "namespace", self.name, "--ignore-not-found")
+
+    def apply(self, system: str, *components: str) -> None:
+        """Applies the overlay of a system."""
+        text = manifests.kustomize(pathlib.Path("k8s/overlays", system), *components)
+        self.kubectl("apply", "--filename=-", stdin=text)
+
+    def pods(self) -> list[str]:
+        """The pods of all systems, including those that are stopping."""
+        return self.kubectl("get", "pods", OWN_PODS, "--output=name").split()
+
+    def unfinished(self) -> set[str]:
+        """What is not yet as the workloads specify it."""
+        items, found = self.get("statefulsets,deployments,pods", OWN_PODS)["items"], set()
+        for each in items:
+            name, metadata = manifests.name_of(each), each["metadata"]
+            if "deletionTimestamp" in metadata:
+                found.add(f"{name} is stopping")
+            elif each["kind"] != "Pod":
+                counts = ("replicas", "readyReplicas", "updatedReplicas")
+                wanted = dict.fromkeys(counts, each["spec"]["replicas"])
+                wanted["observedGeneration"] = metadata["generation"]
+                actual = {key: each["status"].get(key, 0) for key in wanted}
+                if actual != wanted:
+                    found.add(f"{name} has {actual}")
+        return found
+
+    def wait_until_ready(self) -> None:
+        """Waits until all pods are current and ready. Each step of a rollout has its own timeout,
+        because each pod may wait for a DNS cache."""
+        seen = []
+        while state := self.unfinished():
+            seen.append(state)
+            wait_until(f"progress after {state}", lambda: self.unfinished() not in seen, 2)
+
+    def start_pod(self, name: str, image: str, script: str, labels: dict[str, str]) -> None:
+        """Starts a pod that runs a script, and can write to /tmp."""
+        container = {
+            "name": name,
+            "image": image,
+            "imagePullPolicy": "Never",
+            "command": ["sh", "-ec", script],
+            "workingDir": "/tmp",
+            "securityContext": manifests.HARDENED,
+            "volumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],
+        }
+        user = {"runAsNonRoot": True, "runAsUser": USER}
+        spec = {
+            "containers": [container],
+            "enableServiceLinks": False,
+            "securityContext": {**user, "seccompProfile": {"type": "RuntimeDefault"}},
+            "terminationGracePeriodSeconds": 1,
+            "volumes": [{"name": "tmp", "emptyDir": {}}],
+        }
+        metadata = {"name": name, "labels": labels}
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+        wait_until("pods have an account", lambda: self.get("serviceaccount/default"), 1)
+        self.kubectl("create", "--filename=-", stdin=json.dumps(pod))
+        self.kubectl("wait", f"pod/{name}", "--for=condition=Ready", f"--timeout={TIMEOUT}s")
+
+    def start_client(self, *systems: str) -> None:
+        """Starts the pod for `shell`, which the network policies of these systems admit."""
+        labels = {f"ensemble/{system}-client": "true" for system in systems}
+        self.start_pod("client", client_image(), "sleep infinity", labels)
+
+    def shell(self, script: str, stdin: str = "") -> str:
+        """Runs a script in the client's pod."""
+        return self.kubectl("exec", "--stdin", "client", "--", "sh", "-ec", script, stdin=stdin)
+
+    def start_postgres(self) -> str:
+        """Starts Debian's PostgreSQL in a pod, and returns its URL."""
+        installed = pathlib.Path("/usr/lib/postgresql").glob("*/bin/initdb")
+        initdb = pathlib.Path(programs.find(str(max(installed, default="initdb"))))
+        data = map(pathlib.Path, ["/usr/share/postgresql", "/usr/share/zoneinfo"])
+        files = [initdb, initdb.with_name("postgres"), initdb.parents[1] / "lib", *data]
+        script = """initdb --auth=trust --no-sync --encoding=UTF8 --locale=C data
+            echo host all all all trust >>data/pg_hba.conf
+            postgres -D data -h '*' -k '' -c fsync=off -c jit=off"""
+        self.start_pod("postgres", load_programs("postgres", *files), script, {})
+        return f"postgres://test@{self.get('pod/postgres')['status']['podIP']}/postgres"
+
+    @contextlib.contextmanager
+    def port_forward(self, target: str, port: int):
+        """Forwards a free port during a `with` block, and yields it."""
+        local = programs.free_port()
+        command = [KUBECTL, "--namespace", self.name, "port-forward", target, f"{local}:{port}"]
+        with programs.Process(self.directory / f"{local}.log", *command, **os.environ) as process:
+            wait_until("the port is forwarded", lambda: "Forwarding" in "".join(process.lines()))
+            yield local
+
+    def last_logs(self) -> str:
+        """The state of the pods, the warnings about them, and the last lines of each."""
+        commands = [
+            ["get", "pods", "--output=wide"],
+            ["events", "--types=Warning"],
+            ["logs", OWN_PODS, "--prefix", "--tail=12", "--ignore-errors"],
+        ]
+        text = "".join(self.kubectl(*command, check=False) for command in commands)
+        return "\n".join(line[:400] for line in text.splitlines())

@@ -1,0 +1,92 @@
+"""Runs the commands of k8s/README.md in a real cluster, each section in its own namespace."""
+
+import contextlib
+import re
+import shlex
+import shutil
+import sys
+
+import pytest
+
+from support import cli, manifests, markdown, topology
+from support.kubernetes import Namespace
+from support.topology import ROOT
+from support.wait import wait_until
+
+TEXT = (ROOT / "k8s/README.md").read_text()
+INTRODUCTION, *PARTS = TEXT.split("\n## ")
+SECTIONS = {part.partition("\n")[0]: part for part in PARTS if markdown.blocks(part)}
+DATABASE = "postgres://USER:PASSWORD@HOST/NAME"
+PORT_FORWARD = re.compile(r"kubectl .* port-forward (\S+) (\d+)( &)?")
+PRELUDE = f"""
+export PATH={shlex.quote(f"{cli.PROGRAM.parent}:{sys.prefix}/bin")}:$PATH ETCDCTL_API=3
+grpcurl() {{ PYTHONPATH={shlex.quote(f"{ROOT}/tests/e2e")} python -m support.grpcurl "$@"; }}
+"""
+
+pytestmark = pytest.mark.kubernetes
+
+
+def commands(text: str, tag: str = "") -> list[str]:
+    """The commands of the blocks with a tag."""
+    blocks = [block.commands for block in markdown.blocks(text) if block.tag == tag]
+    return "".join(blocks).replace("\\\n", "").splitlines()
+
+
+def run(namespace: Namespace, lines: list[str]) -> None:
+    """Runs commands beside a copy of k8s/, with this namespace and with free ports."""
+    shutil.copytree(ROOT / "k8s", namespace.directory / "k8s", dirs_exist_ok=True)
+    replacements, variables = {"namespace ensemble": f"namespace {namespace.name}"}, {}
+
+    def bash(line: str) -> str:
+        for old, new in replacements.items():
+            line = line.replace(old, new)
+        script = f"{PRELUDE}cd {shlex.quote(str(namespace.directory))}\n{line}"
+        return topology.run("bash", "-euc", script, **variables)
+
+    with contextlib.ExitStack() as forwards:
+        for line in lines:
+            if DATABASE in line:
+                replacements[DATABASE] = namespace.start_postgres()
+            if match := PORT_FORWARD.fullmatch(line):
+                port = forwards.enter_context(namespace.port_forward(match[1], int(match[2])))
+                replacements[f"127.0.0.1:{match[2]}"] = f"127.0.0.1:{port}"
+            elif match := re.match(r"export (\w+)=", line):
+                variables[match[1]] = bash(f'{line}\nprintf %s "${match[1]}"')
+            elif line.startswith("scripts/images"):
+                # The fixture has built and loaded all images.
+                topology.run(*line.replace("--kind", "--no-build").split())
+            elif line.startswith(("ensemble", "etcdctl")):
+                # DNS caches may hide new pods from each other for a while.
+                wait_until(line, lambda it=line: bash(it) is not None, 1)
+            else:
+                bash(line)
+
+
+def test_every_overlay_is_applied_after_its_images_are_loaded():
+    pattern = r"scripts/images (\w+) --kind\nkubectl .* apply -k k8s/overlays/\1\n"
+    assert set(re.findall(pattern, TEXT)) == {path.name for path in manifests.overlays()}
+
+
+def test_every_command_is_in_a_block_that_a_test_runs():
+    assert {block.tag for block in markdown.blocks(TEXT)} == {"", "cert-manager"}
+    assert "`kubectl --namespace" not in TEXT
+    # Any other command would change a namespace that the tests do not own.
+    for line in commands(TEXT) + commands(TEXT, "cert-manager"):
+        assert line.count("kubectl") == line.count("namespace ensemble"), line
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("title", SECTIONS, ids=lambda title: title.lower().replace(" ", "-"))
+def test_commands_of_a_section_succeed(namespace, title):
+    # The introduction creates it again.
+    namespace.delete()
+    run(namespace, commands(INTRODUCTION + SECTIONS[title]))
+
+
+@pytest.mark.long
+def test_raft_starts_with_certificates_from_cert_manager(namespace):
+    if "cert-manager.io/v1" not in namespace.kubectl("api-versions").split():
+        pytest.skip("the cluster has no cert-manager")
+    run(namespace, commands(TEXT, "cert-manager"))
+    namespace.apply("raft", "tls")
+    namespace.wait_until_ready()

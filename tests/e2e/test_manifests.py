@@ -1,0 +1,57 @@
+"""Validates the Kubernetes manifests, without a cluster."""
+
+import pathlib
+import re
+
+import pytest
+
+from support import manifests
+
+pytestmark = pytest.mark.kubernetes
+
+
+@pytest.mark.parametrize("components", [(), ("tls", "tls-optional")], ids=["plain", "tls"])
+@pytest.mark.parametrize("overlay_path", manifests.overlays(), ids=lambda path: path.name)
+def test_manifests_are_valid(overlay_path, components):
+    resources, versions = manifests.render(overlay_path, *components), manifests.versions()
+    assert resources
+    # A field that both the oldest and the newest version have is in all versions between them.
+    assert manifests.problems(resources, [versions[0], versions[-1]]) == []
+
+
+def test_only_raft_and_the_console_have_their_own_certificates():
+    secrets = {
+        workload["metadata"]["name"]: volume["secret"]["secretName"]
+        for overlay in manifests.overlays()
+        for workload in manifests.workloads(manifests.render(overlay, "tls", "tls-optional"))
+        for volume in manifests.pod(workload)["volumes"]
+        if volume["name"] == "tls"
+    }
+    own = {name: secret for name, secret in secrets.items() if secret != "ensemble-tls"}
+    assert own == {"raft": "ensemble-tls-raft", "console": "ensemble-tls-console"}
+
+
+def test_no_resource_belongs_to_two_overlays():
+    owners: dict[str, pathlib.Path] = {}
+    for overlay in manifests.overlays():
+        for resource in manifests.render(overlay):
+            name = manifests.name_of(resource)
+            assert owners.setdefault(name, overlay) == overlay, name
+
+
+@pytest.mark.parametrize("overlay_path", manifests.overlays(), ids=lambda path: path.name)
+def test_certificates_have_the_names_of_all_services_and_peers(overlay_path):
+    services = manifests.of_kind(manifests.render(overlay_path), "Service")
+    names = {each["metadata"]["name"] for each in services}
+    names |= set(re.findall(r"([\w-]+\.[a-z-]+):\d+", manifests.kustomize(overlay_path)))
+    resources = manifests.render(pathlib.Path("k8s/certificates"))
+    certificates = {each["spec"].get("secretName"): each["spec"] for each in resources}
+    for secret in ("ensemble-tls", "ensemble-tls-raft", "ensemble-tls-console"):
+        assert names - set(certificates[secret]["dnsNames"]) == set()
+
+
+@pytest.mark.parametrize("overlay_path", manifests.overlays(), ids=lambda path: path.name)
+def test_the_same_pods_send_spans_with_tls(overlay_path):
+    plain = manifests.kustomize(overlay_path)
+    tls = manifests.kustomize(overlay_path, "tls", "tls-optional")
+    assert tls.count("https://console:4317") == plain.count("http://console:4317")
