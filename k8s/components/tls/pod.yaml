@@ -14,6 +14,11 @@ spec:
           env:
             - name: ENSEMBLE_TLS_DIR
               value: /tls
+            # Each system's Service has this name. A pod whose certificate lacks it does not start.
+            - name: ENSEMBLE_TLS_NAMES
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['app.kubernetes.io/instance']
           volumeMounts:
             - name: tls
               mountPath: /tls

@@ -34,7 +34,7 @@
 //! - `queue.rs`: the bounded send queue of a link.
 //! - `reconnect.rs`: the backoff between connection attempts.
 
-mod codec;
+pub mod codec;
 mod handshake;
 mod installation;
 mod link;
@@ -237,6 +237,9 @@ where
         hooks: impl Hooks<P>,
     ) -> Self {
         let (connector, traffic) = (chassis.connector.clone(), chassis.traffic.clone());
+        if let Some((tls, (host, _))) = connector.tls().zip(identity.me.address.rsplit_once(':')) {
+            tls.require_name(host);
+        }
         let peers = Self::from_parts(connector, traffic, identity, inbox, hooks);
         let (mut shutdown, closing) = (chassis.shutdown.clone(), peers.clone());
         tokio::spawn(async move {

@@ -127,6 +127,10 @@ fn start_telemetry(
     let mut tls = common.tls_dir.as_deref().map(Path::new).map(Tls::read).transpose()?;
     if let Some(tls) = &mut tls {
         tls.optional = common.tls_optional == Switch::On;
+        for name in common.tls_names.iter().flat_map(|names| names.split(',')) {
+            tls.require_name(name);
+        }
+        tls.check_names()?;
     }
     let connector = Connector::new(tls);
     reject_clear_text(common.bound(address), connector.is_secure())?;

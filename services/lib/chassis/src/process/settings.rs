@@ -98,6 +98,9 @@ settings! {
         /// Directory with `tls.crt`, `tls.key` and `ca.crt`. If set, every connection uses mutual
         /// TLS with certificates of this authority. Changed files are reloaded.
         tls_dir: Option<String> = "",
+        /// The host names by which clients reach this process, separated by commas. With TLS, it
+        /// starts only if its certificate has them, and the host of its address among its peers.
+        tls_names: Option<String> = "",
         /// `on` accepts clear text beside TLS, so that a running system can change to TLS and back
         /// one process at a time.
         tls_optional: Switch = "off",

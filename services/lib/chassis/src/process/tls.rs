@@ -1,16 +1,19 @@
 //! Mutual TLS with certificates from a directory. Changed files are reloaded.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
-use anyhow::{Context as _, bail};
-use rustls::server::WebPkiClientVerifier;
+use anyhow::{Context as _, bail, ensure};
+use rustls::client::verify_server_name;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tracing::{error, info};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -22,12 +25,15 @@ pub struct Tls {
     /// Whether clear text is used with processes that do not support TLS.
     pub(crate) optional: bool,
     configs: Arc<RwLock<Configs>>,
+    /// The hosts by which other processes reach this one.
+    names: Arc<RwLock<BTreeSet<String>>>,
     /// Modification times of the files that were read first.
     modified_at: [Option<SystemTime>; 3],
 }
 
 #[derive(Clone)]
 struct Configs {
+    certificate: CertificateDer<'static>,
     server: Arc<ServerConfig>,
     /// Also accepts clients without a certificate.
     without_certificate: Arc<ServerConfig>,
@@ -49,8 +55,40 @@ impl Tls {
     pub fn read(directory: &Path) -> anyhow::Result<Self> {
         let modified_at = modified(directory);
         let configs = read_configs(directory)?;
-        let configs = Arc::new(RwLock::new(configs));
-        Ok(Self { directory: directory.into(), optional: false, configs, modified_at })
+        let (configs, names) = (Arc::new(RwLock::new(configs)), Arc::default());
+        Ok(Self { directory: directory.into(), optional: false, configs, names, modified_at })
+    }
+
+    /// Records that other processes reach this one by this host name or IP address.
+    pub(crate) fn require_name(&self, host: &str) {
+        let host = host.trim().trim_matches(['[', ']']);
+        if !host.is_empty() && !host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+            self.names.write().expect("not poisoned").insert(host.to_owned());
+        }
+    }
+
+    /// Checks that the current certificate has all [required names](Self::require_name).
+    pub(crate) fn check_names(&self) -> anyhow::Result<()> {
+        self.check_names_of(&self.configs.read().expect("not poisoned"))
+    }
+
+    fn check_names_of(&self, configs: &Configs) -> anyhow::Result<()> {
+        let certificate = ParsedCertificate::try_from(&configs.certificate)?;
+        let has_name = |name: &str| {
+            ServerName::try_from(name).is_ok_and(|it| verify_server_name(&certificate, &it).is_ok())
+        };
+        let names = self.names.read().expect("not poisoned");
+        let missing: Vec<_> = names.iter().map(String::as_str).filter(|it| !has_name(it)).collect();
+        ensure!(
+            missing.is_empty(),
+            "{}: the certificate is not valid for {}, so other processes would reject this one; \
+             add `{}` to the arguments of `ensemble certs`, or to the dnsNames of cert-manager's \
+             Certificate, and replace the files or their Secret",
+            self.directory.join("tls.crt").display(),
+            missing.join(" and "),
+            missing.join(" ")
+        );
+        Ok(())
     }
 
     /// Returns the current configuration for incoming connections.
@@ -80,7 +118,8 @@ impl Tls {
             if found == seen {
                 continue;
             }
-            match read_configs(&self.directory) {
+            let configs = read_configs(&self.directory);
+            match configs.and_then(|configs| self.check_names_of(&configs).map(|()| configs)) {
                 Ok(configs) => {
                     *self.configs.write().expect("not poisoned") = configs;
                     seen = found;
@@ -107,6 +146,7 @@ fn read_configs(directory: &Path) -> anyhow::Result<Configs> {
     // This fails only if the same provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let chain = certificates(&directory.join("tls.crt"))?;
+    let certificate = chain[0].clone();
     let path = directory.join("tls.key");
     let pem = read(&path)?;
     let key = PrivateKeyDer::from_pem_slice(&pem)
@@ -139,7 +179,7 @@ fn read_configs(directory: &Path) -> anyhow::Result<Configs> {
         .with_client_auth_cert(chain, key)
         .with_context(mismatch)?;
     client.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Configs { server, without_certificate, client: Arc::new(client) })
+    Ok(Configs { certificate, server, without_certificate, client: Arc::new(client) })
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {

@@ -27,7 +27,7 @@ use crate::server::middleware::Calls;
 use crate::server::observe::{Observer, ViewRequest};
 use crate::server::routes::router;
 use crate::server::services::with_reflection;
-use crate::{Chassis, Inbox, Services, Switch};
+use crate::{Chassis, Inbox, Services, Switch, Tls};
 
 /// How often metrics are refreshed if they are pushed to a collector.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -170,6 +170,7 @@ impl Chassis {
         refresh: Option<ViewRequest>,
         driver: impl Future<Output = anyhow::Result<Infallible>>,
     ) -> anyhow::Result<()> {
+        self.connector.tls().map_or(Ok(()), Tls::check_names)?;
         let (health, health_server) = tonic_health::server::health_reporter();
         let names = [&services.names[..], &["", READINESS]].concat();
         // tonic-health starts with the status SERVING for the whole process.
