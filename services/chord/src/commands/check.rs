@@ -38,8 +38,12 @@ impl Arguments {
         }
         let deadline = Instant::now() + Duration::from_secs_f64(within);
         loop {
-            let guarantees =
-                RingSnapshot::take(context).await.map(|snapshot| self.guarantees(&snapshot));
+            let guarantees = async {
+                let snapshot = RingSnapshot::collect(context).await?;
+                snapshot.check_reach(context).await?;
+                Ok::<_, Failure>(self.guarantees(&snapshot))
+            };
+            let guarantees = guarantees.await;
             let all_passed =
                 guarantees.iter().flatten().all(|guarantee| guarantee.passed == Some(true));
             if (guarantees.is_ok() && all_passed) || deadline <= Instant::now() + POLL_INTERVAL {

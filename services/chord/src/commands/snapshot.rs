@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use chord_protocol::{Id, Peer};
 use command::Failure;
+use tokio::net::lookup_host;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::{Context, explain};
 use crate::client::{Error, NodeState};
@@ -50,12 +52,37 @@ impl NodeReport {
 }
 
 impl RingSnapshot {
+    /// Like [`Self::collect`], and warns if a part of the ring is out of reach.
+    pub(super) async fn take(context: &Context<'_>) -> Result<Self, Failure> {
+        let snapshot = Self::collect(context).await?;
+        if let Err(failure) = snapshot.check_reach(context).await {
+            context.session.progress(failure.to_string()).await;
+        }
+        Ok(snapshot)
+    }
+
+    /// Fails if `--endpoints` leads into another network, as a forwarded port does, and omits
+    /// nodes. Their silence then does not show that they are down.
+    pub(super) async fn check_reach(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let named = context.session.nodes("chord-node");
+        let omits_nodes = named.iter().any(|node| node.id == node.address)
+            && named.len() < self.nodes.len()
+            && self.nodes.iter().any(|node| node.state.is_err());
+        let Some((_, state)) = self.states().next().filter(|_| omits_nodes) else { return Ok(()) };
+        let address = &*state.node.address;
+        if let Ok(Ok(_)) = timeout(deadline(context), lookup_host(address)).await {
+            return Ok(());
+        }
+        let reason = format!("nodes are missing, because names such as {address} are unknown here");
+        Err(Failure::new(reason).remedy("forward a port to each node, and list all in --endpoints"))
+    }
+
     /// Queries all nodes.
     ///
     /// # Errors
     ///
     /// No node responds.
-    pub(super) async fn take(context: &Context<'_>) -> Result<Self, Failure> {
+    pub(super) async fn collect(context: &Context<'_>) -> Result<Self, Failure> {
         let mut crawl = Crawl::default();
         for node in context.client.nodes() {
             crawl.add(None, node.address());

@@ -55,11 +55,24 @@ pub(super) async fn run(
         let Some(seconds) = watch else {
             return match rows.iter().filter(|row| row.status.is_some()).count() {
                 0 => Err(unreachable()),
-                responded if responded < rows.len() => Err(Failure::silent(1)),
+                responded if responded < rows.len() => Err(incomplete(session, &rows)),
                 _ => Ok(()),
             };
         };
         tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
+    }
+}
+
+/// Explains that only some nodes respond.
+fn incomplete(session: &Session, rows: &[Row]) -> Failure {
+    let silent = rows.iter().filter(|row| row.status.is_none()).map(|row| row.address.as_str());
+    let silent: Vec<_> = silent.collect();
+    let failure = Failure::new(format!("no response from {}", silent.join(", ")));
+    match session.nodes("raft").len() < rows.len() {
+        true => failure.remedy(
+            "from outside their network, forward a port to each node, and list all in --endpoints",
+        ),
+        false => failure,
     }
 }
 
@@ -197,6 +210,7 @@ fn table(rows: &[Row]) -> String {
             "\na change of members is in progress"
         }
         Some(leader) if leader.role == "leader" => "",
+        Some(follower) if follower.leader.is_some() => "\nthe leader does not respond",
         _ => "\nthere is no leader",
     };
     let mut text = format!("{table}{note}");

@@ -132,7 +132,8 @@ async fn status_shows_every_node_and_which_do_not_respond() {
     assert_eq!(one.succeed("status").await.json[0].as_array().map(Vec::len), Some(2));
 
     cluster.kill(2);
-    assert_eq!(shell.fail("status", 1).await, "");
+    assert!(shell.fail("status", 1).await.starts_with("no response from 127.0.0.1:"));
+    assert!(one.fail("status", 1).await.contains("list all in --endpoints"));
     let row = &shell.run("status").await.json[0][1];
     assert_eq!([&row["node"], &row["status"]], [&json!(2), &Value::Null]);
     assert!(row["error"].as_str().is_some_and(|error| error.contains("refused")), "{row}");
