@@ -1,6 +1,6 @@
 # Nodes with names and volumes that outlive their pods: tokenring-0, tokenring-1, …
 #
-# Add one node at a time, at the end of TOKENRING_MACHINES: see k8s/README.md.
+# Pods after the first three join when they start and leave when they stop: see k8s/README.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -16,10 +16,11 @@ spec:
     whenScaled: Retain
   template:
     spec:
-      terminationGracePeriodSeconds: 10
+      # A stopping node waits up to 18 s for its removal from the ring.
+      terminationGracePeriodSeconds: 30
       containers:
         - name: role
-          image: ensemble/tokenring-node
+          image: localhost/ensemble/tokenring-node:dev
           ports:
             - name: grpc
               containerPort: 50091
@@ -30,11 +31,15 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # The initial members. Do not change them once the ring has run.
             - name: TOKENRING_MACHINES
               value: >-
                 tokenring-0=tokenring-0.tokenring-nodes:50091,
                 tokenring-1=tokenring-1.tokenring-nodes:50091,
                 tokenring-2=tokenring-2.tokenring-nodes:50091
+            # The address of nodes that are not initial members.
+            - name: TOKENRING_ADDRESS
+              value: $(TOKENRING_ID).tokenring-nodes:50091
             - name: TOKENRING_DIRECTORY
               value: /data
           startupProbe: &probe

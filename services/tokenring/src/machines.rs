@@ -1,10 +1,11 @@
-//! The file of machines: the names and addresses of all nodes, in the order of the ring.
+//! The file of machines: the names and addresses of the initial members, in the order of the ring.
 
 use std::fs;
 
 use anyhow::{Context as _, ensure};
 use chassis::peers::Peer;
 use chassis::process::compat::parse_machines;
+use protocol::NodeId;
 use tokenring_protocol::MAX_NODE_ID;
 
 /// Whether the setting is the name of a file, and not the list itself.
@@ -25,6 +26,22 @@ pub(crate) fn read(machines: &str) -> anyhow::Result<Vec<Peer>> {
     let count = ring.len();
     ensure!(count as u64 <= MAX_NODE_ID, "{count} machines; the maximum is {MAX_NODE_ID}");
     Ok(ring)
+}
+
+/// Returns a node that is not one of the machines. The number at the end of its name is its place
+/// after them.
+pub(crate) fn added(machines: &[Peer], name: &str, address: &str) -> anyhow::Result<Peer> {
+    let first = machines.len() as u64 + 1;
+    let limit = MAX_NODE_ID + 1 - first;
+    let digits = name.rsplit(|c: char| !c.is_ascii_digit()).next().unwrap_or_default();
+    let number =
+        digits.parse::<u64>().ok().filter(|number| *number < limit).with_context(|| {
+            format!(
+                "TOKENRING_ID={name}: to join, end the name in a number of its own below {limit}"
+            )
+        })?;
+    parse_machines(&format!("{name}={address}")).context("TOKENRING_ADDRESS")?;
+    Ok(Peer { id: NodeId(first + number), name: name.to_owned(), address: address.to_owned() })
 }
 
 #[cfg(test)]

@@ -16,26 +16,31 @@ use crate::storage::Storage;
 use crate::{machines, prompt};
 
 /// The version of the peer protocol. Increase it when a message changes incompatibly.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 /// A machine that accepts no connection within this time is considered down.
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 /// The time limit of a command that is typed in the terminal.
 const COMMAND_DEADLINE: Duration = Duration::from_secs(10);
+/// A stopping node waits this many token timeouts for its removal, which may need a new token.
+const LEAVE_TIMEOUTS: u32 = 4;
 
 chassis::settings! {
     /// The settings of a node.
     struct Settings from "TOKENRING_" {
-        /// The node's name in the file of machines, such as `l1`. If unset, the node prompts for
-        /// it.
+        /// The node's name, such as `l1`. If unset, the node prompts for it.
         id: Option<String> = "",
+        /// `host:port` of a node that is not in the file of machines. It joins the ring when it
+        /// starts, and leaves when it stops. Its name must end in a number of its own.
+        address: Option<String> = "",
         /// The next machine in the ring. The order of the file decides, so it is an error if
         /// another running machine lies between the two.
         next: Option<String> = "",
         /// File of machines, `{"l1": "host:port", …}`, or the same as a list: `l1=host:port,…`.
-        /// Names and order must be the same everywhere, and a majority must run. With a file, the
-        /// node prints the token, and reads `start`, `lock` and `unlock` from standard input.
+        /// These are the initial members: names and order are the same everywhere, and never
+        /// change. With a file, the node prints the token, and reads `start`, `lock` and `unlock`
+        /// from standard input.
         machines: String = "machines.txt",
-        /// Directory of the last round, which keeps a restarted node from reusing a fencing token.
+        /// Directory of the members and the last round, so that no fencing token is used twice.
         directory: String = "tokenring-data",
         /// The name of the ring. Nodes of other rings are rejected.
         ring: String = "tokenring",
@@ -67,8 +72,8 @@ fn address(environment: &Environment) -> anyhow::Result<SocketAddr> {
         // The node asks for its name before it listens.
         return Ok(([127, 0, 0, 1], 0).into());
     }
-    let config = config(&settings, &machines)?;
-    chassis::resolve(&config.ring[&config.me].address, "this node")
+    let (me, _) = config(&settings, &machines)?;
+    chassis::resolve(&me.address, "this node")
 }
 
 fn read_settings(environment: &Environment) -> anyhow::Result<(Settings, Vec<Peer>)> {
@@ -77,10 +82,17 @@ fn read_settings(environment: &Environment) -> anyhow::Result<(Settings, Vec<Pee
     Ok((settings, machines))
 }
 
-fn config(settings: &Settings, machines: &[Peer]) -> anyhow::Result<Config> {
+fn config(settings: &Settings, machines: &[Peer]) -> anyhow::Result<(Peer, Config)> {
     let name = settings.id.as_ref().context("TOKENRING_ID: not set; see `--help`")?;
-    let me = find_machine(machines, name).with_context(|| format!("TOKENRING_ID={name}"))?.id;
+    let me = match (find_machine(machines, name), &settings.address) {
+        (Ok(machine), _) => machine.clone(),
+        (Err(_), Some(address)) => machines::added(machines, name, address)?,
+        (Err(error), None) => {
+            bail!("TOKENRING_ID={name}: {error}, or set TOKENRING_ADDRESS to join them")
+        }
+    };
     if let Some(next) = &settings.next {
+        ensure!(machines.contains(&me), "TOKENRING_NEXT={next}: unset it for a node that joins");
         find_machine(machines, next).with_context(|| format!("TOKENRING_NEXT={next}"))?;
     }
     let Settings { heartbeat_ms, token_timeout_ms, .. } = *settings;
@@ -94,9 +106,11 @@ fn config(settings: &Settings, machines: &[Peer]) -> anyhow::Result<Config> {
          TOKENRING_HEARTBEAT_MS={heartbeat_ms}, or a busy token is considered lost"
     );
     let [heartbeat, token_timeout] = [heartbeat_ms, token_timeout_ms].map(Duration::from_millis);
-    let member =
-        |peer: &Peer| (peer.id, Member { name: peer.name.clone(), address: peer.address.clone() });
-    Ok(Config::new(me, machines.iter().map(member).collect(), heartbeat, token_timeout))
+    let member = |peer: &Peer| Member { name: peer.name.clone(), address: peer.address.clone() };
+    let initial = machines.iter().map(|peer| (peer.id, member(peer))).collect();
+    let joins_as = (!machines.contains(&me)).then(|| member(&me));
+    let config = Config { joins_as, ..Config::new(me.id, initial, heartbeat, token_timeout) };
+    Ok((me, config))
 }
 
 /// Prompts for the names that are not set, as in the course document (`docs/origin.md`). Returns
@@ -136,9 +150,8 @@ async fn check_next(chassis: &Chassis, all: &[Peer], me: &Peer, next: &str) -> a
 async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let prompt = open_prompt(&mut chassis).await?;
     let (settings, machines) = read_settings(&chassis.environment)?;
-    let config = config(&settings, &machines)?;
-    let Member { name, address } = config.ring[&config.me].clone();
-    let me = Peer { id: config.me, name: name.clone(), address };
+    let (me, config) = config(&settings, &machines)?;
+    let name = me.name.clone();
     if let Some(next) = &settings.next {
         check_next(&chassis, &machines, &me, next).await?;
     }
@@ -148,7 +161,7 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     // Nodes with different machines would count different majorities, so they reject each other.
     let cluster = format!("{} of {names}", settings.ring);
     let opened = Storage::open(Path::new(&settings.directory), &name, &names);
-    let (storage, round) = opened.context("TOKENRING_DIRECTORY")?;
+    let (storage, record) = opened.context("TOKENRING_DIRECTORY")?;
     let (inbox, receiver) = Inbox::new();
     let prints_token = prompt.is_some();
     if let Some(prompt) = prompt {
@@ -161,11 +174,12 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let identity = Identity { system: "tokenring", version: VERSION, cluster, me, seeds };
     let peers = Peers::new(&chassis, identity, inbox.clone());
     machines.into_iter().for_each(|peer| peers.add(peer));
-    let (ring, events) = (config.ring.clone(), chassis.events.clone());
+    let (ring, events) = (config.initial.clone(), chassis.events.clone());
     let service = Service::new(inbox.clone(), peers.clone(), storage, events, ring, prints_token);
-    tokio::spawn(service.clone().leave_on_shutdown(stop, chassis.shutdown.clone()));
+    let limit = LEAVE_TIMEOUTS * config.token_timeout;
+    tokio::spawn(service.clone().leave_on_shutdown(stop, chassis.shutdown.clone(), limit));
     let services = service.add_to(Services::default());
-    let (me, protocol) = (config.me, TokenRing::new(config, round.as_slice(), chassis::seed()));
+    let (me, protocol) = (config.me, TokenRing::new(config, record.as_slice(), chassis::seed()));
     let driver = drive(me, protocol, service, receiver, chassis.faults.clone());
     let rejected = peers.clone();
     let driver = async {

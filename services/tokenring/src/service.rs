@@ -1,11 +1,11 @@
 //! The gRPC service of a node, and the effects of the protocol.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::peers::Peers;
+use chassis::peers::{Peer, Peers};
 use chassis::process::compat::print;
 use chassis::server::status::{exhausted, invalid, status_with_reason};
 use chassis::{EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, time_left};
@@ -13,8 +13,8 @@ use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_server::{LockService, LockServiceServer};
 use protocol::{NodeId, RequestId};
 use tokenring_protocol::{
-    Error, Event, FencingToken, Grant, Lock, Message, Notification, Request, RevokeReason, Ring,
-    TokenRing, shorten_for_drift,
+    Error, Event, FencingToken, Grant, Lock, Member, Message, Notification, Record, Request,
+    RevokeReason, Ring, TokenRing, shorten_for_drift,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -36,7 +36,8 @@ struct Shared {
     peers: Peers<TokenRing>,
     storage: Storage,
     events: Events,
-    ring: Ring,
+    initial: Ring,
+    added: Mutex<Ring>,
     is_ready: watch::Sender<bool>,
     /// Whether to print each arrival of the token, as in the course document (`docs/origin.md`).
     prints_token: bool,
@@ -53,7 +54,7 @@ impl Service {
         peers: Peers<TokenRing>,
         storage: Storage,
         events: Events,
-        ring: Ring,
+        initial: Ring,
         prints_token: bool,
     ) -> Self {
         let requests = PendingRequests::new(inbox, Request::Cancel);
@@ -64,7 +65,8 @@ impl Service {
             peers,
             storage,
             events,
-            ring,
+            initial,
+            added: Mutex::default(),
             is_ready,
             prints_token,
             ended,
@@ -78,16 +80,40 @@ impl Service {
         services.with_ready(lock, self.0.is_ready.subscribe()).with(self.0.peers.service())
     }
 
-    /// Waits for a signal, then for the lock to be free, and passes the token on.
-    pub(crate) async fn leave_on_shutdown(self, mut stop: Shutdown, shutdown: Shutdown) {
+    /// Waits for a signal, then for the lock to be free, and passes the token on. An added member
+    /// also waits for its removal, but no longer than `limit`.
+    pub(crate) async fn leave_on_shutdown(
+        self,
+        mut stop: Shutdown,
+        shutdown: Shutdown,
+        limit: Duration,
+    ) {
         stop.requested().await;
-        let _ = self.submit(Request::Leave).await;
+        if timeout(limit, self.submit(Request::Leave)).await.is_err() {
+            tracing::warn!(
+                "stopping as a member, because no majority has removed this node; if the ring \
+                 stays without a majority, start this node again"
+            );
+        }
         self.0.peers.close().await;
         shutdown.request();
     }
 
     fn name(&self, node: NodeId) -> String {
-        self.0.ring.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone())
+        let added = self.0.added.lock().expect("not poisoned");
+        let member = self.0.initial.get(&node).or(added.get(&node));
+        member.map_or_else(|| node.to_string(), |member| member.name.clone())
+    }
+
+    /// Records the addresses of the added members, and returns the event.
+    fn set_added(&self, added: Ring) -> String {
+        for (id, Member { name, address }) in added.clone() {
+            self.0.peers.add(Peer { id, name, address });
+        }
+        let members = self.0.initial.values().chain(added.values());
+        let names = members.map(|member| &*member.name).collect::<Vec<_>>().join(", ");
+        *self.0.added.lock().expect("not poisoned") = added;
+        format!("has the members {names}")
     }
 
     /// Sends a request to the protocol and waits for its response.
@@ -129,6 +155,7 @@ impl EffectHandler<TokenRing> for Service {
                 };
                 format!("revoked lock {fencing_token:?}: {cause}")
             }
+            Notification::Membership(membership) => self.set_added(membership.added),
             Notification::Ready(is_ready) => {
                 self.0.is_ready.send_replace(is_ready);
                 let what = if is_ready { "a" } else { "no" };
@@ -159,10 +186,10 @@ impl EffectHandler<TokenRing> for Service {
         self.0.events.publish(&event);
     }
 
-    async fn persist(&mut self, records: Vec<u64>) -> anyhow::Result<()> {
+    async fn persist(&mut self, mut records: Vec<Record>) -> anyhow::Result<()> {
         let storage = self.0.storage.clone();
-        let Some(round) = records.into_iter().max() else { return Ok(()) };
-        tokio::task::spawn_blocking(move || storage.write(round)).await.context("writing")?
+        let Some(record) = records.pop() else { return Ok(()) };
+        tokio::task::spawn_blocking(move || storage.write(record)).await.context("writing")?
     }
 
     fn send(&mut self, to: NodeId, message: Message) {

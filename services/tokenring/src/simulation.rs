@@ -13,7 +13,7 @@ use stepper::{
     Violation, WarmUp,
 };
 use tokenring_protocol::{
-    Config, Lock, Member, Message, Notification, Request, Timer, TokenRing, View,
+    Config, Lock, Member, Message, Notification, Record, Request, Timer, TokenRing, View,
 };
 
 use self::invariants::Clients;
@@ -71,11 +71,11 @@ impl Algorithm for SimulatedRing {
         WarmUp { between_starts: Duration::ZERO, after_starts }
     }
 
-    fn create(&mut self, me: NodeId, records: Vec<u64>, seed: u64) -> TokenRing {
+    fn create(&mut self, me: NodeId, records: Vec<Record>, seed: u64) -> TokenRing {
         let member = |id: NodeId| (id, Member { name: id.to_string(), address: String::new() });
         let (ring, setup) = (self.nodes().into_iter().map(member).collect(), &self.setup);
         let config = Config::new(me, ring, setup.duration("heartbeat"), setup.duration("timeout"));
-        let quorum = if setup.bug == Some(bugs::REGENERATE_ALONE) { 1 } else { config.quorum };
+        let quorum = (setup.bug == Some(bugs::REGENERATE_ALONE)).then_some(1);
         TokenRing::new(Config { quorum, ..config }, &records, seed)
     }
 

@@ -1,11 +1,18 @@
-//! The durable state of a node: the last round that it took part in, and the machines of the ring
-//! at that time. The file has one line for each.
+//! The durable state of a node, as JSON: its last round, and the initial and the added members.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context as _, ensure};
 use chassis::disk::write_durably;
+use serde::{Deserialize, Serialize};
+use tokenring_protocol::Record;
+
+#[derive(Serialize, Deserialize)]
+struct Contents {
+    machines: String,
+    record: Record,
+}
 
 /// The file of one node.
 #[derive(Clone, Debug)]
@@ -16,83 +23,76 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// Opens the file of the node `name` in a directory, and returns the round in it.
+    /// Opens the file of the node `name` in a directory, and returns the record in it.
     pub(crate) fn open(
         directory: &Path,
         name: &str,
         machines: &str,
-    ) -> anyhow::Result<(Self, Option<u64>)> {
+    ) -> anyhow::Result<(Self, Option<Record>)> {
         fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
         let path = directory.join(format!("{name}.round"));
-        let round = match fs::read_to_string(&path) {
+        let record = match fs::read_to_string(&path) {
             Ok(text) => parse(&text, machines).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.into()),
         };
-        let round = round.with_context(|| path.display().to_string())?;
-        Ok((Self { path, machines: machines.to_owned() }, round))
+        let record = record.with_context(|| path.display().to_string())?;
+        Ok((Self { path, machines: machines.to_owned() }, record))
     }
 
-    /// Replaces the round, so that it survives a crash at any moment. Blocks.
-    pub(crate) fn write(&self, round: u64) -> anyhow::Result<()> {
-        write_durably(&self.path, &format!("{round}\n{}\n", self.machines))
+    /// Replaces the record, so that it survives a crash at any moment. Blocks.
+    pub(crate) fn write(&self, record: Record) -> anyhow::Result<()> {
+        let text = serde_json::to_string(&Contents { machines: self.machines.clone(), record })?;
+        write_durably(&self.path, &text)
             .with_context(|| format!("{}: cannot write the round", self.path.display()))
     }
 }
 
-fn parse(text: &str, machines: &str) -> anyhow::Result<u64> {
-    let mut lines = text.lines();
-    let round = lines.next().and_then(|line| line.trim().parse().ok());
-    let round = round
-        .context("not a number; delete the file, and the node asks the others for the round")?;
-    // Earlier versions wrote only the round.
-    let earlier = lines.next().unwrap_or(machines);
+fn parse(text: &str, machines: &str) -> anyhow::Result<Record> {
+    let contents = serde_json::from_str(text).ok().or_else(|| parse_lines(text, machines));
+    let Contents { machines: earlier, record } =
+        contents.context("damaged; delete the file, and the node asks the others for the round")?;
     ensure!(
-        majorities_overlap(earlier, machines),
-        "the machines were {earlier} and are now {machines}, so there could be two majorities; add \
-         or remove one machine at a time, at the end, and let all nodes become ready in between"
+        earlier == machines,
+        "the machines were {earlier} and are now {machines}, so there could be two majorities; \
+         restore TOKENRING_MACHINES, and start further nodes with TOKENRING_ADDRESS"
     );
-    Ok(round)
+    Ok(record)
 }
 
-/// Whether every majority of one ring shares a node with every majority of the other. That holds if
-/// they differ by one machine (Ongaro's dissertation, 2014, section 4.1).
-fn majorities_overlap(one: &str, other: &str) -> bool {
-    let adds_one = |short, long: &str| long.rsplit_once(',').is_some_and(|(rest, _)| rest == short);
-    one == other || adds_one(one, other) || adds_one(other, one)
+/// Reads the formats of earlier versions: a line with the round, and perhaps one with the machines.
+fn parse_lines(text: &str, machines: &str) -> Option<Contents> {
+    let mut lines = text.lines();
+    let record = Record { round: lines.next()?.trim().parse().ok()?, ..Record::default() };
+    Some(Contents { machines: lines.next().unwrap_or(machines).to_owned(), record })
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::NodeId;
+    use tokenring_protocol::{FencingToken, Member, Membership};
+
     use super::*;
 
     #[test]
-    fn round_survives_and_a_damaged_file_is_rejected() {
+    fn record_survives_and_other_machines_or_a_damaged_file_are_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let open = |name| Storage::open(directory.path(), name, "l1,l2");
-        let (storage, round) = open("l1").unwrap();
-        assert_eq!(round, None);
-        storage.write(7).unwrap();
-        storage.write(8).unwrap();
-        assert_eq!(open("l1").unwrap().1, Some(8));
+        let added = [(NodeId(6), Member { name: "l3".into(), address: "c:1".into() })].into();
+        let record =
+            Record { round: 8, membership: Membership { version: FencingToken(5), added } };
+        open("l1").unwrap().0.write(record.clone()).unwrap();
+        assert_eq!(open("l1").unwrap().1, Some(record));
         assert_eq!(open("l2").unwrap().1, None);
+        let error = format!("{:#}", Storage::open(directory.path(), "l1", "l1").unwrap_err());
+        assert!(error.contains("the machines were l1,l2 and are now l1,"), "{error}");
         fs::write(directory.path().join("l1.round"), "").unwrap();
         let error = format!("{:#}", open("l1").unwrap_err());
-        assert!(error.contains("l1.round: not a number"), "{error}");
+        assert!(error.contains("l1.round: damaged"), "{error}");
     }
 
     #[test]
-    fn file_of_an_earlier_version_is_read() {
-        assert_eq!(parse("7\n", "l1,l2,l3").unwrap(), 7);
-    }
-
-    #[test]
-    fn machines_change_by_one_at_the_end() {
-        for machines in ["l1,l2", "l1,l2,l3", "l1,l2,l3,l4"] {
-            assert_eq!(parse("7\nl1,l2,l3\n", machines).unwrap(), 7);
-        }
-        for machines in ["l1", "l1,l2,l4", "l1,l3,l2", "l1,l2,l3,l4,l5"] {
-            assert!(parse("7\nl1,l2,l3\n", machines).is_err(), "{machines}");
-        }
+    fn file_with_only_a_round_is_read() {
+        assert_eq!(parse("7\n", "l1,l2,l3").unwrap().round, 7);
     }
 }

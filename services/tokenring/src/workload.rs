@@ -7,7 +7,7 @@ mod wrapper;
 
 use std::time::Duration;
 
-use fault_test::{Client, Failure, FaultKind, NemesisConfig, Timing, Workload};
+use fault_test::{Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload};
 use rand::Rng as _;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -88,6 +88,10 @@ pub static WORKLOAD: Workload = Workload {
             settings: &[("TOKENRING_HEARTBEAT_MS", "150"), ("TOKENRING_TOKEN_TIMEOUT_MS", "1500")],
             ..Timing::with_long_fault(Duration::from_millis(2_500))
         },
+    },
+    in_kubernetes: InKubernetes::Supported {
+        side_effects: "It takes the lock again and again, so your clients wait, and may lose a \
+            lock that they hold.",
     },
     bugs: bugs::BUGS,
 };

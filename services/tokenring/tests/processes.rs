@@ -71,6 +71,12 @@ impl Ring {
         Client::new(Connector::new(None), address, DEADLINE).expect("an address")
     }
 
+    /// Returns the fencing token of a lock at this node.
+    async fn lock_and_unlock(&self, index: usize) -> u64 {
+        let guard = self.client(index).lock(&options()).await.expect("locked");
+        guard.fencing_token()
+    }
+
     fn shell(&self) -> Shell {
         Shell::new(&tokenring::COMMANDS, &self.addresses)
     }
@@ -167,20 +173,43 @@ async fn waiting_client_leaves_a_frozen_node() {
 }
 
 #[tokio::test]
-async fn machines_are_added_one_at_a_time() {
-    let mut ring = Ring::start(1);
-    let before = ring.client(0).lock(&options()).await.expect("locked").fencing_token();
-    ring.addresses.push(free_address());
-    ring.nodes.push(ring.start_node(1, &[]));
-    let old = &ring.nodes[0];
-    until(old, async || old.log().contains("need the same settings").then_some(())).await;
+async fn ring_that_grows_to_seven_and_shrinks_to_three_tolerates_a_crash() {
+    let mut ring = Ring::start(3);
+    let machines = ring.machines();
+    ring.addresses.extend((3..7).map(|_| free_address()));
+    let join = |ring: &Ring, index: usize| {
+        let address = ("TOKENRING_ADDRESS", &*ring.addresses[index]);
+        ring.start_node(index, &[("TOKENRING_MACHINES", &machines), address])
+    };
+    let mut added: Vec<_> = (3..7).map(|index| join(&ring, index)).collect();
+    for node in &added {
+        until(node, async || node.log().contains("l3, l4, l5, l6, l7").then_some(())).await;
+    }
+    let grown = ring.lock_and_unlock(6).await;
+    added.iter().for_each(|node| node.signal(Signal::TERM));
+    for node in &mut added {
+        assert!(node.wait_for_exit(DEADLINE).await.success());
+    }
     ring.nodes.remove(0);
-    ring.addresses.push(free_address());
-    let log = ring.start_node(0, &[]).expect_failure(DEADLINE).await;
-    assert!(log.contains("the machines were l1 and are now l1,l2,l3"), "{log}");
-    ring.addresses.pop();
-    ring.nodes.push(ring.start_node(0, &[]));
-    assert!(before < ring.client(1).lock(&options()).await.expect("locked").fencing_token());
+    let shrunk = ring.lock_and_unlock(1).await;
+    let _with_old_directory = join(&ring, 4);
+    let returned = ring.lock_and_unlock(4).await;
+    assert!(grown < shrunk && shrunk < returned, "{grown}, {shrunk}, {returned}");
+}
+
+/// The last version without view changes wrote `tests/upgrade`.
+#[tokio::test]
+async fn fencing_tokens_keep_growing_after_an_upgrade() {
+    const LAST_GRANTED: u64 = 3_001_000_000_001;
+    let mut ring = Ring::start(0);
+    for file in ["l1.round", "l2.round", "l3.round"] {
+        let stored = format!("{}/tests/upgrade/{file}", env!("CARGO_MANIFEST_DIR"));
+        std::fs::copy(stored, ring.directory.path().join(file)).expect("copied");
+        ring.addresses.push(free_address());
+    }
+    ring.nodes = (0..3).map(|index| ring.start_node(index, &[])).collect();
+    let first = ring.lock_and_unlock(0).await;
+    assert!(LAST_GRANTED < first, "{first}");
 }
 
 #[tokio::test]

@@ -174,6 +174,7 @@ impl TokenRing {
         if let Some(held) = self.held_lock() {
             out.notify(Notification::Revoked(held.fencing_token, RevokeReason::Stopping));
         }
+        self.request_change(out);
         self.serve(out);
     }
 }

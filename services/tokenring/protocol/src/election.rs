@@ -33,7 +33,7 @@ impl TokenRing {
     /// Arms the timer after which this node starts an election. The delay grows with the distance
     /// from the last holder, so that usually only the holder's successor does.
     pub(crate) fn arm_token_timeout(&self, timeout: Duration, out: &mut Outbox<Self>) {
-        let last = self.holder.or(self.config.ring.keys().next_back().copied());
+        let last = self.holder.or(self.ring.keys().next_back().copied());
         let before = self.successors(last.unwrap_or(self.me())).take_while(|id| *id != self.me());
         out.arm(
             Timer::TokenLost,
@@ -42,7 +42,7 @@ impl TokenRing {
     }
 
     pub(crate) fn on_token_lost(&mut self, out: &mut Outbox<Self>) {
-        if self.token.is_none() && !self.is_leaving && self.may_vote(None) {
+        if self.token.is_none() && !self.is_leaving && self.is_member() && self.may_vote(None) {
             self.start_election(out);
         } else if self.round.is_some() {
             let promise_left = self.promise.until.saturating_sub(self.now);
@@ -76,7 +76,8 @@ impl TokenRing {
     /// Requests the votes for a round, or pre-votes without one.
     fn request_votes(&mut self, round: Option<u64>, out: &mut Outbox<Self>) {
         let held_round = self.token.as_ref().map(|_| self.highest.round());
-        let request = VoteRequest { round, held_round, stamp: self.stamp() };
+        let version = self.membership.version;
+        let request = VoteRequest { round, held_round, version, stamp: self.stamp() };
         // A vote takes longer than a pre-vote, because the voters write to their disks.
         let longest = self.config.token_timeout * 3 / 4;
         let timeout = longest.min(self.election_timeout() * if round.is_some() { 2 } else { 1 });
@@ -95,6 +96,7 @@ impl TokenRing {
 
     fn vote(&mut self, request: VoteRequest, out: &mut Outbox<Self>) -> Vote {
         let is_granted = self.may_vote(request.held_round)
+            && self.membership.version <= request.version
             && request.round.is_none_or(|round| self.round < Some(round));
         if let Some(round) = request.round.filter(|_| is_granted) {
             self.enter_round(round, out);
@@ -114,6 +116,9 @@ impl TokenRing {
             self.election = None;
             self.arm_token_timeout(2 * self.election_timeout(), out);
         }
+        if request.version < self.membership.version {
+            out.send(from, Message::Membership(self.membership.clone()));
+        }
         out.send(from, Message::Vote(vote));
     }
 
@@ -121,8 +126,8 @@ impl TokenRing {
         self.newest_round = self.newest_round.max(vote.round);
         let is_current = |it: &&mut Election| it.request == vote.request && self.now < it.deadline;
         let Some(election) = self.election.as_mut().filter(is_current) else { return };
-        election.votes.extend(vote.is_granted.then_some(from));
-        if election.votes.len() < self.config.quorum {
+        election.votes.extend((vote.is_granted && self.ring.contains_key(&from)).then_some(from));
+        if election.votes.len() < self.quorum(&self.ring) {
             return;
         }
         self.election = None;

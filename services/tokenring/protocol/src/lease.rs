@@ -30,7 +30,8 @@ pub(crate) struct Promise {
     pub(crate) until: Duration,
 }
 
-/// What this node knows of the promises for the round of its highest fencing token.
+/// What this node knows of the promises for its membership and the round of its highest fencing
+/// token.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     /// The time until which the promise of each node certainly lasts.
@@ -61,6 +62,10 @@ pub(crate) enum Readiness {
 impl TokenRing {
     pub(crate) fn lease_left(&self) -> Duration {
         self.lease.end.saturating_sub(self.now)
+    }
+
+    pub(crate) fn has_promised(&self, node: NodeId) -> bool {
+        self.lease.promises.get(&node).is_some_and(|until| self.now < *until)
     }
 
     /// Whether the lease is about as long as it can be.
@@ -98,6 +103,7 @@ impl TokenRing {
             incarnation: self.incarnation,
             round: self.round.unwrap_or(0),
             promised_us: self.promise_left(request.round).as_micros() as u64,
+            version: self.membership.version,
         };
         out.send(to, Message::Ack(ack));
     }
@@ -124,7 +130,7 @@ impl TokenRing {
         let Some(sent_at) = self.sent_at(ack.request.stamp) else { return };
         self.record_ack(from, ack.incarnation);
         self.newest_round = self.newest_round.max(ack.round);
-        if ack.request.round == self.highest.round() {
+        if ack.request.round == self.highest.round() && self.membership.version <= ack.version {
             let promised = shorten_for_drift(Duration::from_micros(ack.promised_us));
             self.count_promise(from, sent_at + promised, out);
         }
@@ -137,11 +143,14 @@ impl TokenRing {
     }
 
     fn count_promise(&mut self, node: NodeId, until: Duration, out: &mut Outbox<Self>) {
+        if !self.ring.contains_key(&node) {
+            return;
+        }
         let known = self.lease.promises.entry(node).or_default();
         *known = until.max(*known);
         let mut ends: Vec<_> = self.lease.promises.values().copied().collect();
         ends.sort_unstable();
-        let end = ends.into_iter().nth_back(self.config.quorum - 1).unwrap_or_default();
+        let end = ends.into_iter().nth_back(self.quorum(&self.ring) - 1).unwrap_or_default();
         if end <= self.lease.end.max(self.now) {
             return;
         }

@@ -8,7 +8,7 @@
 //!
 //! # Guarantees
 //!
-//! - **At most one client holds the lock**, despite crashes, pauses and partitions.
+//! - **At most one client holds the lock**, despite crashes, pauses, partitions, joins and leaves.
 //! - **Fencing tokens grow in real time.**
 //! - A majority that can communicate grants the lock, and no client starves.
 //!
@@ -17,7 +17,7 @@
 //! - The rates of two clocks differ by at most 3 %.
 //! - A client holds the lock until its [`Grant`] ends. A paused client may notice that too late, so
 //!   the protected resource must reject a fencing token that is smaller than one it has seen.
-//! - At no time are the disks of a majority empty, except in a new ring.
+//! - A majority of the members, and a majority of the initial members, keep their disks.
 //!
 //! # Files
 //!
@@ -26,11 +26,13 @@
 //! - `lease.rs`: for how long a token is valid.
 //! - `election.rs`: how a majority regenerates it.
 //! - `recovery.rs`: how a node with an empty disk becomes a voter.
+//! - `membership.rs`: how nodes join and leave.
 
 mod clients;
 mod election;
 mod fencing;
 mod lease;
+mod membership;
 mod messages;
 mod recovery;
 mod token;
@@ -46,10 +48,11 @@ use self::election::Election;
 pub use self::fencing::{FencingToken, MAX_NODE_ID};
 pub use self::lease::shorten_for_drift;
 use self::lease::{Lease, Promise, Readiness};
+use self::membership::Changes;
 pub use self::messages::{
-    Ack, Admit, Announce, Error, Event, Grant, Incarnation, LeaseRequest, Lock, Member, Message,
-    Notification, Probe, ProbeResponse, Request, RevokeReason, Ring, Stamp, Token, TokenRequest,
-    Vote, VoteRequest,
+    Ack, Admit, Announce, Change, ChangeRequest, Error, Event, Grant, Incarnation, LeaseRequest,
+    Lock, Member, Membership, Message, Notification, Probe, ProbeResponse, Record, Request,
+    RevokeReason, Ring, Stamp, Token, TokenRequest, Vote, VoteRequest,
 };
 use self::recovery::Recovery;
 use self::token::TokenState;
@@ -58,22 +61,24 @@ pub use self::view::{LockView, MemberView, View};
 /// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The id of this node, which is in the ring.
+    /// The id of this node.
     pub me: NodeId,
-    /// The ring, which is the same on all nodes.
-    pub ring: Ring,
+    /// The initial members, which are the same on all nodes and never leave.
+    pub initial: Ring,
+    /// The name and address of this node, unless it is an initial member.
+    pub joins_as: Option<Member>,
     /// How long an idle token stays at a node, and the interval between announcements.
     pub heartbeat: Duration,
     /// How long a token is valid after its last announcement. At least six heartbeats.
     pub token_timeout: Duration,
-    /// The number of nodes that create a token and give it a lease. Less than a majority is a bug.
-    pub quorum: usize,
+    /// A bug to inject: this many nodes count as a majority.
+    pub quorum: Option<usize>,
 }
 
 impl Config {
-    /// Returns a configuration whose quorum is a majority.
-    pub fn new(me: NodeId, ring: Ring, heartbeat: Duration, token_timeout: Duration) -> Self {
-        Self { me, quorum: majority(&ring), ring, heartbeat, token_timeout }
+    /// Returns the configuration of an initial member.
+    pub fn new(me: NodeId, initial: Ring, heartbeat: Duration, token_timeout: Duration) -> Self {
+        Self { me, initial, joins_as: None, heartbeat, token_timeout, quorum: None }
     }
 }
 
@@ -90,6 +95,11 @@ pub struct TokenRing {
     /// The last round that this node has voted for or acknowledged. It is persisted. `None` while
     /// the disk is empty: the node then serves clients, but counts towards no majority.
     round: Option<u64>,
+    /// The newest membership that this node knows. It is persisted with the round.
+    membership: Membership,
+    /// The initial members and the added ones.
+    ring: Ring,
+    changes: Changes,
     /// The highest round that any node is known to have.
     newest_round: u64,
     /// The highest fencing token that this node has seen since its start.
@@ -133,17 +143,21 @@ pub enum Timer {
     NoMajority,
     /// A node with an empty disk asks the others for their rounds.
     Probe,
+    /// A node that is no initial member repeats its request to join or to leave.
+    Membership,
 }
 
 impl TokenRing {
-    /// Creates a node. `records` are the rounds that it has persisted, and `seed` differs with each
-    /// start.
-    pub fn new(config: Config, records: &[u64], seed: u64) -> Self {
-        let round = records.iter().copied().max();
+    /// Creates a node from the records that it has persisted. `seed` differs with each start.
+    pub fn new(config: Config, records: &[Record], seed: u64) -> Self {
+        let round = records.last().map(|record| record.round);
         Self {
             incarnation: Incarnation(seed),
             now: Duration::ZERO,
             round,
+            membership: records.last().map(|record| record.membership.clone()).unwrap_or_default(),
+            ring: config.initial.clone(),
+            changes: Changes::default(),
             newest_round: round.unwrap_or(0),
             highest: FencingToken::default(),
             holder: None,
@@ -171,9 +185,14 @@ impl TokenRing {
         self.config.me
     }
 
+    /// The number of members that create a token and give it a lease.
+    fn quorum(&self, ring: &Ring) -> usize {
+        self.config.quorum.unwrap_or(majority(ring))
+    }
+
     /// The other nodes in the order of the ring, beginning after `node`.
     fn successors(&self, node: NodeId) -> impl Iterator<Item = NodeId> + '_ {
-        let (before, after) = (self.config.ring.range(..node), self.config.ring.range(node..));
+        let (before, after) = (self.ring.range(..node), self.ring.range(node..));
         after.chain(before).map(|(id, _)| *id).filter(move |id| *id != node)
     }
 
@@ -195,23 +214,30 @@ impl TokenRing {
         if self.round < Some(round) {
             self.round = Some(round);
             self.newest_round = self.newest_round.max(round);
-            out.persist(round);
+            self.persist(out);
+        }
+    }
+
+    /// An empty disk stays empty until the node has recovered.
+    fn persist(&self, out: &mut Outbox<Self>) {
+        if let Some(round) = self.round {
+            out.persist(Record { round, membership: self.membership.clone() });
         }
     }
 
     fn on_start(&mut self, out: &mut Outbox<Self>) {
         let Config { heartbeat, token_timeout, .. } = self.config;
+        self.apply_membership(out);
         // Promises are not persisted, so the node assumes that it gave one just before it stopped.
         self.promise = Promise { round: None, until: self.now + token_timeout };
         self.arm_token_timeout(token_timeout, out);
         out.arm(Timer::NoMajority, token_timeout + 6 * heartbeat);
         self.start_recovery(out);
+        self.request_change(out);
     }
 
     fn on_message(&mut self, from: NodeId, message: Message, out: &mut Outbox<Self>) {
-        if !self.config.ring.contains_key(&from) {
-            return;
-        }
+        self.changes.heard_at.entry(from).and_modify(|at| *at = self.now);
         if !matches!(message, Message::Leave) {
             self.clear_suspicion(from, out);
         }
@@ -228,6 +254,9 @@ impl TokenRing {
             Message::Probe(probe) => self.on_probe(from, probe, out),
             Message::ProbeResponse(response) => self.on_probe_response(from, response, out),
             Message::Admit(admit) => self.on_admit(admit, out),
+            Message::ChangeRequest(request) => self.on_change_request(from, request, out),
+            Message::Membership(membership) => self.on_membership(membership, out),
+            Message::Removed(stamp) => self.on_removed(stamp, out),
             Message::Leave => self.suspect(from, out),
         }
     }
@@ -251,8 +280,7 @@ impl Protocol for TokenRing {
     type Timer = Timer;
     type Request = Request;
     type Notification = Notification;
-    /// A round that this node has voted for or acknowledged.
-    type Record = u64;
+    type Record = Record;
     type View = View;
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
@@ -266,6 +294,7 @@ impl Protocol for TokenRing {
             Input::Timeout(Timer::TokenLost) => self.on_token_lost(out),
             Input::Timeout(Timer::NoMajority) => self.on_no_majority(out),
             Input::Timeout(Timer::Probe) => self.probe(out),
+            Input::Timeout(Timer::Membership) => self.request_change(out),
             Input::Request(request) => self.on_request(request, out),
         }
     }

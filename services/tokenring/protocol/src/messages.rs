@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::FencingToken;
 
 /// A node of the ring.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The name of the node, such as `l1`.
     pub name: String,
@@ -18,8 +18,39 @@ pub struct Member {
     pub address: String,
 }
 
+impl Debug for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
 /// The nodes of the ring in the order in which the token visits them.
 pub type Ring = BTreeMap<NodeId, Member>;
+
+/// The nodes that belong to the ring beside its initial members.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    /// The fencing token of the change that made it, or zero.
+    pub version: FencingToken,
+    /// The nodes that have joined.
+    pub added: Ring,
+}
+
+impl Debug for Membership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.version)?;
+        self.added.keys().try_for_each(|node| write!(f, "+{node}"))
+    }
+}
+
+/// The durable state of a node. Each record replaces the previous one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// The last round that the node has voted for or acknowledged.
+    pub round: u64,
+    /// The newest membership that it knows.
+    pub membership: Membership,
+}
 
 /// A random number that distinguishes the starts of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +105,12 @@ pub enum Message {
     ProbeResponse(ProbeResponse),
     /// The receiver is an initial voter of a new ring.
     Admit(Admit),
+    /// The sender wants to join or to leave.
+    ChangeRequest(ChangeRequest),
+    /// The response to a request with an older membership.
+    Membership(Membership),
+    /// The removal that the receiver requested at this time is committed, so it may stop.
+    Removed(Stamp),
     /// The sender is stopping.
     Leave,
 }
@@ -93,6 +130,8 @@ pub struct Token {
     pub skipped: BTreeSet<NodeId>,
     /// The time since the last announcement, in microseconds.
     pub since_announce_us: u64,
+    /// The membership of the sender.
+    pub membership: Membership,
 }
 
 /// A request for the token.
@@ -111,10 +150,12 @@ pub struct TokenRequest {
 }
 
 /// An announcement of the token holder.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Announce {
     /// The current fencing token.
     pub fencing_token: FencingToken,
+    /// The membership of the sender.
+    pub membership: Membership,
     /// When it was sent.
     pub stamp: Stamp,
 }
@@ -139,6 +180,8 @@ pub struct Ack {
     pub round: u64,
     /// For how long the sender will not vote for another token, in microseconds.
     pub promised_us: u64,
+    /// The version of the sender's membership.
+    pub version: FencingToken,
 }
 
 /// A request for a vote.
@@ -148,6 +191,8 @@ pub struct VoteRequest {
     pub round: Option<u64>,
     /// The round of the token that the candidate holds, if it only moves that one to a new round.
     pub held_round: Option<u64>,
+    /// The version of the sender's membership.
+    pub version: FencingToken,
     /// When it was sent.
     pub stamp: Stamp,
 }
@@ -171,7 +216,7 @@ pub struct Probe {
 }
 
 /// The round of a node.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProbeResponse {
     /// The stamp of the probe.
     pub stamp: Stamp,
@@ -181,6 +226,8 @@ pub struct ProbeResponse {
     pub round: Option<u64>,
     /// The time since the start of the sender, in microseconds.
     pub uptime_us: u64,
+    /// The membership of the sender.
+    pub membership: Membership,
 }
 
 /// Makes a node an initial voter.
@@ -190,6 +237,26 @@ pub struct Admit {
     pub receiver: Incarnation,
     /// The round of the sender.
     pub round: u64,
+}
+
+/// A request to add or remove its sender.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ChangeRequest {
+    /// The change.
+    pub change: Change,
+    /// The version of the sender's membership. A repeated request to leave keeps the first one.
+    pub version: FencingToken,
+    /// When it was sent.
+    pub stamp: Stamp,
+}
+
+/// A change of the membership by one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Adds the node, or changes its address.
+    Add(Member),
+    /// Removes the node.
+    Remove,
 }
 
 /// A request of a local client.
@@ -207,7 +274,7 @@ pub enum Request {
     /// highest known fencing token, or an error while there is no token.
     Start(RequestId),
     /// Passes the token on, because this node is stopping. The response follows once the token is
-    /// sent.
+    /// sent and, unless the node is an initial member, the ring has removed it.
     Leave(RequestId),
 }
 
@@ -259,6 +326,8 @@ pub enum Notification {
     Revoked(FencingToken, RevokeReason),
     /// Whether this node is in contact with a majority that has a token.
     Ready(bool),
+    /// The members have changed. It precedes the first message to a new one.
+    Membership(Membership),
     /// An event for the log and the console.
     Event(Event),
 }

@@ -2,13 +2,14 @@
 //!
 //! Such a node may have voted for a round and forgotten it. If it voted again, two majorities could
 //! share no node that remembers, and fencing tokens would go backwards. So it first learns the
-//! round from so many voters that every majority contains one of them (Liskov and Cowling,
-//! *Viewstamped Replication revisited*, 2012, section 4.3). It asks them a token timeout after its
-//! start, when the elections in which it may have voted are over.
+//! round and the membership from a majority of the members (Liskov and Cowling, *Viewstamped
+//! Replication revisited*, 2012, section 4.3). It asks them a token timeout after its start, when
+//! the elections and leases in which it may have counted are over. A node that is about to join
+//! does the same, because it cannot know whether it was a member before.
 //!
-//! A ring is new if the disks of a majority are empty at the same time. Those nodes are its initial
-//! voters. They wait a token timeout for the others, unless a client says `start`, because a node
-//! that comes later has to recover.
+//! A ring is new if the disks of a majority of its initial members are empty at the same time.
+//! Those nodes are its initial voters. They wait a token timeout for the others, unless a client
+//! says `start`, because a node that comes later has to recover.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,8 +63,13 @@ impl TokenRing {
             return self.admit(from, incarnation, out);
         }
         let uptime_us = (self.now - self.recovery.started_at).as_micros() as u64;
-        let response =
-            ProbeResponse { stamp, incarnation: self.incarnation, round: self.round, uptime_us };
+        let response = ProbeResponse {
+            stamp,
+            incarnation: self.incarnation,
+            round: self.round,
+            uptime_us,
+            membership: self.membership.clone(),
+        };
         out.send(from, Message::ProbeResponse(response));
     }
 
@@ -73,7 +79,8 @@ impl TokenRing {
         response: ProbeResponse,
         out: &mut Outbox<Self>,
     ) {
-        let ProbeResponse { stamp, incarnation, round, uptime_us } = response;
+        let ProbeResponse { stamp, incarnation, round, uptime_us, membership } = response;
+        self.adopt(membership, out);
         let Some(sent_at) = self.sent_at(stamp).filter(|_| self.round.is_none()) else { return };
         let Some(round) = round else {
             let uptime = shorten_for_drift(Duration::from_micros(uptime_us));
@@ -87,8 +94,9 @@ impl TokenRing {
         if self.has_waited(sent_at) {
             self.recovery.rounds.insert(from, round);
         }
-        let ring = &self.config.ring;
-        if ring.len() - majority(ring) < self.recovery.rounds.len() {
+        let voters = self.recovery.rounds.keys().filter(|id| self.ring.contains_key(id));
+        // In a ring of two, the other node is part of every majority.
+        if majority(&self.ring).min(self.successors(self.me()).count()) <= voters.count() {
             self.become_voter(out);
         }
     }
@@ -99,12 +107,15 @@ impl TokenRing {
 
     /// Starts a new ring if enough disks were empty at this time.
     fn start_new_ring(&mut self, at: Duration, out: &mut Outbox<Self>) {
-        let empty = self.recovery.empty_disks.iter();
+        if !self.is_initial_member() || !self.membership.added.is_empty() {
+            return;
+        }
+        let empty = self.recovery.empty_disks.iter().filter(|(id, _)| self.ring.contains_key(id));
         let empty = empty.filter(|(_, disk)| (disk.since..=disk.until).contains(&at));
         let others: BTreeMap<_, _> = empty.map(|(id, disk)| (*id, disk.incarnation)).collect();
         let needed = match self.recovery.is_start_requested || self.has_waited(at) {
-            true => majority(&self.config.ring),
-            false => self.config.ring.len(),
+            true => majority(&self.ring),
+            false => self.ring.len(),
         };
         if needed <= others.len() + 1 {
             self.become_initial_voter(out);

@@ -60,7 +60,8 @@ impl TokenRing {
 
     /// Accepts the token, unless it is a duplicate or superseded.
     pub(crate) fn on_token(&mut self, token: Token, out: &mut Outbox<Self>) {
-        let Token { fencing_token, receiver, requesters, skipped, since_announce_us } = token;
+        let Token { fencing_token, receiver, requesters, skipped, since_announce_us, .. } = token;
+        self.adopt(token.membership, out);
         if receiver != self.incarnation || fencing_token <= self.highest {
             return;
         }
@@ -92,7 +93,8 @@ impl TokenRing {
     pub(crate) fn announce(&mut self, out: &mut Outbox<Self>) {
         let Some(state) = &mut self.token else { return };
         (state.announced_at, state.has_announced) = (self.now, true);
-        let announce = Announce { fencing_token: self.highest, stamp: self.stamp() };
+        let membership = self.membership.clone();
+        let announce = Announce { fencing_token: self.highest, membership, stamp: self.stamp() };
         self.send_to_others(&Message::Announce(announce), out);
         out.arm(Timer::Heartbeat, self.config.heartbeat);
         self.promise(self.highest.round(), out);
@@ -100,7 +102,8 @@ impl TokenRing {
     }
 
     pub(crate) fn on_announce(&mut self, from: NodeId, announce: Announce, out: &mut Outbox<Self>) {
-        let Announce { fencing_token, stamp } = announce;
+        let Announce { fencing_token, membership, stamp } = announce;
+        self.adopt(membership, out);
         let is_current = self.highest <= fencing_token;
         if is_current {
             if self.token.is_some() {
@@ -127,7 +130,7 @@ impl TokenRing {
                 node: self.me(),
                 incarnation: self.incarnation,
                 round: self.highest.round(),
-                hops: self.config.ring.len().min(u8::MAX.into()) as u8,
+                hops: self.ring.len().min(u8::MAX.into()) as u8,
                 is_try: self.waiters.iter().any(|waiter| waiter.lock.is_try),
             };
             out.send(holder, Message::TokenRequest(request));
@@ -160,6 +163,7 @@ impl TokenRing {
 
     /// Grants the lock to the next client, or passes the token to the next requester.
     pub(crate) fn serve(&mut self, out: &mut Outbox<Self>) {
+        self.change_membership(out);
         if self.is_leaving {
             return self.hand_over(out);
         }
@@ -182,16 +186,20 @@ impl TokenRing {
             && !self.needs_new_round()
     }
 
+    /// The nodes that may get the token, in the order of the ring.
+    fn receivers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let is_available = |id: &NodeId| !self.suspected.contains(id) && !self.wants_to_leave(*id);
+        self.successors(self.me()).filter(is_available)
+    }
+
     fn next_requester(&self) -> Option<(NodeId, Incarnation)> {
         let TokenState { requesters, skipped, .. } = self.token.as_ref()?;
-        let candidates = self.successors(self.me()).filter(|id| !self.suspected.contains(id));
-        let candidates = candidates.filter_map(|id| Some((id, *requesters.get(&id)?)));
+        let candidates = self.receivers().filter_map(|id| Some((id, *requesters.get(&id)?)));
         candidates.min_by_key(|(id, _)| !skipped.contains(id))
     }
 
     fn next_neighbour(&self) -> Option<(NodeId, Incarnation)> {
-        let mut candidates = self.successors(self.me()).filter(|id| !self.suspected.contains(id));
-        candidates.find_map(|id| Some((id, self.acknowledged.get(&id)?.0)))
+        self.receivers().find_map(|id| Some((id, self.acknowledged.get(&id)?.0)))
     }
 
     fn pass(&mut self, to: NodeId, receiver: Incarnation, out: &mut Outbox<Self>) {
@@ -205,7 +213,9 @@ impl TokenRing {
             requesters.insert(self.me(), self.incarnation);
         }
         let since_announce_us = (self.now - announced_at).as_micros() as u64;
-        let token = Token { fencing_token, receiver, requesters, skipped, since_announce_us };
+        let membership = self.membership.clone();
+        let token =
+            Token { fencing_token, receiver, requesters, skipped, since_announce_us, membership };
         self.advance(fencing_token, to);
         self.passed = Some((to, token));
         self.send_passed_token(out);
@@ -272,7 +282,8 @@ impl TokenRing {
     }
 
     fn finish_leaving(&mut self, out: &mut Outbox<Self>) {
-        if let Some(request_id) = self.leave_request.take() {
+        let may_stop = self.is_initial_member() || self.changes.is_removed;
+        if let Some(request_id) = self.leave_request.take_if(|_| may_stop) {
             self.send_to_others(&Message::Leave, out);
             self.respond_with_highest(request_id, out);
         }
@@ -294,7 +305,7 @@ impl TokenRing {
     }
 
     pub(crate) fn suspect(&mut self, node: NodeId, out: &mut Outbox<Self>) {
-        if self.config.ring.contains_key(&node) && self.suspected.insert(node) {
+        if self.ring.contains_key(&node) && self.suspected.insert(node) {
             out.notify(Notification::Event(Event::Suspected(node)));
         }
     }

@@ -25,7 +25,7 @@ pub struct View {
     pub holder: Option<String>,
     /// Whether the node is in contact with a majority that has a token.
     pub is_ready: bool,
-    /// Whether the node counts towards majorities. A node with an empty disk does not at first.
+    /// Whether the node counts towards majorities: it is a member, and its disk is not empty.
     pub is_voter: bool,
     /// Whether the node holds the token.
     pub has_token: bool,
@@ -82,19 +82,20 @@ impl View {
     pub(crate) fn of(node: &TokenRing, now: Duration) -> Self {
         let ms = |time: Duration| time.as_millis() as u64;
         let waiters = node.waiters.iter().take(MAX_WAITERS);
-        let name = |id: &NodeId| node.config.ring.get(id).map(|member| member.name.clone());
+        let name = |id: &NodeId| node.ring.get(id).map(|member| member.name.clone());
         let lock = node.token.as_ref().and_then(|state| state.lock.as_ref());
         let member = |(id, member): (&NodeId, &crate::Member)| MemberView {
             name: member.name.clone(),
             address: member.address.clone(),
             suspected: node.suspected.contains(id),
         };
+        let me = node.config.joins_as.as_ref().or(node.ring.get(&node.me()));
         Self {
-            name: name(&node.config.me).unwrap_or_default(),
+            name: me.map(|member| member.name.clone()).unwrap_or_default(),
             fencing_token: node.highest,
             holder: node.holder.as_ref().and_then(name),
             is_ready: node.readiness == Readiness::Ready,
-            is_voter: node.round.is_some(),
+            is_voter: node.round.is_some() && node.is_member(),
             has_token: node.token.is_some(),
             lock: lock.map(|HeldLock { fencing_token, lock, until, .. }| LockView {
                 fencing_token: *fencing_token,
@@ -111,7 +112,7 @@ impl View {
             promise_end_ms: ms(node.promise.until),
             token_timeout_ms: ms(node.config.token_timeout),
             round: node.round.unwrap_or(0),
-            ring: node.config.ring.iter().map(member).collect(),
+            ring: node.ring.iter().map(member).collect(),
         }
     }
 }

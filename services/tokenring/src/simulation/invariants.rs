@@ -70,6 +70,7 @@ impl Clients {
                 Notification::Response(..)
                 | Notification::Revoked(..)
                 | Notification::Ready(_)
+                | Notification::Membership(_)
                 | Notification::Event(_) => (),
             }
         }

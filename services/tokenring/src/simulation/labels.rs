@@ -68,6 +68,9 @@ pub(super) fn label(message: &Message) -> Label {
             response(routine("Probe", 6, it.round.map(round).into_iter().collect()))
         }
         Message::Admit(admit) => routine("Admit", 4, vec![round(admit.round)]),
+        Message::ChangeRequest(_) | Message::Membership(_) | Message::Removed(_) => {
+            routine("Membership", 3, Vec::new())
+        }
         Message::Leave => label("Leave", 3, "leaves", Vec::new()),
     }
 }

@@ -129,6 +129,9 @@ fn received(step: &Step<'_>, from: NodeId, message: &Message) -> Sentence {
         Message::Admit(_) => {
             Sentence::routine(format!("hears from {from} that the ring is new"), RECOVERY)
         }
+        Message::ChangeRequest(_) | Message::Membership(_) | Message::Removed(_) => {
+            Sentence::routine(format!("hears from {from} of a view change"), "")
+        }
         Message::Leave => Sentence::routine(format!("hears that {from} leaves"), ""),
     }
 }
@@ -202,6 +205,9 @@ fn sent(step: &Step<'_>, to: NodeId, message: &Message) -> Option<Sentence> {
         | Message::ProbeResponse(_)
         | Message::Admit(_)
         | Message::Relay(..)
+        | Message::ChangeRequest(_)
+        | Message::Membership(_)
+        | Message::Removed(_)
         | Message::Leave => return None,
     })
 }
@@ -219,6 +225,7 @@ fn notified(step: &Step<'_>, notification: &Notification, clients: &Clients) -> 
             };
             Sentence::new(text, GRANT)
         }
+        Notification::Membership(_) => Sentence::new("stores the new members", ""),
         Notification::Ready(true) => Sentence::new("accepts clients", LEASE),
         Notification::Ready(false) => Sentence::new("stops waiting for a majority", LEASE),
         Notification::Event(Event::Created(token)) => {

@@ -10,7 +10,9 @@ use protocol::{Effect, NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
-use tokenring_protocol::{Config, Event, Grant, Lock, Member, Notification, Request, TokenRing};
+use tokenring_protocol::{
+    Config, Event, Grant, Lock, Member, Notification, Record, Request, TokenRing,
+};
 
 const HEARTBEAT: Duration = Duration::from_millis(20);
 const TOKEN_TIMEOUT: Duration = Duration::from_millis(180);
@@ -40,7 +42,7 @@ pub(crate) fn mutation(bug: &str) -> Mutation<TokenRing> {
         };
         return Mutation { cause, ..Mutation::default() };
     }
-    let records = |rounds: Vec<u64>| rounds.iter().map(|_| 0).collect();
+    let records = |records: Vec<Record>| records.iter().map(|_| Record::default()).collect();
     let cause = |node, _: &_, effects: &[_]| {
         let token = created(effects)?;
         Some(format!("{node} creates {token}, although restarted voters forget their rounds"))
@@ -90,14 +92,14 @@ impl<const IS_ALONE: bool> Model for Ring<IS_ALONE> {
         FaultProfile { partitions, ..FaultProfile::reliable() }
     }
 
-    fn node(me: NodeId, records: Vec<u64>, seed: u64) -> TokenRing {
+    fn node(me: NodeId, records: Vec<Record>, seed: u64) -> TokenRing {
         let member = |id| {
             let name = format!("l{id}");
             (NodeId(id), Member { address: format!("{name}:50091"), name })
         };
         let ring = (1..=Self::NODES).map(member).collect();
         let config = Config::new(me, ring, HEARTBEAT, TOKEN_TIMEOUT);
-        let quorum = if IS_ALONE { 1 } else { config.quorum };
+        let quorum = IS_ALONE.then_some(1);
         TokenRing::new(Config { quorum, ..config }, &records, seed)
     }
 

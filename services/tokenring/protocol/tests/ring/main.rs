@@ -65,13 +65,41 @@ fn guarantees_hold_with_harsh_faults() {
 }
 
 /// The network is fast enough for both sides to act, and the faults outlast the lease.
-#[test]
-fn guarantees_hold_with_long_partitions_and_pauses() {
+fn long_faults() -> FaultProfile {
     let rate =
         |interval, duration| Some(FaultRate { interval: ms(interval), duration: ms(duration) });
     let (partitions, pauses, crashes) = (rate(1_200, 1_500), rate(3_000, 1_200), rate(2_500, 50));
     let mild = FaultProfile { drift_ppm: 10_000, max_latency: ms(2_000), ..FaultProfile::mild() };
-    assert_guarantees(&FaultProfile { partitions, pauses, crashes, ..mild });
+    FaultProfile { partitions, pauses, crashes, ..mild }
+}
+
+#[test]
+fn guarantees_hold_with_long_partitions_and_pauses() {
+    assert_guarantees(&long_faults());
+}
+
+#[test]
+fn guarantees_hold_while_nodes_join_and_leave() {
+    let (profiles, mut all) =
+        ([FaultProfile::mild(), FaultProfile::harsh(), long_faults()], Outcomes::new());
+    for seed in selected_seeds().unwrap_or(0..SEEDS) {
+        let mut run = Simulation::scaling(seed, profiles[seed as usize % 3].clone(), None);
+        run.run_with_faults();
+        run.outcomes.iter().for_each(|(outcome, count)| *all.entry(outcome).or_default() += count);
+        run.recover();
+    }
+    for outcome in ["locked", "changed", "left", "wiped"] {
+        assert!(selected_seeds().is_some() || all.get(outcome) > Some(&100), "{outcome}: {all:?}");
+    }
+}
+
+#[test]
+#[should_panic(expected = "unsafe: ")]
+fn quorum_that_does_not_grow_with_the_ring_is_caught() {
+    // These seeds have three initial members.
+    for seed in (0..SEEDS).step_by(7) {
+        Simulation::scaling(seed, long_faults(), Some(2)).run_with_faults();
+    }
 }
 
 #[test]

@@ -1,23 +1,27 @@
-//! Single rules, in a ring of five nodes with the default settings.
+//! Single rules, in a ring of five initial members with the default settings.
 
 use std::time::Duration;
 
 use protocol::{NodeId, Protocol as _, RequestId};
 use simulator::{FaultProfile, Simulator};
-use tokenring_protocol::{Config, Error, Grant, Lock, Notification, Request, TokenRing, View};
+use tokenring_protocol::{Error, Grant, Lock, Notification, Record, Request, TokenRing, View};
 
 use crate::ms;
-use crate::simulation::ring;
+use crate::simulation::config;
+
+fn record(round: u64) -> Record {
+    Record { round, ..Record::default() }
+}
 
 struct Ring(Simulator<TokenRing>);
 
 impl Ring {
     /// Starts the first nodes. `disks` has the round that each of them finds at its first start.
     fn start(disks: &'static [Option<u64>]) -> Self {
-        let make = |me: NodeId, records: Vec<u64>, seed| {
+        let make = |me: NodeId, records: Vec<Record>, seed| {
             let first = disks.get(me.0 as usize - 1).copied().flatten();
-            let records: Vec<_> = first.into_iter().chain(records).collect();
-            TokenRing::new(Config::new(me, ring(5), ms(500), ms(4_500)), &records, seed)
+            let records: Vec<_> = first.map(record).into_iter().chain(records).collect();
+            TokenRing::new(config(me, 5, ms(500), ms(4_500)), &records, seed)
         };
         let mut ring = Self(Simulator::new(1, (1..=disks.len() as u64).map(NodeId), make));
         ring.run(ms(6_000));
@@ -26,6 +30,17 @@ impl Ring {
 
     fn new() -> Self {
         Self::start(&[None; 5])
+    }
+
+    /// Returns a ring of three initial members and four added ones, which have started at once.
+    fn grown() -> Self {
+        let make = |me, records: Vec<Record>, seed| {
+            TokenRing::new(config(me, 3, ms(500), ms(4_500)), &records, seed)
+        };
+        let mut ring = Self(Simulator::new(1, (1..=7).map(NodeId), make));
+        ring.run(ms(8_000));
+        assert_eq!(ring.view(1).ring.len(), 7);
+        ring
     }
 
     fn run(&mut self, time: Duration) {
@@ -131,9 +146,9 @@ fn holder_that_only_sends_gives_the_token_up() {
 
 #[test]
 fn node_of_a_higher_round_joins_while_the_holder_keeps_its_lock() {
-    let make = |me, records: Vec<u64>, seed| {
-        let records = if me == NodeId(5) { vec![9] } else { records };
-        TokenRing::new(Config::new(me, ring(5), ms(500), ms(4_500)), &records, seed)
+    let make = |me, records: Vec<Record>, seed| {
+        let records = if me == NodeId(5) { vec![record(9)] } else { records };
+        TokenRing::new(config(me, 5, ms(500), ms(4_500)), &records, seed)
     };
     let mut ring = Ring(Simulator::new(1, (1..=4).map(NodeId), make));
     let grant = ring.lock(1).unwrap();
@@ -199,4 +214,48 @@ fn majority_stays_ready_while_it_replaces_the_token() {
             assert!(!step.notifications.iter().any(is_unready), "{offset_ms} ms: {}", step.node);
         });
     }
+}
+
+#[test]
+fn client_keeps_its_lock_while_a_majority_leaves_and_the_rest_tolerates_a_crash() {
+    let mut ring = Ring::grown();
+    let grant = ring.lock(1).unwrap();
+    (4..=7).for_each(|node| ring.0.request(NodeId(node), Request::Leave(RequestId(3))));
+    ring.0.run_until(ring.0.now() + ms(100), |simulator, step| {
+        if step.notifications.iter().any(|it| matches!(it, Notification::Response(..))) {
+            simulator.crash(step.node);
+        }
+    });
+    assert_eq!(ring.0.nodes().count(), 3);
+    ring.keep(1, grant);
+    ring.0.crash(NodeId(1));
+    assert!(grant.fencing_token < ring.lock(2).unwrap().fencing_token);
+}
+
+#[test]
+fn silent_added_members_are_removed_and_join_again() {
+    let mut ring = Ring::grown();
+    ring.0.crash(NodeId(7));
+    ring.0.partition([NodeId(3), NodeId(6)]);
+    ring.run(ms(12_000));
+    assert_eq!(ring.view(1).ring.len(), 5, "an initial member stays");
+    ring.0.heal();
+    ring.run(ms(4_000));
+    assert!((1..=7).map(|node| ring.view(node)).all(|it| it.is_ready && it.ring.len() == 7));
+}
+
+/// n2 and n3 are a majority of the initial members, but n2 knows that the ring has grown.
+#[test]
+fn node_with_an_old_membership_gets_no_votes() {
+    let make = |me, records: Vec<Record>, seed| {
+        TokenRing::new(config(me, 3, ms(500), ms(4_500)), &records, seed)
+    };
+    let mut ring = Ring(Simulator::new(1, (1..=5).map(NodeId), make));
+    let grant = ring.lock(1).unwrap();
+    ring.0.crash(NodeId(3));
+    ring.keep(1, grant);
+    ring.0.partition([NodeId(2), NodeId(3)]);
+    ring.0.start(NodeId(3));
+    ring.keep(1, grant);
+    assert_eq!((ring.view(3).round, ring.view(3).ring.len()), (1, 5));
 }

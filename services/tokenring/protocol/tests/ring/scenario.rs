@@ -9,6 +9,8 @@
 //! | `request n1 unlock 8` | releases the latest lock |
 //! | `request n1 renew 8` | extends its lease |
 //! | `request n1 leave 9` | the node stops |
+//! | `start n4` | a further node starts, and joins |
+//! | `only persist Removed` | shows only the lines with one of these words from now on |
 //! | `everything` | shows what is hidden from now on |
 
 use std::error::Error;
@@ -18,14 +20,15 @@ use goldenscript::ArgumentConsumer;
 use protocol::{NodeId, RequestId};
 use simulator::script::Scenario;
 use simulator::{Simulator, Step};
-use tokenring_protocol::{Config, FencingToken, Lock, Notification, Request, TokenRing};
+use tokenring_protocol::{FencingToken, Lock, Notification, Record, Request, TokenRing};
 
 use crate::ms;
-use crate::simulation::ring;
+use crate::simulation::config;
 
 #[derive(Default)]
 pub(crate) struct Script {
     shows_everything: bool,
+    only: Vec<String>,
     /// The fencing token of the latest lock.
     latest: FencingToken,
 }
@@ -33,8 +36,8 @@ pub(crate) struct Script {
 impl Scenario for Script {
     type Protocol = TokenRing;
 
-    fn create(me: NodeId, records: Vec<u64>, seed: u64) -> TokenRing {
-        TokenRing::new(Config::new(me, ring(3), ms(500), ms(4_500)), &records, seed)
+    fn create(me: NodeId, records: Vec<Record>, seed: u64) -> TokenRing {
+        TokenRing::new(config(me, 3, ms(500), ms(4_500)), &records, seed)
     }
 
     fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> Result<Request, Box<dyn Error>> {
@@ -56,15 +59,18 @@ impl Scenario for Script {
         &mut self,
         simulator: &mut Simulator<TokenRing>,
         name: &str,
-        _: &mut ArgumentConsumer<'_>,
+        words: &mut ArgumentConsumer<'_>,
     ) -> Result<bool, Box<dyn Error>> {
         self.shows_everything |= name == "everything";
+        if name == "only" {
+            self.only = std::iter::from_fn(|| words.next_pos().map(str::to_owned)).collect();
+        }
         if name == "ring" {
             (1..=3).for_each(|node| simulator.start(NodeId(node)));
             simulator.run_until(ms(500), |_, _| ());
             simulator.take_trace();
         }
-        Ok(["everything", "ring"].contains(&name))
+        Ok(["everything", "only", "ring"].contains(&name))
     }
 
     fn on_step(&mut self, _: &mut Simulator<TokenRing>, step: Step<TokenRing>) {
@@ -88,6 +94,8 @@ impl Scenario for Script {
         ];
         let is_shown =
             |line: &&str| self.shows_everything || !hidden.iter().any(|word| line.contains(word));
-        trace.lines().filter(is_shown).map(|line| format!("{line}\n")).collect()
+        let is_chosen =
+            |line: &&str| self.only.is_empty() || self.only.iter().any(|word| line.contains(word));
+        trace.lines().filter(is_shown).filter(is_chosen).map(|line| format!("{line}\n")).collect()
     }
 }

@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use protocol::{NodeId, Protocol as _, RequestId};
 use rand::Rng as _;
 use simulator::{FaultProfile, Simulator, Step};
 use tokenring_protocol::{
-    Config, Error, FencingToken, Grant, Lock, Member, Notification, Request, Ring, TokenRing, View,
+    Config, Error, Event, FencingToken, Grant, Lock, Member, Notification, Record, Request,
+    TokenRing, View,
 };
 
 use crate::ms;
@@ -24,9 +26,12 @@ const DURATION: Duration = Duration::from_secs(12);
 /// The ring must serve all clients and converge within this time after the faults end.
 const RECOVERY: Duration = Duration::from_secs(40);
 
-pub(crate) fn ring(nodes: u64) -> Ring {
+/// The configuration of a node in a ring with this many initial members.
+pub(crate) fn config(me: NodeId, initial: u64, heartbeat: Duration, timeout: Duration) -> Config {
     let member = |id| Member { name: format!("l{id}"), address: format!("10.0.0.{id}:50091") };
-    (1..=nodes).map(|id| (NodeId(id), member(id))).collect()
+    let ring = (1..=initial).map(|id| (NodeId(id), member(id))).collect();
+    let joins_as = (initial < me.0).then(|| member(me.0));
+    Config { joins_as, ..Config::new(me, ring, heartbeat, timeout) }
 }
 
 /// An operation of a client, or a fault that the simulator does not have.
@@ -39,12 +44,18 @@ enum Operation {
     Leave,
     /// The node restarts with an empty disk.
     Wipe,
+    /// The node becomes the last one: all up to it start, and all after it stop, at once.
+    Scale,
 }
 
 /// A simulation run with a few nodes and their clients.
 pub(crate) struct Simulation {
     pub(crate) simulator: Simulator<TokenRing>,
+    initial: u64,
+    /// The number of nodes that should run.
     nodes: u64,
+    /// The rounds that have had a token.
+    rounds: BTreeSet<u64>,
     /// The simulator deletes no records, so a wipe hides this many of a node's first records.
     wiped: Rc<RefCell<BTreeMap<NodeId, usize>>>,
     /// The scheduled operations, by time.
@@ -66,17 +77,40 @@ pub(crate) type Outcomes = BTreeMap<&'static str, u64>;
 impl Simulation {
     pub(crate) fn new(seed: u64, faults: FaultProfile) -> Self {
         let nodes = [3, 5, 1, 3, 5, 2, 3, 5, 4, 6][seed as usize % 10];
+        Self::with(seed, faults, nodes..=nodes, None)
+    }
+
+    /// Returns a run in which up to four more nodes join and leave. A `quorum` is a bug.
+    pub(crate) fn scaling(seed: u64, faults: FaultProfile, quorum: Option<usize>) -> Self {
+        let initial = [3, 3, 1, 3, 2, 3, 4][seed as usize % 7];
+        let mut run = Self::with(seed, faults, initial..=initial + 4, quorum);
+        for added in [0, 0, 0, 0, 1, 2, 3, 4, 4, 4, 4, 4] {
+            run.schedule_within(DURATION, NodeId(initial + added), Operation::Scale);
+        }
+        run
+    }
+
+    fn with(
+        seed: u64,
+        faults: FaultProfile,
+        sizes: RangeInclusive<u64>,
+        quorum: Option<usize>,
+    ) -> Self {
+        let (initial, nodes) = sizes.into_inner();
         let wiped = Rc::new(RefCell::new(BTreeMap::new()));
         let hidden = wiped.clone();
-        let make = move |me, records: Vec<u64>, seed| {
+        let make = move |me, records: Vec<Record>, seed| {
             let records = &records[hidden.borrow().get(&me).copied().unwrap_or(0)..];
-            TokenRing::new(Config::new(me, ring(nodes), HEARTBEAT, TOKEN_TIMEOUT), records, seed)
+            let config = config(me, initial, HEARTBEAT, TOKEN_TIMEOUT);
+            TokenRing::new(Config { quorum, ..config }, records, seed)
         };
         let mut simulator = Simulator::new(seed, (1..=nodes).map(NodeId), make);
         simulator.set_fault_profile(faults);
         let mut run = Self {
             simulator,
+            initial,
             nodes,
+            rounds: BTreeSet::new(),
             wiped,
             schedule: BTreeMap::new(),
             pending: BTreeMap::new(),
@@ -142,6 +176,7 @@ impl Simulation {
             Some(view.fencing_token.round()) == round
                 && view.is_ready
                 && view.is_voter
+                && view.ring.len() as u64 == self.nodes
                 && view.ring.iter().all(|member| !member.suspected)
         };
         self.schedule.is_empty()
@@ -178,8 +213,19 @@ impl Simulation {
                 self.held.remove(&fencing_token);
                 self.request(node, operation, |id| Request::Unlock(id, fencing_token));
             }
-            Operation::Leave => self.request(node, operation, Request::Leave),
+            Operation::Leave => self.leave(node),
             Operation::Wipe => self.wipe(node),
+            Operation::Scale => {
+                (self.nodes + 1..=node.0).for_each(|node| self.simulator.start(NodeId(node)));
+                (node.0 + 1..=self.nodes).for_each(|node| self.leave(NodeId(node)));
+                self.nodes = node.0;
+            }
+        }
+    }
+
+    fn leave(&mut self, node: NodeId) {
+        if !self.pending.values().any(|it| (it.0, it.1) == (node, Operation::Leave)) {
+            self.request(node, Operation::Leave, Request::Leave);
         }
     }
 
@@ -203,13 +249,15 @@ impl Simulation {
         }
     }
 
-    /// Wipes a node, unless the disks of a majority would be empty. Over time, all may be wiped.
+    /// Wipes a node, unless a ring could lack a majority with disks. Over time, all may be wiped.
     fn wipe(&mut self, node: NodeId) {
         let is_empty = |other: &NodeId| {
             let hidden = self.wiped.borrow().get(other).copied().unwrap_or(0);
             *other == node || self.simulator.records(*other).len() == hidden
         };
-        if (1..=self.nodes).map(NodeId).filter(is_empty).count() as u64 * 2 < self.nodes {
+        let wiped = self.wiped.borrow().clone().into_keys();
+        let all: BTreeSet<_> = (1..=self.initial).map(NodeId).chain(wiped).chain([node]).collect();
+        if all.into_iter().filter(is_empty).count() as u64 * 2 < self.initial {
             self.restart(node);
             self.wiped.borrow_mut().insert(node, self.simulator.records(node).len());
             self.count("wiped");
@@ -219,7 +267,9 @@ impl Simulation {
     fn restart(&mut self, node: NodeId) {
         self.simulator.crash(node);
         self.forget_requests(node);
-        self.simulator.start(node);
+        if node.0 <= self.nodes {
+            self.simulator.start(node);
+        }
     }
 
     fn forget_requests(&mut self, node: NodeId) {
@@ -237,6 +287,13 @@ impl Simulation {
                     self.on_response(node, operation, sent_at, outcome);
                 }
                 Notification::Revoked(..) => self.count("revoked"),
+                Notification::Membership(_) => self.count("changed"),
+                Notification::Event(Event::Created(token)) => {
+                    assert!(
+                        self.rounds.insert(token.round()),
+                        "unsafe: {token:?} is a second token"
+                    );
+                }
                 Notification::Ready(_) | Notification::Event(_) => (),
             }
         }
@@ -245,6 +302,9 @@ impl Simulation {
             self.forget_requests(step.node);
         } else if has_left {
             self.restart(step.node);
+        } else if self.nodes < step.node.0 {
+            // The simulator has restarted it.
+            self.leave(step.node);
         }
     }
 
@@ -262,9 +322,9 @@ impl Simulation {
         match (operation, outcome) {
             (Operation::Lock, Ok(grant)) => {
                 self.count("locked");
-                assert!(self.used.insert(grant.fencing_token), "{grant:?} is used twice");
+                assert!(self.used.insert(grant.fencing_token), "unsafe: {grant:?} is used twice");
                 let before = self.highest.range(..sent_at).next_back().map(|(_, token)| *token);
-                assert!(before < Some(grant.fencing_token), "{grant:?} follows {before:?}");
+                assert!(before < Some(grant.fencing_token), "unsafe: {grant:?} follows {before:?}");
                 self.hold(node, grant, sent_at);
             }
             (Operation::Renew(_), Ok(grant)) => {
@@ -272,7 +332,7 @@ impl Simulation {
                 self.hold(node, grant, sent_at);
             }
             (Operation::Unlock(_), Ok(_)) => self.count("unlocked"),
-            (Operation::Leave | Operation::Wipe, Ok(_)) => self.count("left"),
+            (Operation::Leave | Operation::Wipe | Operation::Scale, Ok(_)) => self.count("left"),
             (_, Err(Error::Taken)) => self.count("taken"),
             (_, Err(Error::NotHeld)) => self.count("not held"),
             (_, Err(Error::NoMajority)) => self.count("no majority"),
@@ -290,8 +350,8 @@ impl Simulation {
             return;
         }
         self.held.retain(|other, until| *other != fencing_token && now < *until);
-        assert!(self.held.is_empty(), "{grant:?} overlaps {:?}", self.held);
-        assert!(highest <= fencing_token, "{grant:?} follows {highest:?}");
+        assert!(self.held.is_empty(), "unsafe: {grant:?} overlaps {:?}", self.held);
+        assert!(highest <= fencing_token, "unsafe: {grant:?} follows {highest:?}");
         self.held.insert(fencing_token, until);
         let (time, operation) = match self.simulator.random().random_range(0..10) {
             0..=3 => (ms(50), Operation::Unlock(fencing_token)),
