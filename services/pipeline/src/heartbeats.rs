@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use chassis::Services;
 use chassis::client::CallError;
 use chassis::telemetry::Span;
 use tokio::sync::watch;
@@ -19,15 +20,28 @@ const DEREGISTER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Registers a process, if there is a registry, and sends heartbeats until `work` completes.
 /// `epoch` becomes the current epoch while the process is the active master, and is 0 otherwise.
-pub(crate) async fn send_during<A>(
+/// The returned services are ready while the registry accepts the heartbeats.
+pub(crate) fn send_during<A>(
     work: impl Future<Output = A>,
     registry: Option<Client>,
     member: Member,
     epoch: watch::Sender<u64>,
+) -> (Services, impl Future<Output = A>) {
+    let is_ready = watch::Sender::new(registry.is_none());
+    let services = Services::default().ready_while("the registration", is_ready.subscribe());
+    (services, stay_registered(work, registry, member, epoch, is_ready))
+}
+
+async fn stay_registered<A>(
+    work: impl Future<Output = A>,
+    registry: Option<Client>,
+    member: Member,
+    epoch: watch::Sender<u64>,
+    is_ready: watch::Sender<bool>,
 ) -> A {
     let Some(registry) = registry else { return work.await };
     let mut registration = None;
-    let heartbeats = send(&registry, &member, &mut registration, epoch);
+    let heartbeats = send(&registry, &member, &mut registration, epoch, is_ready);
     let work = async {
         tokio::select! {
             result = work => result,
@@ -48,6 +62,7 @@ async fn send(
     member: &Member,
     registration: &mut Option<Registration>,
     epoch: watch::Sender<u64>,
+    is_ready: watch::Sender<bool>,
 ) -> Infallible {
     let ttl = Duration::from_millis(member.ttl_ms.into());
     let mut interval = tokio::time::interval((ttl / 3).min(MAX_INTERVAL));
@@ -58,6 +73,7 @@ async fn send(
             None => registry.register(member).await,
             Some(Registration { number, .. }) => registry.renew(&member.id, *number).await,
         };
+        is_ready.send_replace(response.is_ok());
         match response {
             Ok(renewed) => {
                 *registration = Some(renewed);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::client::AnyNode;
-use chassis::{Chassis, Role, Services, Settings as _, Tls};
+use chassis::{Chassis, Role, Settings as _, Tls};
 use tokio::sync::watch;
 
 use crate::client::Client;
@@ -204,8 +204,8 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
 
     let (id, epoch) = (member.id.clone(), watch::Sender::default());
     let work = async { tokio::try_join!(tcp, tls).map(|_| ()) };
-    let work = send_during(work, registry, member, epoch);
-    chassis.serve_view_beside(&id, Services::default(), move || source.view(), work).await
+    let (services, work) = send_during(work, registry, member, epoch);
+    chassis.serve_view_beside(&id, services, move || source.view(), work).await
 }
 
 async fn worker(chassis: Chassis) -> anyhow::Result<()> {
@@ -218,8 +218,8 @@ async fn worker(chassis: Chassis) -> anyhow::Result<()> {
     let server = worker.clone();
     let work = chassis.listen_tcp(address, move |stream, _| server.clone().serve(stream)).await?;
     let (id, epoch) = (member.id.clone(), watch::Sender::default());
-    let work = send_during(work, registry, member, epoch);
-    chassis.serve_view_beside(&id, Services::default(), move || worker.view(), work).await
+    let (services, work) = send_during(work, registry, member, epoch);
+    chassis.serve_view_beside(&id, services, move || worker.view(), work).await
 }
 
 async fn master(chassis: Chassis) -> anyhow::Result<()> {
@@ -232,8 +232,8 @@ async fn master(chassis: Chassis) -> anyhow::Result<()> {
     let (id, view, epoch) = (member.id.clone(), master.view.subscribe(), watch::Sender::default());
     let period = Duration::from_millis(settings.interval_ms);
     let work = master.work(epoch.subscribe(), period, chassis.shutdown.clone());
-    let work = send_during(work, registry, member, epoch);
-    chassis.serve_view_beside(&id, Services::default(), move || view.borrow().clone(), work).await
+    let (services, work) = send_during(work, registry, member, epoch);
+    chassis.serve_view_beside(&id, services, move || view.borrow().clone(), work).await
 }
 
 async fn registry(chassis: Chassis) -> anyhow::Result<()> {

@@ -10,6 +10,7 @@ use std::{fs, thread};
 
 use chassis::client::AnyNode;
 use chassis::client::channel::Connector;
+use chassis::client::health::{READINESS, Status, check};
 use pipeline::client::Client;
 use pipeline::{Member, Square, State};
 use rustls::pki_types::CertificateDer;
@@ -278,4 +279,22 @@ async fn tls_sender_may_omit_close_notify() {
     });
     let line = format!("receive --tls --at {address} --trust {}", file.display());
     assert_eq!(Shell::new(&pipeline::COMMANDS, &[address]).succeed(&line).await.text, "42\n");
+}
+
+#[tokio::test]
+async fn processes_are_ready_only_while_they_are_registered() {
+    let pipeline = Pipeline::start();
+    let nodes = [(SOURCE, "source"), (WORKER, "worker"), (MASTER, "master")];
+    let nodes = nodes.map(|(binary, id)| pipeline.add(binary, id));
+    let wait_for = async |expected| {
+        for node in &nodes {
+            let status = || check(node.side.parse().unwrap(), None, READINESS, DEADLINE);
+            until(&node.process, async || status().await.ok().filter(|it| *it == expected)).await;
+        }
+    };
+    wait_for(Status::Serving).await;
+    let worker = Shell::at_endpoint(&pipeline::COMMANDS, &nodes[1].side);
+    assert!(worker.fail("members", 1).await.contains("another kind of server"));
+    drop(pipeline);
+    wait_for(Status::NotServing).await;
 }
