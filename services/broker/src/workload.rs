@@ -8,7 +8,9 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fault_test::{Client, Failure, NemesisConfig, PendingOperation, Timing, Workload};
+use fault_test::{
+    Client, Failure, InKubernetes, NemesisConfig, PendingOperation, Timing, Workload,
+};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -50,6 +52,9 @@ pub static WORKLOAD: Workload = Workload {
             ..Timing::with_long_fault(Duration::from_millis(5_500))
         },
         ..NemesisConfig::of_processes("broker")
+    },
+    in_kubernetes: InKubernetes::Unsupported {
+        reason: "its clients use ZeroMQ ports that the test does not forward",
     },
     bugs: &[],
 };

@@ -9,7 +9,9 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fault_test::{Client, Failure, FaultKind, NemesisConfig, PendingOperation, Timing, Workload};
+use fault_test::{
+    Client, Failure, FaultKind, InKubernetes, NemesisConfig, PendingOperation, Timing, Workload,
+};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -77,6 +79,10 @@ pub static WORKLOAD: Workload = Workload {
             long_fault: Duration::from_secs(3),
             recovery_time: Duration::from_millis(200),
         },
+    },
+    in_kubernetes: InKubernetes::Supported {
+        side_effects: "It leaves keys under a new prefix. All keys are in memory, so yours can be \
+            lost if another pod fails during the test.",
     },
     bugs: bugs::BUGS,
 };

@@ -12,7 +12,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use chassis::client::AnyNode;
-use fault_test::{CheckResult, Client, Failure, FaultKind, NemesisConfig, Timing, Workload};
+use fault_test::{
+    CheckResult, Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload,
+};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -86,6 +88,10 @@ pub static WORKLOAD: Workload = Workload {
         timing: Timing::with_long_fault(Duration::from_secs(12)),
         quick_timing: Timing::with_long_fault(Duration::from_secs(6)),
         ..NemesisConfig::of_processes("gossip-node")
+    },
+    in_kubernetes: InKubernetes::Supported {
+        side_effects: "It leaves keys under a new prefix, and sends texts that every watch \
+            receives and that push yours out of the members' memory.",
     },
     bugs: bugs::BUGS,
 };

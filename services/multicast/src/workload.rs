@@ -7,7 +7,7 @@ mod checkers;
 use std::time::Duration;
 
 use chassis::client::AnyNode;
-use fault_test::{Client, Failure, FaultKind, NemesisConfig, Timing, Workload};
+use fault_test::{Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -69,6 +69,10 @@ pub static WORKLOAD: Workload = Workload {
         // Longer than the 3 s after which a client gives up on a node.
         quick_timing: Timing::with_long_fault(Duration::from_millis(3_500)),
         ..NemesisConfig::of_processes("multicast-node")
+    },
+    in_kubernetes: InKubernetes::Supported {
+        side_effects: "It sends texts that every client receives, and that push yours out of the \
+            nodes' memory.",
     },
     bugs: bugs::BUGS,
 };

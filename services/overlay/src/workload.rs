@@ -7,7 +7,9 @@ pub(crate) mod simulated;
 
 use std::time::Duration;
 
-use fault_test::{Client, Failure, FaultKind, NemesisConfig, PendingOperation, Timing, Workload};
+use fault_test::{
+    Client, Failure, FaultKind, InKubernetes, NemesisConfig, PendingOperation, Timing, Workload,
+};
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -85,6 +87,7 @@ pub static WORKLOAD: Workload = Workload {
         },
         ..NemesisConfig::of_processes("overlay")
     },
+    in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
     bugs: bugs::BUGS,
 };
 

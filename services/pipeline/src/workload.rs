@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use chassis::client::AnyNode;
-use fault_test::{Client, Failure, FaultKind, NemesisConfig, Timing, Workload};
+use fault_test::{Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload};
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
@@ -86,6 +86,9 @@ pub static WORKLOAD: Workload = Workload {
             ..Timing::with_long_fault(Duration::from_millis(5_200))
         },
     },
+    in_kubernetes: InKubernetes::Unsupported {
+        reason: "the masters must connect to a process that the test runs",
+    },
     bugs: &[],
 };
 
@@ -157,7 +160,9 @@ async fn give_numbers(mut client: Client) -> Result<(), Failure> {
         }
         Ok(())
     };
-    heartbeats::send_during(giving, Some(registry), member, watch::Sender::default()).await
+    let (_, giving) =
+        heartbeats::send_during(giving, Some(registry), member, watch::Sender::default());
+    giving.await
 }
 
 /// Sends numbers to random workers, as a master does.

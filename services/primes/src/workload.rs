@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fault_test::{
-    CheckResult, Client, Failure, History, NemesisConfig, Operation, Outcome, Violation, Workload,
+    CheckResult, Client, Failure, History, InKubernetes, NemesisConfig, Operation, Outcome,
+    Violation, Workload,
 };
 use serde_json::json;
 
@@ -37,6 +38,9 @@ pub static WORKLOAD: Workload = Workload {
         ),
     ],
     nemesis: NemesisConfig::of_processes("primes"),
+    in_kubernetes: InKubernetes::Unsupported {
+        reason: "its clients use a TCP port that the test does not forward",
+    },
     bugs: &[],
 };
 

@@ -31,8 +31,8 @@ use std::time::Duration;
 use etcd::request_op::Request;
 use etcd::response_op::Response;
 use fault_test::{
-    CheckResult, Client, Failure, FaultKind, History, NemesisConfig, SequentialModel, Timing,
-    Workload,
+    CheckResult, Client, Failure, FaultKind, History, InKubernetes, NemesisConfig, SequentialModel,
+    Timing, Workload,
 };
 use proto::etcdserverpb as etcd;
 use proto::mvccpb::KeyValue;
@@ -109,6 +109,10 @@ pub static WORKLOAD: Workload = Workload {
             settings: &[("RAFT_LOG_KIB", "16")],
             ..Timing::with_long_fault(Duration::from_millis(2_500))
         },
+    },
+    in_kubernetes: InKubernetes::Supported {
+        side_effects: "It leaves keys under a new prefix, which count towards the quota and can \
+            push old revisions out of the history. It removes members and adds them again.",
     },
     bugs: bugs::BUGS,
 };

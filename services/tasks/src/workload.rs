@@ -8,7 +8,7 @@ mod journal;
 use std::time::Duration;
 
 use chassis::client::CallError;
-use fault_test::{Client, Failure, NemesisConfig, Timing, Workload};
+use fault_test::{Client, Failure, InKubernetes, NemesisConfig, Timing, Workload};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -79,6 +79,9 @@ pub static WORKLOAD: Workload = Workload {
             ..Timing::with_long_fault(Duration::from_secs(7))
         },
         ..NemesisConfig::of_processes("tasks")
+    },
+    in_kubernetes: InKubernetes::Unsupported {
+        reason: "the checkers read files that the workers' commands write",
     },
     bugs: bugs::BUGS,
 };

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use fault_test::{
-    CheckResult, Client, Failure, History, NemesisConfig, Outcome, Violation, Workload,
+    CheckResult, Client, Failure, History, InKubernetes, NemesisConfig, Outcome, Violation,
+    Workload,
 };
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -42,6 +43,7 @@ pub static WORKLOAD: Workload = Workload {
         ("text/one-outcome", "The counters begin at zero after a restart"),
     ],
     nemesis: NemesisConfig::of_processes("text"),
+    in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
     bugs: &[],
 };
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use fault_test::{Failure, NemesisConfig, PendingOperation, Timing, Workload};
+use fault_test::{Failure, InKubernetes, NemesisConfig, PendingOperation, Timing, Workload};
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngCore as _};
 use serde_json::json;
@@ -61,6 +61,9 @@ pub static WORKLOAD: Workload = Workload {
         timing: Timing::with_long_fault(Duration::from_secs(11)),
         quick_timing: Timing::with_long_fault(Duration::from_secs(3)),
         ..NemesisConfig::of_processes("transfer")
+    },
+    in_kubernetes: InKubernetes::Unsupported {
+        reason: "`kubectl port-forward` does not carry UDP",
     },
     bugs: bugs::BUGS,
 };

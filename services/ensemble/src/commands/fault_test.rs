@@ -3,7 +3,9 @@
 mod bug;
 mod cluster;
 mod history;
+mod kubectl;
 pub(super) mod output;
+mod pods;
 pub(super) mod show;
 
 use std::io::{self, Write as _};
@@ -17,11 +19,12 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::platform::StopSignals;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
-use fault_test::{FaultKind, TestRun, Workload};
+use fault_test::{Cluster, FaultKind, TestRun, Workload};
 use jiff::SignedDuration;
 
 use self::cluster::{Processes, Volumes};
 use self::output::Output;
+use self::pods::{DELETIONS, Pods};
 use self::show::ProgressDisplay;
 use super::Context;
 use crate::supervisor::stop_signals;
@@ -70,6 +73,18 @@ pub(crate) struct Options {
     /// Use the topology that is running, in containers too, which need ENSEMBLE_FAULTS=on
     #[arg(long)]
     running: bool,
+    /// Use the pods in the current cluster of kubectl; the default faults delete pods
+    #[arg(long, conflicts_with_all = ["quick", "running", "bug"])]
+    kubernetes: bool,
+    /// The namespace of the pods [default: that of kubectl]
+    #[arg(long, value_name = "NAME", requires = "kubernetes")]
+    namespace: Option<String>,
+    /// The directory of tls.crt, tls.key and ca.crt, for pods with TLS
+    #[arg(long, value_name = "DIRECTORY", requires = "kubernetes")]
+    certs: Option<PathBuf>,
+    /// Do not ask before deleting pods and writing to the system
+    #[arg(long, requires = "kubernetes")]
+    yes: bool,
     /// The directory for the report and the history [default: .ensemble/test/SYSTEM]
     #[arg(long, value_name = "DIRECTORY")]
     output: Option<PathBuf>,
@@ -141,14 +156,16 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     if let Some(name) = &options.bug {
         return bug::run(workload, name, options.seed, &output, context.palette);
     }
-    let signals = stop_signals()?;
     let plan = plan(workload, &options)?;
-    let test_run = if options.running {
-        let processes = Processes::new(workload.system, context, Volumes::new())?;
-        test(workload, &plan, processes, signals).await?
+    let test_run = if options.kubernetes {
+        let pods = Pods::connect(workload, &options, &plan.kinds).await?;
+        test(workload, &plan, Arc::new(pods), stop_signals()?).await?
+    } else if options.running {
+        test_processes(workload, &plan, context, Volumes::new(), stop_signals()?).await?
     } else {
+        let signals = stop_signals()?;
         let work = async |context: &Context, volumes| {
-            test(workload, &plan, Processes::new(workload.system, context, volumes)?, signals).await
+            test_processes(workload, &plan, context, volumes, signals).await
         };
         let settings = plan.timing.settings;
         cluster::with_topology(workload.system, &output.cluster(), settings, context, work).await?
@@ -181,6 +198,13 @@ fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
         );
         kinds.retain(|kind| *kind != FaultKind::Wipe);
     }
+    if options.kubernetes {
+        for kind in [FaultKind::Wipe, FaultKind::PowerLoss] {
+            let (is_chosen, name) = (options.faults.contains(&kind), kind.name());
+            ensure!(!is_chosen, "--faults {name} would discard data on the volumes; remove it");
+        }
+        kinds.retain(|kind| DELETIONS.contains(kind) || options.faults.contains(kind));
+    }
     let (short_fault, timing) = match options.quick {
         true => (QUICK_SHORT_FAULT, workload.nemesis.quick_timing),
         false => (SHORT_FAULT, workload.nemesis.timing),
@@ -196,15 +220,26 @@ fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
     })
 }
 
+async fn test_processes(
+    workload: &Workload,
+    plan: &fault_test::Options,
+    context: &Context,
+    volumes: Volumes,
+    signals: StopSignals,
+) -> Result<TestRun> {
+    let processes = Processes::new(workload.system, context, volumes)?;
+    processes.check_faults_are_enabled(&plan.kinds, workload.nemesis.role).await?;
+    test(workload, plan, Arc::new(processes), signals).await
+}
+
 async fn test(
     workload: &Workload,
     plan: &fault_test::Options,
-    processes: Processes,
+    cluster: Arc<dyn Cluster>,
     mut signals: StopSignals,
 ) -> Result<TestRun> {
     let panel = catalog::PANELS.iter().find(|panel| panel.system == workload.system);
     let panel = panel.context("the system has no panel")?;
-    processes.check_faults_are_enabled(&plan.kinds, workload.nemesis.role).await?;
     let display = ProgressDisplay::new(plan.seed, plan.length, plan.clients);
     let interrupted = async move {
         signals.next().await;
@@ -215,8 +250,7 @@ async fn test(
         });
     };
     let on_progress = |progress| display.show(progress);
-    let test_run =
-        fault_test::run(workload, panel, Arc::new(processes), plan, on_progress, interrupted).await;
+    let test_run = fault_test::run(workload, panel, cluster, plan, on_progress, interrupted).await;
     display.clear();
     test_run.map_err(|failure| anyhow!("{failure}"))
 }
@@ -232,8 +266,11 @@ fn command_line(workload: &Workload, options: &Options, seed: u64) -> String {
         (options.quick, " --quick"),
         (options.without_faults, " --without-faults"),
         (options.running, " --running"),
+        (options.kubernetes, " --kubernetes"),
     ];
     line.extend(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)));
+    line.extend(options.namespace.iter().map(|name| format!(" --namespace {name}")));
+    line.extend(options.certs.iter().map(|path| format!(" --certs {}", path.display())));
     if !options.faults.is_empty() {
         let kinds: Vec<_> = options.faults.iter().map(|kind| kind.name()).collect();
         line = format!("{line} --faults {}", kinds.join(","));

@@ -9,6 +9,7 @@ mod histories;
 mod keys;
 mod maelstrom;
 mod overlay;
+mod pods;
 mod processes;
 mod raft;
 mod raft_cluster;

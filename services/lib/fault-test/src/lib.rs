@@ -75,9 +75,26 @@ pub struct Workload {
     pub limits: &'static [(&'static str, &'static str)],
     /// The faults that the system tolerates.
     pub nemesis: NemesisConfig,
+    /// Whether the test can run against pods.
+    pub in_kubernetes: InKubernetes,
     /// The bugs that can be injected into the algorithm in the simulator. A system without a
     /// distributed algorithm has none.
     pub bugs: &'static [InjectedBug],
+}
+
+/// Whether a workload can run against pods, of which it reaches only the gRPC ports.
+#[derive(Clone, Copy, Debug)]
+pub enum InKubernetes {
+    /// It can.
+    Supported {
+        /// What the test does to the user's data, in sentences. The user has to agree to it.
+        side_effects: &'static str,
+    },
+    /// It needs the processes on this machine.
+    Unsupported {
+        /// The words after "because" in the error message.
+        reason: &'static str,
+    },
 }
 
 impl Workload {

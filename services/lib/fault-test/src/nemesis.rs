@@ -35,10 +35,15 @@ pub trait Cluster: Send + Sync {
     /// Kills a process that [`Self::signal`] has paused. It stays down until [`Self::start`].
     fn kill(&self, service: &str) -> Work;
 
+    /// Deletes the pods of these services at once. Returns `None` if they do not run in pods.
+    fn delete(&self, _services: &[String]) -> Option<Work> {
+        None
+    }
+
     /// Deletes the data of a service that is down.
     fn wipe(&self, service: &str) -> Work;
 
-    /// Starts a service that is down.
+    /// Starts a service that is down, or waits until its deleted pod is replaced.
     fn start(&self, service: &str) -> Work;
 }
 
@@ -225,6 +230,10 @@ impl Nemesis<'_> {
 
     /// Pauses all processes before it kills the first one, so that they fail at the same time.
     async fn kill(&mut self, nodes: &[Node]) -> Result<(), String> {
+        if let Some(deletion) = self.cluster.delete(&services(nodes)) {
+            self.newest().stopped = services(nodes);
+            return deletion.await.map_err(|error| error.to_string());
+        }
         let (local, remote) = self.pause(nodes);
         self.newest().stopped = services(&local);
         for node in local {

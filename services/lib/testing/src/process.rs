@@ -55,7 +55,7 @@ impl Process {
     }
 
     /// Runs a command. Its log goes to a file, so that nothing is read while it is measured.
-    pub(crate) fn run(mut command: Command) -> io::Result<Self> {
+    pub fn run(mut command: Command) -> io::Result<Self> {
         let log = tempfile::tempfile()?;
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log.try_clone()?);
         Ok(Self { child: command.spawn()?, log })

@@ -152,10 +152,13 @@ fn check_visits(processes: &Processes, input: &Value, response: &Value) -> Resul
     }
 }
 
-/// Whether a fault has hit a process during an operation. The service of `B` is `overlay-b`.
+/// Whether a fault has hit a process during an operation. The service of `B` is `overlay-b`, and
+/// the name of its pod has a suffix.
 fn has_hit(fault: &Fault, process: &str, operation: &Operation) -> bool {
-    let is_process =
-        |node: &String| node.trim_start_matches("overlay-").eq_ignore_ascii_case(process);
+    let is_process = |node: &String| {
+        let mut parts = node.trim_start_matches("overlay-").split('-');
+        parts.next().is_some_and(|name| name.eq_ignore_ascii_case(process))
+    };
     fault.began_us <= operation.ended_us
         && operation.began_us <= fault.recovered_us.saturating_add(RECOVERY_MARGIN_US)
         && fault.nodes.iter().any(is_process)

@@ -32,7 +32,7 @@ use crate::supervisor::state::{State, StateDirectory};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one operation of a client may take, in seconds.
-const OPERATION_TIMEOUT: f64 = 1.0;
+pub(super) const OPERATION_TIMEOUT: f64 = 1.0;
 const COMPOSE: &str = "compose.yaml";
 const PORTS: Range<u16> = 22_000..32_000;
 /// The number of ports for one run.
@@ -140,7 +140,7 @@ fn port_variables(compose: &str) -> BTreeSet<&str> {
 
 /// Returns the free ports of a block below the range that outgoing connections use. The listener on
 /// its first port reserves the block against other runs.
-fn claim_ports() -> Result<(TcpListener, impl Iterator<Item = u16>)> {
+pub(super) fn claim_ports() -> Result<(TcpListener, impl Iterator<Item = u16>)> {
     let listen = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
     let claimed = PORTS.step_by(BLOCK_SIZE.into()).find_map(|first| Some((listen(first)?, first)));
     let (claim, first) =
