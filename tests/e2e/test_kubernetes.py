@@ -160,7 +160,7 @@ def turn_on_tls(client: Client) -> None:
         namespace.apply("console", *components)
         client.check(components[-1])
         if client.system.has_tls:
-            client.options = "--certs /tmp"
+            client.options = "--certs ."
     if client.system.has_tls:
         with pytest.raises(RuntimeError):
             Client(namespace, client.name).run(client.system.request)

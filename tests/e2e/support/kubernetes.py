@@ -38,12 +38,16 @@ def load_programs(name: str, *paths: pathlib.Path) -> str:
         root = pathlib.Path(directory, "root")
         for each in ("bin", "etc"):
             (root / each).mkdir(parents=True)
-        (root / "etc/passwd").write_text(f"test:x:{USER}:{USER}::/tmp:/bin/sh\n")
+        (root / "etc/passwd").write_text(f"test:x:{USER}:{USER}::/pod-files:/bin/sh\n")
         for path in [*(pathlib.Path("/bin", it) for it in ("sh", "sleep", "cat")), *paths]:
             if path.is_dir():
-                shutil.copytree(path, f"{root}{path}", ignore_dangling_symlinks=True)
+                shutil.copytree(path, f"{root}{path}", symlinks=True)
                 continue
-            topology.run("strip", "-o", f"{root}/bin/{path.name}", str(path))
+            # At the same path, because a program may look for its files from there.
+            pathlib.Path(f"{root}{path.parent}").mkdir(parents=True, exist_ok=True)
+            topology.run("strip", "-o", f"{root}{path}", str(path))
+            if not (link := root / "bin" / path.name).exists():
+                link.symlink_to(path)
             libraries = re.findall(r"/\S+", topology.run("ldd", str(path)))
             topology.run("cp", "--dereference", "--parents", *libraries, str(root))
         topology.run("tar", "-C", str(root), "--mode=a+rX", "-cf", f"{root}.tar", ".")
@@ -120,15 +124,15 @@ class Namespace:
             wait_until(f"progress after {state}", lambda: self.unfinished() not in seen, 2)
 
     def start_pod(self, name: str, image: str, script: str, labels: dict[str, str]) -> None:
-        """Starts a pod that runs a script, and can write to /tmp."""
+        """Starts a pod that runs a script, and can write to /pod-files."""
         container = {
             "name": name,
             "image": image,
             "imagePullPolicy": "Never",
             "command": ["sh", "-ec", script],
-            "workingDir": "/tmp",
+            "workingDir": "/pod-files",
             "securityContext": manifests.HARDENED,
-            "volumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],
+            "volumeMounts": [{"name": "files", "mountPath": "/pod-files"}],
         }
         user = {"runAsNonRoot": True, "runAsUser": USER}
         spec = {
@@ -136,7 +140,7 @@ class Namespace:
             "enableServiceLinks": False,
             "securityContext": {**user, "seccompProfile": {"type": "RuntimeDefault"}},
             "terminationGracePeriodSeconds": 1,
-            "volumes": [{"name": "tmp", "emptyDir": {}}],
+            "volumes": [{"name": "files", "emptyDir": {}}],
         }
         metadata = {"name": name, "labels": labels}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
