@@ -24,6 +24,8 @@ x-container: &container
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   stop_grace_period: 10s
+  # Room for full buffers: 256 MiB of requests, 64 MiB for each peer, and the queue of the role.
+  mem_limit: ${MEMORY_LIMIT:-1g}
   logging:
     driver: json-file
     options: { max-size: 10m, max-file: "3" }
@@ -104,6 +106,8 @@ x-raft-node: &raft-node
   <<: *role
   profiles: [raft]
   image: localhost/ensemble/raft-node:dev
+  # Four times RAFT_STORE_MIB: a full store, its log, and a snapshot in transfer.
+  mem_limit: ${MEMORY_LIMIT:-8g}
   # With a service name, the check tests whether the node is ready, which needs a known leader.
   # `/role health` without a name tests whether the process is alive.
   healthcheck: { <<: *health, test: [CMD, /role, health, etcdserverpb.KV] }
@@ -127,11 +131,10 @@ x-chord-environment: &chord-environment
   CHORD_STABILIZE_MS: ${CHORD_STABILIZE_MS:-}
   CHORD_RPC_TIMEOUT_MS: ${CHORD_RPC_TIMEOUT_MS:-}
 
-# Each node starts when the previous one is a member, so that the registry assigns the ids in a
-# fixed order. The interval is short for a fast start, because Docker before 25 does not support
-# `start_interval`. Newer versions check only every five seconds during a `start_period`, so the
-# retries give a busy machine the time to start.
-x-chord-health: &chord-health { interval: 1s, timeout: 5s, retries: 60 }
+# Each check starts a process in the container, which costs more than an idle node does. So nodes
+# do not wait for each other's checks: the registry admits them in order. From Docker 25 on, a
+# starting node is checked every five seconds.
+x-chord-health: &chord-health { <<: *health, interval: 10s, start_period: 60s, retries: 6 }
 
 # A node that leaves the ring on request exits without an error and is not restarted. A node that
 # crashes is restarted.
@@ -139,6 +142,8 @@ x-chord-node: &chord-node
   <<: *chord-role
   restart: on-failure
   image: localhost/ensemble/chord-node:dev
+  # The buffers, and four times CHORD_STORE_MIB.
+  mem_limit: ${MEMORY_LIMIT:-2g}
   healthcheck:
     <<: *chord-health
     test: [CMD, /role, health, ensemble.chord.v1.NodeService]
@@ -230,6 +235,8 @@ x-tasks-master-environment: &tasks-master-environment
 x-tasks-worker: &tasks-worker
   <<: *tasks-role
   image: localhost/ensemble/task-worker:dev
+  # Includes the commands, and their files in /tmp.
+  mem_limit: ${MEMORY_LIMIT:-4g}
   healthcheck: *readiness
   stop_grace_period: 35s
   # The root is read-only: commands can write here.
@@ -465,7 +472,10 @@ services:
     ports: ["127.0.0.1:${CHORD_REGISTRY_PORT:-50080}:${CHORD_REGISTRY_PORT:-50080}"]
     volumes: ["chord-registry:/data"]
     healthcheck:
-      <<: *chord-health
+      <<: *health
+      # The first node waits for this check.
+      interval: 3s
+      retries: 20
       test: [CMD, /role, health, ensemble.chord.v1.RegistryService]
     environment:
       <<: *telemetry
@@ -475,6 +485,13 @@ services:
       # Time until a silent node is removed from the registry. Empty: the default of the role.
       CHORD_LEASE_MS: ${CHORD_LEASE_MS:-}
       CHORD_DIRECTORY: /data
+      CHORD_ORDER: >-
+        chord-1:${CHORD_1_PORT:-50081},
+        chord-2:${CHORD_2_PORT:-50082},
+        chord-3:${CHORD_3_PORT:-50083},
+        chord-4:${CHORD_4_PORT:-50084},
+        chord-5:${CHORD_5_PORT:-50085},
+        chord-6:${CHORD_6_PORT:-50086}
 
   chord-1:
     <<: *chord-node
@@ -487,35 +504,35 @@ services:
   chord-2:
     <<: *chord-node
     hostname: chord-2
-    depends_on: { chord-1: { condition: service_healthy } }
+    depends_on: [chord-1]
     ports: ["127.0.0.1:${CHORD_2_PORT:-50082}:${CHORD_2_PORT:-50082}"]
     environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-2:${CHORD_2_PORT:-50082}" }
 
   chord-3:
     <<: *chord-node
     hostname: chord-3
-    depends_on: { chord-2: { condition: service_healthy } }
+    depends_on: [chord-2]
     ports: ["127.0.0.1:${CHORD_3_PORT:-50083}:${CHORD_3_PORT:-50083}"]
     environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-3:${CHORD_3_PORT:-50083}" }
 
   chord-4:
     <<: *chord-node
     hostname: chord-4
-    depends_on: { chord-3: { condition: service_healthy } }
+    depends_on: [chord-3]
     ports: ["127.0.0.1:${CHORD_4_PORT:-50084}:${CHORD_4_PORT:-50084}"]
     environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-4:${CHORD_4_PORT:-50084}" }
 
   chord-5:
     <<: *chord-node
     hostname: chord-5
-    depends_on: { chord-4: { condition: service_healthy } }
+    depends_on: [chord-4]
     ports: ["127.0.0.1:${CHORD_5_PORT:-50085}:${CHORD_5_PORT:-50085}"]
     environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-5:${CHORD_5_PORT:-50085}" }
 
   chord-6:
     <<: *chord-node
     hostname: chord-6
-    depends_on: { chord-5: { condition: service_healthy } }
+    depends_on: [chord-5]
     ports: ["127.0.0.1:${CHORD_6_PORT:-50086}:${CHORD_6_PORT:-50086}"]
     environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-6:${CHORD_6_PORT:-50086}" }
 
@@ -664,6 +681,7 @@ services:
     restart: always
     profiles: [tasks-postgres]
     image: postgres:18
+    mem_limit: ${MEMORY_LIMIT:-1g}
     volumes: ["postgres:/var/lib/postgresql"]
     environment: { POSTGRES_PASSWORD: "${POSTGRES_PASSWORD:-}" }
 
@@ -745,6 +763,8 @@ services:
   broker:
     <<: *broker-role
     image: localhost/ensemble/broker:dev
+    # BROKER_MAX_QUEUE_BYTES for the requests, and for each of about 25 stalled subscribers.
+    mem_limit: ${MEMORY_LIMIT:-4g}
     build: { <<: *build, args: { <<: *build-args, ROLE: broker } }
     ports:
       - "127.0.0.1:${BROKER_CLIENT_INPUTS:-5555}:${BROKER_CLIENT_INPUTS:-5555}"
@@ -962,8 +982,23 @@ services:
     image: prom/prometheus:v3.7.3
     command: [--config.file=/etc/prometheus.yaml, --storage.tsdb.path=/prometheus]
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
-    volumes: ["./docker/prometheus.yaml:/etc/prometheus.yaml:ro"]
-    tmpfs: ["/prometheus:mode=1777"]
+    volumes: ["./docker/prometheus.yaml:/etc/prometheus.yaml:ro", "prometheus:/prometheus"]
+
+  grafana:
+    <<: *container
+    profiles: [collector]
+    image: grafana/grafana:12.2.1
+    ports: ["127.0.0.1:${GRAFANA_PORT:-3000}:3000"]
+    volumes: ["./docker/grafana:/etc/grafana/provisioning:ro"]
+    tmpfs: ["/var/lib/grafana:mode=1777", "/tmp:mode=1777"]
+    environment:
+      # Visitors read without a login, and the default password opens nothing.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_BASIC_ENABLED: "false"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/provisioning/dashboards/ensemble.json
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_PLUGINS_PREINSTALL_DISABLED: "true"
 
 # All containers share the default network, for which Docker chooses a subnet that is not in use.
 networks:
@@ -980,7 +1015,7 @@ networks:
           # The range for containers without a fixed address, without the addresses of the hosts.
           ip_range: ${OVERLAY_RANGE:-192.168.1.128/25}
 
-# Data that remains until `docker compose down --volumes`.
+# Data that remains until `docker compose -p ensemble down --volumes`.
 volumes:
   raft-1:
   raft-2:
@@ -1000,4 +1035,5 @@ volumes:
   tokenring-4:
   tokenring-5:
   postgres:
+  prometheus:
   transfer:

@@ -19,7 +19,8 @@ use rand::rngs::StdRng;
 use self::settings::{NodeConfig, NodeSettings, RegistrySettings, Source};
 use crate::id_scheme::{IdScheme, RingConfig};
 use crate::service::{
-    LocalNode, Registration, Registry, RegistryStorage, Service, metrics, registry_services,
+    JoinOrder, LocalNode, Registration, Registry, RegistryStorage, Service, metrics,
+    registry_services,
 };
 
 /// The registry, which assigns ids.
@@ -61,7 +62,10 @@ async fn registry(chassis: Chassis) -> anyhow::Result<()> {
         RegistryStorage::open(Path::new(&settings.directory), &settings.address, id_space);
     let storage = storage.context("CHORD_DIRECTORY")?;
     let table = storage.load(lease).await.context("CHORD_DIRECTORY")?;
-    let registry = Registry::new(table, storage, &chassis);
+    // Without a node that may still run, the ring is new.
+    let order = if table.len() == 0 { settings.order()? } else { Vec::new() };
+    let order = JoinOrder::new(&order, &chassis.connector)?;
+    let registry = Registry::new(table, storage, order, &chassis);
     let services = registry_services(&registry);
     tokio::spawn(registry.clone().remove_expired());
     chassis.serve_view("registry", services, move || registry.view()).await

@@ -3,6 +3,7 @@
 mod compat;
 mod error;
 mod handshake;
+mod join_order;
 pub(crate) mod metrics;
 mod node;
 mod probe;
@@ -29,6 +30,7 @@ use tokio::sync::watch as signal;
 use tonic::Status;
 use tracing::{info, warn};
 
+pub(crate) use self::join_order::JoinOrder;
 use self::metrics::Metrics;
 pub(crate) use self::registration::Registration;
 pub(crate) use self::registry::Registry;

@@ -12,6 +12,7 @@ use chassis::client::channel::Connector;
 use chassis::telemetry::Span;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tracing::debug;
 
 pub(crate) use self::watch::Report;
@@ -20,6 +21,10 @@ use crate::state::Update;
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Time until a name that cannot be resolved is tried again.
 const RESOLVE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The same after [`RESTART_WINDOW`]. Most such names belong to systems that do not run.
+const LONG_RESOLVE_RETRY_INTERVAL: Duration = Duration::from_secs(8);
+/// How soon a lost process is expected to restart.
+const RESTART_WINDOW: Duration = Duration::from_secs(30);
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most addresses of one name that are watched.
 const ADDRESSES_LIMIT: usize = 256;
@@ -48,12 +53,17 @@ async fn watch_target(connector: Connector, target: Target, reports: mpsc::Sende
     let mut watchers = BTreeMap::<Arc<str>, JoinHandle<()>>::new();
     let host = target.address.rsplit_once(':').map_or("", |(host, _)| host);
     let is_name = target.address.parse::<SocketAddr>().is_err();
+    let mut expected_until = Instant::now() + RESTART_WINDOW;
     loop {
         // If the name cannot be resolved, the current watchers continue.
         let Some(addresses) = resolve(&target.address).await else {
-            tokio::time::sleep(RESOLVE_RETRY_INTERVAL).await;
+            let is_expected = Instant::now() < expected_until;
+            let interval =
+                if is_expected { RESOLVE_RETRY_INTERVAL } else { LONG_RESOLVE_RETRY_INTERVAL };
+            tokio::time::sleep(interval).await;
             continue;
         };
+        expected_until = Instant::now() + RESTART_WINDOW;
         let gone = watchers.extract_if(.., |address, _| !addresses.contains(address));
         for (address, watcher) in gone.collect::<Vec<_>>() {
             watcher.abort();

@@ -25,6 +25,9 @@ chassis::settings! {
         lease_ms: u64 = "15000",
         /// The directory for the assigned ids, so that a restarted registry assigns none twice.
         directory: String = "chord-data",
+        /// The order in which nodes join a new ring, `host:port,host:port,…`, which fixes their
+        /// ids. It applies for the first minute. Other nodes join at any time.
+        order: Option<String> = "",
     }
 }
 
@@ -33,7 +36,12 @@ impl RegistrySettings {
     pub(super) fn check(&self) -> anyhow::Result<(IdSpace, Duration)> {
         address("CHORD_ADDRESS", &self.address)?;
         ensure_within("CHORD_LEASE_MS", self.lease_ms, 100, 86_400_000)?;
+        self.order()?;
         Ok((id_space(self.bits)?, Duration::from_millis(self.lease_ms)))
+    }
+
+    pub(super) fn order(&self) -> anyhow::Result<Vec<Arc<str>>> {
+        addresses("CHORD_ORDER", self.order.as_deref())
     }
 }
 
@@ -127,14 +135,7 @@ fn source(settings: &NodeSettings, own_address: &Arc<str>) -> anyhow::Result<Sou
         return Ok(Source::Registry(registry.to_string()));
     }
     let id_space = id_space(settings.bits.unwrap_or(DEFAULT_BITS))?;
-    let mut contacts = Vec::new();
-    let listed = settings.join.iter().flat_map(|all| all.split(',')).map(str::trim);
-    for contact in listed.filter(|contact| !contact.is_empty()) {
-        let contact = address("CHORD_JOIN", contact)?;
-        if !contacts.contains(&contact) {
-            contacts.push(contact);
-        }
-    }
+    let mut contacts = addresses("CHORD_JOIN", settings.join.as_deref())?;
     let count = contacts.len();
     ensure!(count <= CONTACTS_LIMIT, "CHORD_JOIN: {count} nodes; use at most {CONTACTS_LIMIT}");
     let is_contact = contacts.is_empty() || contacts.contains(own_address);
@@ -148,6 +149,18 @@ fn id_space(bits: u32) -> anyhow::Result<IdSpace> {
 
 fn address(name: &str, text: &str) -> anyhow::Result<Arc<str>> {
     wire::address(name, text).map_err(|error| anyhow::anyhow!("{error}"))
+}
+
+/// Parses a list of addresses, and drops repetitions.
+fn addresses(name: &str, list: Option<&str>) -> anyhow::Result<Vec<Arc<str>>> {
+    let mut addresses = Vec::new();
+    for text in list.unwrap_or_default().split(',').map(str::trim).filter(|it| !it.is_empty()) {
+        let address = address(name, text)?;
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    Ok(addresses)
 }
 
 fn ensure_within(name: &str, value: u64, min: u64, max: u64) -> anyhow::Result<()> {
@@ -183,6 +196,7 @@ mod tests {
             ("CHORD_LEASE_MS", "99", "CHORD_LEASE_MS=99: use 100 to 86400000"),
             ("CHORD_ADDRESS", "5000", "CHORD_ADDRESS: \"5000\" is not a host and port"),
             ("CHORD_ADDRESS", "localhost:0", "no port from 1 to 65535"),
+            ("CHORD_ORDER", "a:1,b", "CHORD_ORDER: \"b\""),
             ("CHORD_RING", "x", "CHORD_RING: unknown variable"),
         ] {
             let error = error_of(&REGISTRY, &[(name, value)]);

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 use tracing::{info, warn};
 
+use super::join_order::OUT_OF_TURN;
 use super::{LocalNode, locked};
 use crate::{id_scheme, wire};
 
@@ -65,11 +66,12 @@ impl std::error::Error for RegistryRejection {}
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         let message = status.message().to_owned();
-        if ![Code::AlreadyExists, Code::InvalidArgument].contains(&status.code()) {
-            return Self::Unreachable(anyhow::anyhow!("{}: {message}", status.code()));
-        }
         let info = status.get_details_error_info();
         let reason = info.map(|info| info.reason).unwrap_or_default();
+        let is_final = [Code::AlreadyExists, Code::InvalidArgument].contains(&status.code());
+        if !is_final && reason != OUT_OF_TURN {
+            return Self::Unreachable(anyhow::anyhow!("{}: {message}", status.code()));
+        }
         Self::Rejected(RegistryRejection { reason, message })
     }
 }
@@ -121,11 +123,17 @@ impl Registration {
 
     /// Registers this node, with retries.
     pub(crate) async fn obtain_id(&self) -> anyhow::Result<AssignedIdentity> {
-        let mut backoff = BACKOFF;
+        let (mut backoff, mut is_waiting) = (BACKOFF, false);
         loop {
             let delay = backoff.next_delay();
             match self.try_obtain_id().await {
                 Ok(assigned) => return Ok(assigned),
+                Err(Failure::Rejected(rejection)) if rejection.reason == OUT_OF_TURN => {
+                    if !std::mem::replace(&mut is_waiting, true) {
+                        info!("waiting for the previous node of the registry's CHORD_ORDER");
+                    }
+                    backoff.reset();
+                }
                 Err(Failure::Rejected(rejection)) => return Err(rejection.into()),
                 Err(Failure::Unreachable(reason)) => {
                     let reason = format!("{reason:#}");

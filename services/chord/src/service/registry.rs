@@ -12,8 +12,9 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 use super::error::status_with_reason;
+use super::join_order::OUT_OF_TURN;
 use super::probe::{ProcessState, probe};
-use super::{RegistryStorage, describe, locked};
+use super::{JoinOrder, RegistryStorage, describe, locked};
 use crate::node_table::{NodeTable, RegistrationError};
 use crate::wire;
 
@@ -32,14 +33,21 @@ struct Shared {
     network: NetworkFaults,
     table: Mutex<NodeTable>,
     storage: RegistryStorage,
+    order: JoinOrder,
 }
 
 impl Registry {
-    pub(crate) fn new(table: NodeTable, storage: RegistryStorage, chassis: &Chassis) -> Self {
+    pub(crate) fn new(
+        table: NodeTable,
+        storage: RegistryStorage,
+        order: JoinOrder,
+        chassis: &Chassis,
+    ) -> Self {
         let (id_space, lease, started) = (table.id_space, table.lease, Instant::now());
         let table = Mutex::new(table);
         let (events, network) = (chassis.events.clone(), chassis.faults.network());
-        let shared = Arc::new(Shared { id_space, lease, started, events, network, table, storage });
+        let shared =
+            Arc::new(Shared { id_space, lease, started, events, network, table, storage, order });
         let observed = shared.clone();
         chassis
             .telemetry
@@ -112,6 +120,10 @@ impl Registry {
     async fn add(&self, request: pb::RegisterRequest) -> Result<pb::RegisterResponse, Status> {
         let address = wire::address("address", &request.address)?;
         let id = request.id.map(|id| wire::id("id", id, self.0.id_space)).transpose()?;
+        if id.is_none() && !self.0.order.wait_for_turn(&address).await {
+            let message = format!("the node before {address} in CHORD_ORDER is not ready; retry");
+            return Err(status_with_reason(Code::Unavailable, OUT_OF_TURN, message));
+        }
         self.expire();
         let incarnation = request.incarnation;
         let (registered, is_new) = {

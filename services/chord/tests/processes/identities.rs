@@ -29,6 +29,21 @@ async fn partitioned_registry_assigns_an_id_only_after_it_has_healed() {
 }
 
 #[tokio::test]
+async fn node_that_starts_early_waits_for_its_turn_and_gets_the_same_id() {
+    let mut ring = TestRing::without_registry(2);
+    let order = format!("{},{}", ring.addresses[&1], ring.addresses[&2]);
+    ring.registry = Some((free_address(), 5));
+    ring.extra_variables = vec![("CHORD_ORDER", order)];
+    ring.run_registry().await;
+    ring.extra_variables.clear();
+    ring.run(2);
+    ring.wait_for_log(2, "waiting for the previous node").await;
+    ring.run(1);
+    assert!(ring.assigned(1).await.contains("node_id=24,"));
+    assert!(ring.assigned(2).await.contains("node_id=26,"));
+}
+
+#[tokio::test]
 async fn full_ring_rejects_another_node() {
     let mut ring = TestRing::stable(1, 2).await;
     ring.run(3);

@@ -29,7 +29,7 @@ pub(crate) struct TestRing {
     pub(crate) addresses: BTreeMap<usize, String>,
     pub(crate) nodes: BTreeMap<usize, Process>,
     /// Additional variables of every process.
-    extra_variables: Variables,
+    pub(crate) extra_variables: Variables,
     /// The directory of the registry.
     directory: TempDir,
 }

@@ -18,6 +18,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
+use super::RESTART_WINDOW;
 use crate::limits::truncate_text;
 use crate::messages::Health;
 use crate::state::{EVENT_LIMIT, Identity, Update};
@@ -28,8 +29,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const SHORT_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The retry interval after [`RESTART_WINDOW`].
 const LONG_RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How soon a lost process is expected to restart.
-const RESTART_WINDOW: Duration = Duration::from_secs(30);
 /// The shortest time between two views of a node.
 const VIEW_INTERVAL_MS: u32 = 50;
 /// The largest view in bytes: ten times that of a node with hundreds of peers.

@@ -13,10 +13,11 @@ use tokio::time::timeout;
 use super::Context;
 use super::system::frontend::planned_units;
 use super::targets::{Candidate, Candidates};
+use crate::compose::file::role_of_image;
 use crate::compose::roles::system_of;
 
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The default name of the project, and the namespace of its images.
+/// The default name of the project.
 const NAME: &str = "ensemble";
 const FORMAT: &str = concat!(
     r#"{{.Label "com.docker.compose.project"}} {{.Label "com.docker.compose.service"}} "#,
@@ -49,7 +50,7 @@ pub(super) async fn projects() -> BTreeMap<String, Project> {
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         // After another build, Docker shows the id of a container's image instead of its name.
         if let [project, service, image, state] = line.split(' ').collect::<Vec<_>>()[..]
-            && (project == NAME || image.split('/').next() == Some(NAME))
+            && (project == NAME || role_of_image(image).is_some())
         {
             let project = projects.entry(project.to_owned()).or_default();
             project.services.insert(service.to_owned());

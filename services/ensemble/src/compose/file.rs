@@ -233,7 +233,7 @@ impl Service {
 }
 
 /// Returns the role in `[REGISTRY/]ensemble/ROLE[:TAG]`.
-fn role_of_image(image: &str) -> Option<&str> {
+pub(crate) fn role_of_image(image: &str) -> Option<&str> {
     let (image, name) = image.rsplit_once('/')?;
     let is_native = image == IMAGE_NAMESPACE || image.ends_with(&format!("/{IMAGE_NAMESPACE}"));
     is_native.then(|| name.split([':', '@']).next()).flatten()

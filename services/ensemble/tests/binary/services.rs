@@ -152,9 +152,9 @@ fn commands_for_containers_name_the_command_of_compose() {
     sandbox.write(
         "docker",
         "#!/bin/sh
-        echo lab raft-1 ensemble/raft-node running
-        echo lab raft-2 ensemble/raft-node exited
-        echo old chord-1 ensemble/chord-node exited
+        echo lab raft-1 localhost/ensemble/raft-node:dev running
+        echo lab raft-2 localhost/ensemble/raft-node:dev exited
+        echo old chord-1 localhost/ensemble/chord-node:dev exited
         echo shop broker rabbitmq running",
     );
     let executable = fs::Permissions::from_mode(0o755);
