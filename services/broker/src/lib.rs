@@ -44,6 +44,7 @@ pub use self::client::Client;
 pub use self::commands::COMMANDS;
 pub use self::role::{BROKER, GCD, PRIME, ROLES};
 pub use self::workload::WORKLOAD;
+pub use self::zmtp::fuzz::FUZZ_TARGETS;
 
 /// The page in the console.
 pub static PANEL: Panel = Panel {

@@ -5,6 +5,8 @@
 //! blocks on slow readers, and cannot take over an accepted connection. Here a message that is too
 //! long is skipped without being stored.
 
+pub(crate) mod fuzz;
+
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 

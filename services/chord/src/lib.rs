@@ -19,6 +19,7 @@
 mod checks;
 pub mod client;
 mod commands;
+mod fuzz;
 mod id_scheme;
 mod node_table;
 mod role;
@@ -32,6 +33,7 @@ use command::Panel;
 
 use self::checks::ChordChecks;
 pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
 pub use self::role::{NODE, REGISTRY, ROLES};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;

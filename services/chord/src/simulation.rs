@@ -54,7 +54,7 @@ pub static SIMULATION: Simulation = Simulation {
     engine: Engine::of::<SimulatedChord>(),
 };
 
-struct SimulatedChord {
+pub(crate) struct SimulatedChord {
     setup: Setup,
     /// The initial nodes, and then the spare ones.
     ids: Vec<NodeId>,
@@ -64,7 +64,7 @@ struct SimulatedChord {
 }
 
 #[derive(Clone, PartialEq, Serialize)]
-struct State {
+pub(crate) struct State {
     #[serde(flatten)]
     view: View,
     /// The lookup for a client of this node, with the fields of a forwarded one.

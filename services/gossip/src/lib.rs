@@ -6,6 +6,7 @@ mod checks;
 pub mod client;
 mod commands;
 mod compat;
+mod fuzz;
 mod role;
 mod service;
 mod simulation;
@@ -15,6 +16,7 @@ use command::Panel;
 
 use self::checks::GossipChecks;
 pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
 pub use self::role::{NODE, ROLES};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;

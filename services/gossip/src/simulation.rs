@@ -55,7 +55,7 @@ pub static SIMULATION: Simulation = Simulation {
 
 /// A small part of the view of a node: in particular, it omits the members that are alive.
 #[derive(Clone, PartialEq, Serialize)]
-struct NodeState {
+pub(crate) struct NodeState {
     /// The first rumors in its store, and the number of all.
     store: Vec<String>,
     rumors: usize,
@@ -68,7 +68,7 @@ struct NodeState {
     rejoins: u32,
 }
 
-struct SimulatedGossip {
+pub(crate) struct SimulatedGossip {
     config: Config,
     /// The initial members, which know each other from the start.
     members: Vec<MemberId>,

@@ -6,6 +6,7 @@
 mod checks;
 pub mod client;
 mod commands;
+mod fuzz;
 mod role;
 mod service;
 mod simulation;
@@ -14,6 +15,7 @@ mod workload;
 use command::Panel;
 
 pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
 pub use self::role::{NODE, ROLES};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;

@@ -7,6 +7,7 @@ mod checks;
 pub mod client;
 mod commands;
 mod config;
+mod fuzz;
 mod graph;
 mod lint;
 mod role;
@@ -19,6 +20,7 @@ use command::{Leader, Panel};
 
 use self::checks::OverlayChecks;
 pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
 pub use self::role::{LEADER, ROLES, TEAM_LEADER, WORKER};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;

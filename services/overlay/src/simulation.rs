@@ -42,7 +42,7 @@ pub static SIMULATION: Simulation = Simulation {
 
 /// What the page draws of a process.
 #[derive(Clone, PartialEq, Serialize)]
-struct State {
+pub(crate) struct State {
     #[serde(flatten)]
     view: View,
     /// The neighbours whose responses are outstanding.
@@ -95,7 +95,7 @@ impl Response {
     }
 }
 
-struct SimulatedOverlay {
+pub(crate) struct SimulatedOverlay {
     setup: Setup,
     invariants: Invariants,
 }

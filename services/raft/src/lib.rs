@@ -21,6 +21,7 @@ mod checks;
 pub mod client;
 mod commands;
 mod config;
+mod fuzz;
 mod role;
 mod service;
 mod simulation;
@@ -35,6 +36,7 @@ use raft_protocol::store::Revision;
 
 use self::checks::RaftChecks;
 pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
 pub use self::role::{NODE, ROLES};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;

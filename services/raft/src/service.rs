@@ -48,6 +48,7 @@ use tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use self::error::status_with_reason;
+pub(crate) use self::etcd::gateway::fuzz::run as fuzz_gateway;
 use self::etcd::watch::EventLog;
 use self::metrics::Metrics;
 use self::peer::UnaryCallers;

@@ -53,7 +53,7 @@ pub static SIMULATION: Simulation = Simulation {
     engine: Engine::of::<SimulatedRaft>(),
 };
 
-struct SimulatedRaft {
+pub(crate) struct SimulatedRaft {
     setup: Setup,
     invariants: Invariants,
 }

@@ -21,6 +21,7 @@
 
 mod directory;
 mod frame;
+pub(crate) mod fuzz;
 mod meta;
 mod recovery;
 mod replay;

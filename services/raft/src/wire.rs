@@ -40,11 +40,11 @@ fn bounded(field: &str, number: u64) -> Parsed<u64> {
     Err(field_error(field, format!("{number} is too large")))
 }
 
-fn index(field: &str, number: u64) -> Parsed<Index> {
+pub(crate) fn index(field: &str, number: u64) -> Parsed<Index> {
     bounded(field, number).map(Index)
 }
 
-fn term(field: &str, number: u64) -> Parsed<Term> {
+pub(crate) fn term(field: &str, number: u64) -> Parsed<Term> {
     bounded(field, number).map(Term)
 }
 

@@ -1,6 +1,6 @@
 //! The commands `ensemble tasks …`. The terminal, the shell and the console share them.
 
-mod crontab;
+pub(crate) mod crontab;
 mod options;
 mod run;
 mod schedule_file;

@@ -43,6 +43,7 @@ use command::{Leader, Panel};
 
 pub use self::access::warnings;
 pub use self::commands::COMMANDS;
+pub use self::commands::crontab::FUZZ_TARGETS;
 pub use self::role::{MASTER, ROLES, WORKER};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;

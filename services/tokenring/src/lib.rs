@@ -5,6 +5,7 @@
 mod checks;
 pub mod client;
 mod commands;
+mod fuzz;
 mod machines;
 mod prompt;
 mod role;
@@ -19,6 +20,7 @@ use command::Panel;
 
 use self::checks::LockChecks;
 pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
 pub use self::role::{NODE, ROLES};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;

@@ -42,7 +42,7 @@ pub static SIMULATION: Simulation = Simulation {
     engine: Engine::of::<SimulatedRing>(),
 };
 
-struct SimulatedRing {
+pub(crate) struct SimulatedRing {
     setup: Setup,
     clients: Clients,
 }

@@ -21,6 +21,7 @@ mod connection;
 mod content;
 mod endpoint;
 mod files;
+mod fuzz;
 mod partial;
 mod role;
 mod server;
@@ -33,6 +34,7 @@ mod workload;
 use command::Panel;
 
 pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
 pub use self::role::{ROLES, SERVER};
 pub use self::simulation::SIMULATION;
 pub use self::workload::WORKLOAD;

@@ -6,6 +6,7 @@
 use chassis::{Environment, Role};
 use command::{Commands, Leader, Panel};
 use fault_test::Workload;
+use fuzzing::FuzzTarget;
 use stepper::Simulation;
 
 macro_rules! systems {
@@ -49,6 +50,20 @@ pub static SIMULATIONS: &[&Simulation] = &[
     &tasks::SIMULATION,
     &overlay::SIMULATION,
     &transfer::SIMULATION,
+];
+
+/// The targets of `scripts/fuzz`.
+pub static FUZZ_TARGETS: &[&[FuzzTarget]] = &[
+    broker::FUZZ_TARGETS,
+    chord::FUZZ_TARGETS,
+    fuzzing::FUZZ_TARGETS,
+    gossip::FUZZ_TARGETS,
+    multicast::FUZZ_TARGETS,
+    overlay::FUZZ_TARGETS,
+    raft::FUZZ_TARGETS,
+    tasks::FUZZ_TARGETS,
+    tokenring::FUZZ_TARGETS,
+    transfer::FUZZ_TARGETS,
 ];
 
 systems! {

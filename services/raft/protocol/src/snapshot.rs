@@ -16,6 +16,8 @@ use crate::{
 const MIN_LOG_BYTES: usize = 4 << 20;
 /// A snapshot keeps this fraction of the log, so that lagging members can catch up from it.
 const RETAINED_DIVISOR: usize = 4;
+/// Far above any real index, and far below an overflow.
+const INDEX_LIMIT: u64 = 1 << 62;
 
 impl<S: StateMachine> Raft<S> {
     /// A server that joins has no configuration until it applies the first entry with one.
@@ -130,6 +132,10 @@ impl<S: StateMachine> Raft<S> {
         out: &mut Outbox<Self>,
     ) {
         let InstallSnapshot { term, last_included, time, chunk_index, chunk, done } = request;
+        if term < last_included.term || INDEX_LIMIT < last_included.index.0 {
+            self.ignored += 1;
+            return;
+        }
         if !self.accept_leader(from, term, out) {
             return;
         }

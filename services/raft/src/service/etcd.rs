@@ -1,7 +1,7 @@
 //! etcd's v3 API (`proto/compat/etcd.proto`), so that its clients work unchanged.
 
 pub(super) mod convert;
-mod gateway;
+pub(super) mod gateway;
 mod lease;
 mod maintenance;
 pub(super) mod watch;

@@ -15,6 +15,8 @@ use crc32c::{crc32c, crc32c_append};
 pub(super) const FRAME_HEADER: usize = 20;
 /// Frames start at multiples of this.
 pub(super) const ALIGNMENT: usize = 4;
+/// The most bytes that are allocated for a frame before they are read.
+const RESERVE_LIMIT: usize = 4 << 20;
 
 /// The node that wrote a file, and the identity of its directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -120,7 +122,7 @@ impl Header {
         file.take(FRAME_HEADER as u64).read_to_end(&mut bytes)?;
         let Some((_, range)) = self.frame_header(&bytes, offset) else { return Ok(None) };
         let rest = range.len().next_multiple_of(ALIGNMENT);
-        bytes.reserve_exact(rest);
+        bytes.reserve_exact(rest.min(RESERVE_LIMIT));
         file.take(rest as u64).read_to_end(&mut bytes)?;
         Ok(self.frame(&bytes.into(), offset))
     }

@@ -18,6 +18,7 @@ use raft_protocol::{Entry, EntryId, Index, Term};
 use super::directory::Directory;
 use super::frame::{Frame, Header, Origin, Tail, u64_at};
 use super::segment::{self, Segment};
+use crate::wire;
 use crate::wire::entry::decode_entries;
 
 /// The size of the last entry's index and term, with which the first frame of a segment starts.
@@ -70,7 +71,8 @@ impl LogState {
             true if payload.len() < LAST_BYTES => return Err("it is too short".into()),
             true => {
                 let last = payload.split_to(LAST_BYTES);
-                Some(EntryId { index: Index(u64_at(&last, 0)), term: Term(u64_at(&last, 8)) })
+                let index = wire::index("index", u64_at(&last, 0)).map_err(|it| it.to_string())?;
+                Some(EntryId { index, term: Term(u64_at(&last, 8)) })
             }
             false => None,
         };
@@ -106,7 +108,7 @@ impl LogState {
     fn apply_record(&mut self, record: pb::Record) -> Result<(), String> {
         match record.record.ok_or("a record is empty")? {
             pb::record::Record::HardState(hard_state) => {
-                let term = Term(hard_state.term);
+                let term = wire::term("term", hard_state.term).map_err(|it| it.to_string())?;
                 if self.hard_state.is_some_and(|(before, _)| term < before) {
                     return Err(format!("{term:?} follows a later term"));
                 }
@@ -147,7 +149,7 @@ impl LogState {
         Ok(())
     }
 
-    /// Drops the entries in the snapshot, and checks that none is missing after it.
+    /// Drops the entries in the snapshot, and checks that the others are complete and in order.
     fn apply_snapshot(&mut self) -> Result<(), String> {
         let index = self.snapshot.index;
         if index < self.base.index {
@@ -162,6 +164,10 @@ impl LogState {
             return Err(format!("the snapshot at entry {index} is not of this log"));
         }
         self.base = self.snapshot;
+        let terms = self.entries.iter().map(|entry| entry.term);
+        if ![self.base.term].into_iter().chain(terms).is_sorted() {
+            return Err("the terms of its entries decrease".into());
+        }
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use crate::wire::snapshot::{SnapshotDecoder, encode_chunks};
 
 const KIND: [u8; 8] = *b"ENSRSNAP";
 /// The number of the last frame, which contains the count of the others.
-const END: u64 = u64::MAX;
+pub(super) const END: u64 = u64::MAX;
 /// The file is synced after this many bytes, so that a sync of the log never waits for a whole
 /// snapshot.
 const SYNC_BYTES: usize = 4 << 20;
@@ -28,7 +28,7 @@ pub(super) fn is_snapshot(name: &str) -> bool {
     numbers.is_some_and(|(index, term)| is_number(index) && is_number(term))
 }
 
-fn header(origin: Origin, EntryId { index, term }: EntryId) -> Header {
+pub(super) fn header(origin: Origin, EntryId { index, term }: EntryId) -> Header {
     Header { kind: KIND, origin, name: [index.0, term.0] }
 }
 

@@ -42,16 +42,6 @@ async fn directory_of_another_owner_is_rejected() {
 }
 
 #[tokio::test]
-async fn later_format_is_rejected() {
-    let directory = tempfile::tempdir().unwrap();
-    open(directory.path()).0.close().await.unwrap();
-    let meta = directory.path().join("meta");
-    let text = fs::read_to_string(&meta).unwrap();
-    fs::write(&meta, text.replace("ensemble-raft 2", "ensemble-raft 3")).unwrap();
-    assert_rejected(directory.path(), &owner(), &["format is 3", "supports 2"]);
-}
-
-#[tokio::test]
 async fn directory_has_a_permanent_unique_identity() {
     let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let mut identities = Vec::new();

@@ -1,9 +1,10 @@
-//! A directory of the format before revisions.
+//! Directories that nodes of each format have written.
 //!
-//! A node of that format wrote `format-1/`; only the zeros at the end of its log are removed. It
-//! has a snapshot with the keys `a`, `gone` and `leased`. The log then has a put with each result
-//! of a condition, and deletes `gone` in entry 30.
+//! Only the zeros at the ends of their logs are removed. Each has a snapshot with the keys `a`,
+//! `gone` and `leased`. The log then has a put with each result of a condition, and deletes `gone`:
+//! in entry 30 of `format-1/`, which has no revisions. `format-2/` is then compacted at revision 3.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,6 +17,10 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use super::model::{copy, owner, put};
+
+fn stored(name: &str) -> tempfile::TempDir {
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/storage").join(name))
+}
 
 fn open(directory: &Path) -> (Storage, Snapshot) {
     let owner = Owner { initial_members: [NodeId(2)].into(), ..owner() };
@@ -38,7 +43,7 @@ fn assert_has_old_keys(store: &Store) {
 
 #[tokio::test]
 async fn old_directory_keeps_its_keys_and_locks_out_old_programs() {
-    let directory = copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/storage/format-1"));
+    let directory = stored("format-1");
     let (storage, old) = open(directory.path());
     assert_has_old_keys(&old.state);
     assert_eq!((old.state.summary().keys, old.state.revision()), (3, 30));
@@ -59,4 +64,41 @@ async fn old_directory_keeps_its_keys_and_locks_out_old_programs() {
     let (storage, new) = open(directory.path());
     assert_eq!(new.state, mixed.state);
     storage.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn directory_of_format_2_keeps_its_keys_leases_and_history() {
+    let directory = stored("format-2");
+    let (storage, Snapshot { state, .. }) = open(directory.path());
+    for (key, value, create_revision, mod_revision, version, lease) in
+        [("a", "2", 2, 3, 2, None), ("c", "6", 6, 6, 1, None), ("leased", "5", 5, 5, 1, Some(12))]
+    {
+        let (value, lease) = (value.into(), lease.map(LeaseId));
+        let item = Item { value, create_revision, mod_revision, version, lease };
+        assert_eq!(state.get(&key.into()), Some(&item), "{key}");
+    }
+    assert_eq!((state.summary().keys, state.summary().leases), (3, 1));
+    let history: Vec<_> = state.changes().events.iter().map(|event| event.revision).collect();
+    assert_eq!(history, [3, 4, 5, 6, 7]);
+    storage.close().await.unwrap();
+}
+
+#[test]
+fn later_format_is_rejected_and_left_untouched() {
+    let directory = stored("format-2");
+    let path = directory.path();
+    let meta = fs::read_to_string(path.join("meta")).unwrap();
+    fs::write(path.join("meta"), meta.replace("ensemble-raft 2", "ensemble-raft 99")).unwrap();
+    // A successful start removes an unfinished file.
+    for name in ["LOCK", "meta.new"] {
+        fs::write(path.join(name), "").unwrap();
+    }
+    let files = || -> BTreeMap<_, _> {
+        let paths = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
+        paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+    };
+    let before = files();
+    let error = Storage::open(path, &owner()).unwrap_err().to_string();
+    assert!(error.contains("format is 99") && error.contains("or a later one"), "{error}");
+    assert_eq!(files(), before);
 }

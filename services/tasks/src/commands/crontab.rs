@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use command::{Failure, File, Session};
+use fuzzing::FuzzTarget;
 use jiff::tz::TimeZone;
 use ring::digest::{SHA256, digest};
 
@@ -217,6 +218,23 @@ fn split_input(job: &str) -> (String, String) {
     let command = lines.remove(0);
     lines.pop_if(|last| last.is_empty());
     (command, lines.into_iter().map(|line| line + "\n").collect())
+}
+
+/// The fuzz targets of the job runner.
+pub static FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("crontab", fuzz)];
+
+/// Reads a crontab, and computes the times of its jobs around a change to summer time.
+fn fuzz(input: &[u8]) -> Option<()> {
+    const NOW_MS: i64 = 1_774_745_999_000;
+    let has_users = input.starts_with(b"# system");
+    let mut crontab = Crontab { name: "cron".into(), has_users, ..Crontab::default() };
+    crontab.read(input);
+    for schedule in &crontab.schedules {
+        let timetable = schedule.timetable().expect("the schedule was checked");
+        assert!(timetable.next_after(NOW_MS).is_none_or(|next| NOW_MS < next));
+        assert!(timetable.latest_until(NOW_MS).is_none_or(|latest| latest <= NOW_MS));
+    }
+    crontab.errors.is_empty().then_some(())
 }
 
 #[cfg(test)]

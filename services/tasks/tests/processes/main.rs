@@ -14,3 +14,4 @@ mod operation;
 mod postgres;
 mod proxy;
 mod rest;
+mod upgrade;

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use protocol::{NodeId, Outbox};
 
+use crate::fencing::MAX_ROUND;
 use crate::token::TokenState;
 use crate::{Event, FencingToken, Message, Notification, Timer, TokenRing, Vote, VoteRequest};
 
@@ -132,6 +133,8 @@ impl TokenRing {
         }
         self.election = None;
         match vote.request.round {
+            // No token is better than one whose fencing tokens start again at zero.
+            None if MAX_ROUND <= self.newest_round => (),
             None => self.request_votes(Some(self.newest_round + 1), out),
             Some(round) if self.highest.round() < round => self.create_token(round, out),
             // A later election has ended meanwhile.

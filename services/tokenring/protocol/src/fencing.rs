@@ -12,6 +12,8 @@ const HOPS_PER_ROUND: u64 = 1_000_000_000;
 /// The maximum id of a node.
 pub const MAX_NODE_ID: u64 = 999;
 const PER_ROUND: u64 = (MAX_NODE_ID + 1) * HOPS_PER_ROUND;
+/// The last round whose fencing tokens fit into a signed integer.
+pub(crate) const MAX_ROUND: u64 = i64::MAX as u64 / PER_ROUND - 1;
 
 /// A fencing token: the counter that the circulating token carries. It increases with every hop and
 /// with every granted lock.
@@ -31,7 +33,7 @@ impl FencingToken {
 
     /// Returns the next fencing token, or `None` if the round has no more.
     pub(crate) fn next(self) -> Option<Self> {
-        let next = self.0 + 1;
+        let next = self.0.checked_add(1)?;
         (!next.is_multiple_of(HOPS_PER_ROUND)).then_some(Self(next))
     }
 

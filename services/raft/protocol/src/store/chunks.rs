@@ -17,6 +17,8 @@ use crate::Time;
 
 /// The overhead of an item, lease, session, response or event in a chunk, in bytes.
 const OVERHEAD_BYTES: usize = 64;
+/// Far above the revisions and versions that a restore accepts, and far below an overflow.
+const REVISION_LIMIT: Revision = 3 << 61;
 
 /// A chunk of a copy of the store. The variants follow each other in this order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -194,6 +196,9 @@ impl Store {
     /// chunk is missing.
     pub(super) fn load(&mut self, chunk: StoreChunk) -> Result<(), &'static str> {
         match chunk {
+            StoreChunk::Head(head) if !(0..REVISION_LIMIT).contains(&head.revision) => {
+                return Err("the revision is impossible");
+            }
             StoreChunk::Head(head) => self.head = head,
             StoreChunk::Leases(leases) => {
                 if !leases.into_iter().all(|(id, ttl, end)| self.leases.insert(id, ttl, end)) {
@@ -201,6 +206,9 @@ impl Store {
                 }
             }
             StoreChunk::Items(items) => {
+                if items.iter().any(|(_, item)| REVISION_LIMIT <= item.version) {
+                    return Err("the version of a key is impossible");
+                }
                 items.into_iter().for_each(|(key, item)| self.insert_item(key, item));
             }
             StoreChunk::Sessions(sessions) => {

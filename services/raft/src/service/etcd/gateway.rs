@@ -5,6 +5,8 @@
 //! requests from the body first, and then sends one line for each response. Requests that a web
 //! page can send are rejected, because any site could otherwise write to a store on loopback.
 
+pub(in crate::service) mod fuzz;
+
 use std::convert::Infallible;
 use std::sync::LazyLock;
 
@@ -186,9 +188,17 @@ async fn read<I: Message + Default>(
 ) -> Result<(MetadataMap, Vec<I>), Status> {
     let (head, body) = request.into_parts();
     let body = read_body(body).await?;
+    Ok((metadata(&head.headers), parse(&body, method, limit)?))
+}
+
+fn parse<I: Message + Default>(
+    body: &[u8],
+    method: &MethodDescriptor,
+    limit: usize,
+) -> Result<Vec<I>, Status> {
     let malformed = |error: &dyn std::error::Error| Status::invalid_argument(error.to_string());
     let options = DeserializeOptions::new().deny_unknown_fields(false);
-    let text = if body.trim_ascii().is_empty() { b"{}" } else { &body[..] };
+    let text = if body.trim_ascii().is_empty() { b"{}" } else { body };
     let mut messages = Vec::new();
     for object in serde_json::Deserializer::from_slice(text).into_iter::<&RawValue>() {
         let object = object.map_err(|error| malformed(&error))?;
@@ -200,7 +210,7 @@ async fn read<I: Message + Default>(
         let message = parsed.map_err(|error| malformed(&error))?.transcode_to();
         messages.push(message.map_err(|error| malformed(&error))?);
     }
-    Ok((metadata(&head.headers), messages))
+    Ok(messages)
 }
 
 async fn read_body(body: Body) -> Result<Bytes, Status> {

@@ -1,0 +1,53 @@
+//! Fuzz targets: functions that give arbitrary bytes to a parser, and its result to the code behind
+//! it. `scripts/fuzz` searches for bytes that make one panic, hang or exhaust the memory, and
+//! `cargo test` replays the inputs in `fuzz/inputs`.
+
+mod peers;
+
+use fault_test::{SequentialModel, read_history};
+
+pub use self::peers::Scenario;
+
+/// Separates the messages or frames of an input. Unlike a length, it survives an insertion.
+const SEPARATOR: &[u8] = b"\n--\n";
+
+/// An entry point for the fuzzer.
+#[derive(Debug)]
+pub struct FuzzTarget {
+    /// Its name for `scripts/fuzz`, and of its directory in `fuzz/inputs`.
+    pub name: &'static str,
+    /// Processes an input. Returns `None` if the parser rejects it.
+    pub run: fn(&[u8]) -> Option<()>,
+    /// Generates valid inputs, in addition to the stored ones.
+    pub seeds: fn() -> Vec<Vec<u8>>,
+}
+
+impl FuzzTarget {
+    /// A target that has only stored seeds.
+    pub const fn new(name: &'static str, run: fn(&[u8]) -> Option<()>) -> Self {
+        Self { name, run, seeds: Vec::new }
+    }
+}
+
+/// Splits an input at each line `--`.
+pub fn parts(mut input: &[u8]) -> Vec<&[u8]> {
+    let mut parts = Vec::new();
+    while let Some(end) = input.windows(SEPARATOR.len()).position(|it| it == SEPARATOR) {
+        parts.push(&input[..end]);
+        input = &input[end + SEPARATOR.len()..];
+    }
+    parts.push(input);
+    parts
+}
+
+/// The targets that belong to no system.
+pub static FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("history", history)];
+
+/// Reads a history, and checks it against each model.
+fn history(input: &[u8]) -> Option<()> {
+    for model in [SequentialModel::Register, SequentialModel::Store] {
+        let file = read_history(input, model.operations()).ok()?;
+        model.check(&file.history, "", "").ok()?;
+    }
+    Some(())
+}

@@ -1,0 +1,117 @@
+//! Forged messages in a running cluster.
+//!
+//! Each part of an input is three bytes (tick, sender, receiver) and a message as peers encode it.
+//! No node may panic. The guarantees are not checked, because no protocol here tolerates a
+//! byzantine node. The seeds are the cluster's own messages, so they follow changes of a protocol.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use chassis::peers::codec;
+use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use stepper::{Algorithm, Setup, Simulation};
+
+/// The length of a run. The clients send their requests in its second half.
+const TICKS: u8 = 32;
+/// More steps in one tick mean that the nodes respond to each other forever.
+const STEPS_LIMIT: usize = 100_000;
+
+type Message<A> = <<A as Algorithm>::Protocol as Protocol>::Message;
+/// A message with its tick, and the positions of its sender and its receiver.
+type Envelope<M> = ([u8; 3], M);
+
+/// A short run of a simulation's nodes, with its example requests.
+#[derive(Debug)]
+pub struct Scenario {
+    /// The simulation of the system.
+    pub simulation: &'static Simulation,
+    /// Its parameters, such as `nodes=3`.
+    pub setup: &'static [&'static str],
+    /// The length of a tick. Timers fire only at ticks, and messages take no time.
+    pub tick_ms: u64,
+}
+
+impl Scenario {
+    /// Runs with the forged messages of this input. Returns `None` if one cannot be decoded.
+    pub fn run<A: Algorithm>(&self, input: &[u8]) -> Option<()>
+    where
+        Message<A>: DeserializeOwned,
+    {
+        let forged = crate::parts(input).into_iter().map(|part| {
+            let (header, message) = part.split_first_chunk()?;
+            Some((*header, codec::decode(message).ok()?))
+        });
+        self.simulate::<A>(forged.collect::<Option<_>>()?, &mut |_| ());
+        Some(())
+    }
+
+    /// Returns an input for each kind and length of message in a run.
+    pub fn seeds<A: Algorithm>(&self) -> Vec<Vec<u8>>
+    where
+        Message<A>: Serialize,
+    {
+        let (mut seeds, mut seen) = (Vec::new(), BTreeSet::new());
+        self.simulate::<A>(Vec::new(), &mut |(header, message)| {
+            let bytes = codec::encode(message).expect("the messages of a scenario are short");
+            if seen.insert((A::label(message).kind, bytes.len())) {
+                seeds.push([&header[..], &bytes].concat());
+            }
+        });
+        seeds
+    }
+
+    fn simulate<A: Algorithm>(
+        &self,
+        mut forged: Vec<Envelope<Message<A>>>,
+        on_send: &mut dyn FnMut(Envelope<&Message<A>>),
+    ) {
+        let algorithm = Setup::parse(self.simulation, self.setup).and_then(|it| A::new(&it));
+        let mut algorithm = algorithm.expect("the setup of a scenario is valid");
+        let ids = algorithm.nodes();
+        let mut nodes: Vec<_> = ids.iter().map(|id| algorithm.create(*id, vec![], id.0)).collect();
+        let mut inputs: VecDeque<_> = (0..ids.len()).map(|node| (node, Input::Start)).collect();
+        let (mut timers, mut out) = (BTreeMap::new(), Outbox::default());
+        let mut requests = self.simulation.requests.iter();
+        for tick in 0..TICKS {
+            let now = Duration::from_millis(self.tick_ms) * tick.into();
+            if let Some(request) = (TICKS / 2 <= tick).then(|| requests.next()).flatten() {
+                let words: Vec<_> = request.split(' ').collect();
+                let request = algorithm.request(RequestId(tick.into()), &words);
+                // An example that needs the response to an earlier one is left out.
+                inputs.extend(request.map(|request| (0, Input::Request(request))));
+            }
+            for ([_, from, to], message) in forged.extract_if(.., |it| it.0[0] % TICKS == tick) {
+                let sender = ids.get(usize::from(from)).copied().unwrap_or(NodeId(from.into()));
+                let to = usize::from(to) % ids.len();
+                // The handshake rejects a peer with the node's own id.
+                inputs.extend((sender != ids[to]).then_some((to, Input::Message(sender, message))));
+            }
+            for steps in 0.. {
+                assert!(steps < STEPS_LIMIT, "the nodes do not let time advance");
+                let timeout = || {
+                    let ((node, timer), _) = timers.extract_if(.., |_, due| *due <= now).next()?;
+                    Some((node, Input::Timeout(timer)))
+                };
+                let Some((node, input)) = inputs.pop_front().or_else(timeout) else { break };
+                nodes[node].step(now, input, &mut out);
+                for effect in out.drain() {
+                    match effect {
+                        Effect::Arm(timer, after) => {
+                            timers.insert((node, timer), now.saturating_add(after));
+                        }
+                        Effect::Disarm(timer) => drop(timers.remove(&(node, timer))),
+                        Effect::Send(to, message) => {
+                            let Some(to) = ids.iter().position(|id| *id == to) else { continue };
+                            on_send(([tick, node as u8, to as u8], &message));
+                            inputs.push_back((to, Input::Message(ids[node], message)));
+                        }
+                        Effect::Notify(_) | Effect::Persist(_) => (),
+                    }
+                }
+            }
+        }
+        nodes.iter().for_each(|node| drop(node.view()));
+    }
+}

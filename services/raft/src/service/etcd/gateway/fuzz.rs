@@ -1,0 +1,41 @@
+//! The fuzz target of the gateway. Each part of an input is the name of a method, a space and a
+//! body. Requests about keys are executed on one store; the others are only parsed.
+
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::request_op::Request;
+use raft_protocol::store::{Query, Store};
+use raft_protocol::{Index, StateMachine as _, Time};
+
+use super::{REQUESTS_LIMIT, method, parse, to_json};
+use crate::service::etcd::convert;
+
+pub(crate) fn run(input: &[u8]) -> Option<()> {
+    let mut store = Store::default();
+    for (index, part) in (1..).zip(fuzzing::parts(input)) {
+        let (name, body) = part.split_at(part.iter().position(|byte| *byte == b' ')?);
+        let name = str::from_utf8(name).ok()?;
+        let request = match name {
+            "Range" => Request::RequestRange(last(name, body)?),
+            "Put" => Request::RequestPut(last(name, body)?),
+            "DeleteRange" => Request::RequestDeleteRange(last(name, body)?),
+            "Txn" => Request::RequestTxn(last(name, body)?),
+            "Watch" => return last::<pb::WatchRequest>(name, body).map(drop),
+            "LeaseGrant" => return last::<pb::LeaseGrantRequest>(name, body).map(drop),
+            _ => return None,
+        };
+        let operation = convert::decode(request).ok()?;
+        let response = match operation.is_read_only() {
+            true => store.query(&Query::Operation(operation), Time(0)),
+            false => store.apply(Index(index), Time(0), Some(&operation.into())).response?,
+        };
+        let response = convert::encode(response.outcome.ok()?, &pb::ResponseHeader::default());
+        if let Some(pb::response_op::Response::ResponseTxn(response)) = response {
+            to_json(&response, method(name).output());
+        }
+    }
+    Some(())
+}
+
+fn last<I: prost::Message + Default>(name: &str, body: &[u8]) -> Option<I> {
+    parse(body, &method(name), REQUESTS_LIMIT).ok()?.pop()
+}

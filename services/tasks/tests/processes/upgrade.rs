@@ -1,0 +1,70 @@
+//! Databases that masters of each version have written, in `tests/databases`.
+//!
+//! In each, task 1 has succeeded, task 2 has failed twice, task 3 is queued, and task 4 waits for
+//! task 3. The schedule `nightly` is paused.
+
+use std::fs;
+
+use sqlx::{AnyConnection, Connection as _};
+use tasks::task::{Spec, State};
+use tempfile::TempDir;
+use testing::process::free_address;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::cluster::{Cluster, DEADLINE, shell_command};
+
+/// Copies the database of a version, and returns the path of the copy.
+fn stored(version: u32) -> (TempDir, String) {
+    let stored = format!("{}/tests/databases/version-{version}.db", env!("CARGO_MANIFEST_DIR"));
+    let directory = tempfile::tempdir().unwrap();
+    let database = directory.path().join("tasks.db").display().to_string();
+    fs::copy(stored, &database).unwrap();
+    (directory, database)
+}
+
+#[tokio::test]
+async fn stored_databases_keep_their_results_and_run_their_queued_tasks() {
+    for version in [3, 4] {
+        let (_directory, database) = stored(version);
+        // Without it, the master would delete the old results.
+        let retention = ("TASKS_RETENTION_HOURS", "1000000");
+        let cluster = Cluster::start(1, &[("TASKS_DATABASE", &database), retention]);
+        let (client, shell) = (cluster.client(), cluster.shell());
+
+        cluster.until(4, |task| task.state == State::Succeeded).await;
+        for (id, output) in [(1, "hello"), (3, "kept"), (4, "after")] {
+            assert_eq!(shell.succeed(&format!("output {id}")).await.text.trim_end(), output);
+        }
+        let failed = client.show(2).await.unwrap().task;
+        assert_eq!((failed.state, failed.attempt, failed.exit_code), (State::Failed, 2, Some(7)));
+        let labels = [("team".to_owned(), "web".to_owned())].into();
+        let repeated = Spec { key: "first".into(), labels, ..shell_command("echo hello") };
+        assert_eq!(client.submit(repeated).await.unwrap(), 1);
+
+        let schedule = &client.schedules().await.unwrap()[0];
+        assert_eq!((&*schedule.time_zone, schedule.paused), ("Europe/Berlin", true));
+        assert_eq!(client.run_schedule("nightly").await.unwrap(), 5);
+        cluster.until(5, |task| task.state == State::Succeeded).await;
+    }
+}
+
+#[tokio::test]
+async fn database_of_a_later_version_is_rejected_and_left_untouched() {
+    let (_directory, database) = stored(4);
+    sqlx::any::install_default_drivers();
+    let mut connection = AnyConnection::connect(&format!("sqlite:{database}")).await.unwrap();
+    sqlx::query("UPDATE version SET number = 99").execute(&mut connection).await.unwrap();
+    connection.close().await.unwrap();
+    let before = fs::read(&database).unwrap();
+
+    let mut master = Command::new(env!("CARGO_BIN_EXE_task-master"));
+    master.env("TASKS_DATABASE", &database).kill_on_drop(true);
+    master.env("TASKS_ADDRESS", free_address()).env("TASKS_REST_ADDRESS", free_address());
+    let output = timeout(DEADLINE, master.output()).await.unwrap().unwrap();
+    let log = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(!output.status.success(), "{log}");
+    assert!(log.contains("it has version 99") && log.contains("use a newer one"), "{log}");
+    assert!(fs::read(&database).unwrap() == before);
+    assert!(fs::read(database + "-wal").unwrap_or_default().is_empty());
+}
