@@ -1,6 +1,7 @@
 # Three nodes with names that outlive their pods: multicast-0, multicast-1, …
 #
-# To add nodes, add them to MULTICAST_NODES. All nodes restart then.
+# `kubectl scale` adds and removes further nodes. The first three are the initial members, and must
+# stay.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,14 +9,14 @@ metadata:
 spec:
   replicas: 3
   serviceName: multicast-nodes
-  # The group begins when all nodes have seen each other.
+  # The group begins when the initial members have seen each other.
   podManagementPolicy: Parallel
   template:
     spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: role
-          image: ensemble/multicast-node
+          image: localhost/ensemble/multicast-node:dev
           ports:
             - name: grpc
               containerPort: 50111
@@ -26,6 +27,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: MULTICAST_ADDRESS
+              value: $(MULTICAST_ID).multicast-nodes:50111
+            # The initial members, through which the other nodes join.
             - name: MULTICAST_NODES
               value: >-
                 multicast-0=multicast-0.multicast-nodes:50111,

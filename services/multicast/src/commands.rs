@@ -214,6 +214,7 @@ async fn members(session: &Session) -> Result<(), Failure> {
         table.row([(&node.id).into(), painted, view.into(), listed.into(), clock.into()]);
         rows.push(json!({
             "node": node.id, "state": name, "view": view, "members": members, "clock": clock,
+            "nodes": state["nodes"],
         }));
     }
     session.respond(table, rows).await;

@@ -1,33 +1,37 @@
 //! The process `multicast-node`: its settings, startup and shutdown.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::client::channel::is_address;
 use chassis::peers::{Identity, Peer, Peers};
 use chassis::process::compat::{Prompt, Words, print};
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
-use multicast_protocol::{Config, Multicast};
+use multicast_protocol::{Config, MAX_MEMBERS, Multicast};
 use protocol::NodeId;
 
 use crate::client::Client;
-use crate::service::{NodeList, Service};
+use crate::service::{LinkHooks, Service, parse_node};
 
-/// More nodes make each message slower, because all of them acknowledge it.
-const MAX_NODES: usize = 15;
+/// A node that has joined stops counting when it has been suspected for this long.
+pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(30);
+/// How long a node tries to leave the group at shutdown.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The history that a node keeps for rejoining nodes, in bytes.
 const HISTORY_LIMIT: usize = 1 << 20;
 
 chassis::settings! {
     /// The settings of a node.
     struct Settings from "MULTICAST_" {
-        /// The name of this node in the list of all nodes, such as `2`.
+        /// The name of this node, such as `2`.
         id: String = "",
-        /// All nodes, `1=host:port,2=host:port,…`. Names end with a number.
+        /// The initial members, the same on all nodes: `1=host:port,2=host:port,…`. Names end with
+        /// a number.
         nodes: Option<String> = "",
-        /// A file with all nodes, `{"l1": "host:port", …}`, instead of MULTICAST_NODES. The default
-        /// is `peers.json`.
+        /// The `host:port` of this node if it is not an initial member. It then joins the running
+        /// group, and leaves it at shutdown.
+        address: Option<String> = "",
+        /// A file with the initial members, `{"l1": "host:port", …}`, instead of MULTICAST_NODES.
+        /// The default is `peers.json`.
         peers: Option<String> = "",
         /// The name of the group. Nodes of other groups are rejected.
         group: String = "ensemble",
@@ -58,7 +62,7 @@ pub static NODE: Role = Role {
 /// Every role of the group.
 pub static ROLES: &[&Role] = &[&NODE];
 
-/// Checks the settings. Returns this node, and all nodes.
+/// Checks the settings. Returns this node, and the initial members.
 fn check_settings(settings: &Settings) -> anyhow::Result<(Peer, Vec<Peer>)> {
     let (text, source) = match (&settings.nodes, &settings.peers) {
         (Some(_), Some(_)) => {
@@ -75,10 +79,17 @@ fn check_settings(settings: &Settings) -> anyhow::Result<(Peer, Vec<Peer>)> {
     };
     let nodes = parse_nodes(&text).with_context(|| source.to_owned())?;
     let names = nodes.iter().map(|node| &*node.name).collect::<Vec<_>>().join(", ");
-    let me = nodes.iter().find(|node| node.name == settings.id).cloned();
-    let me = me.with_context(|| {
-        format!("MULTICAST_ID={}: no such node in {source}, only {names}", settings.id)
-    })?;
+    let id = &settings.id;
+    let me = match (nodes.iter().find(|node| node.name == *id), &settings.address) {
+        (Some(initial_member), _) => initial_member.clone(),
+        (None, Some(address)) => parse_node(&format!("{id}={address}"))
+            .and_then(|me| check_distinct(&me, &nodes).map(|()| me))
+            .context("MULTICAST_ID and MULTICAST_ADDRESS")?,
+        (None, None) => bail!(
+            "MULTICAST_ID={id}: no such node in {source}, only {names}; to join them, set \
+             MULTICAST_ADDRESS=host:port"
+        ),
+    };
     let (heartbeat, suspect) = (settings.heartbeat_ms, settings.suspect_ms);
     ensure!((1..=60_000).contains(&heartbeat), "MULTICAST_HEARTBEAT_MS={heartbeat}: 1 to 60,000");
     ensure!(
@@ -92,26 +103,26 @@ fn check_settings(settings: &Settings) -> anyhow::Result<(Peer, Vec<Peer>)> {
 /// Reads `1=host:port,2=host:port`, or `{"l1": "host:port", "l2": "host:port"}`.
 fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
     let plain = text.replace(|c: char| c.is_whitespace() || "{}\"".contains(c), "");
-    let mut nodes = BTreeMap::<NodeId, Peer>::new();
+    let mut nodes = Vec::new();
     for entry in plain.split(',').filter(|entry| !entry.is_empty()) {
-        let (name, address) = entry
-            .split_once(['=', ':'])
-            .filter(|(_, address)| is_address(address))
-            .with_context(|| format!("{entry}: write NAME=HOST:PORT"))?;
-        let digits = name.trim_start_matches(|c: char| !c.is_ascii_digit());
-        let id = digits.parse().map(NodeId);
-        let id = id.with_context(|| format!("{name}: a name ends with a number, such as l1"))?;
-        let node = Peer { id, name: name.to_owned(), address: address.to_owned() };
-        if let Some(other) = nodes.values().find(|other| other.address == address) {
-            bail!("{name} and {} have the same address {address}", other.name);
-        }
-        if let Some(other) = nodes.insert(id, node) {
-            bail!("{name} and {} have the same number: each needs one of its own", other.name);
-        }
+        let node = parse_node(entry)?;
+        check_distinct(&node, &nodes)?;
+        nodes.push(node);
     }
     ensure!(!nodes.is_empty(), "there are no nodes: write NAME=HOST:PORT,…");
-    ensure!(nodes.len() <= MAX_NODES, "{} nodes; at most {MAX_NODES}", nodes.len());
-    Ok(nodes.into_values().collect())
+    ensure!(nodes.len() <= MAX_MEMBERS, "{} nodes; at most {MAX_MEMBERS}", nodes.len());
+    nodes.sort_by_key(|node| node.id);
+    Ok(nodes)
+}
+
+fn check_distinct(Peer { id, name, address }: &Peer, others: &[Peer]) -> anyhow::Result<()> {
+    if let Some(other) = others.iter().find(|other| other.address == *address) {
+        bail!("{name} and {} have the same address {address}", other.name);
+    }
+    if let Some(other) = others.iter().find(|other| other.id == *id) {
+        bail!("{name} and {} have the same number: each needs one of its own", other.name);
+    }
+    Ok(())
 }
 
 /// Sends random words and prints all messages, as in the course document (`docs/origin.md`).
@@ -165,36 +176,48 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let protocol = Multicast::new(Config {
         me: me.id,
-        nodes: nodes.iter().map(|node| node.id).collect(),
+        initial_members: nodes.iter().map(|node| node.id).collect(),
+        contact: format!("{}={}", me.name, me.address),
         incarnation: now.as_millis() as u64,
         heartbeat: Duration::from_millis(settings.heartbeat_ms),
         suspect_after: Duration::from_millis(settings.suspect_ms),
+        forget_after: Duration::from_millis(settings.suspect_ms) + FORGET_AFTER,
         history_limit: HISTORY_LIMIT,
     });
     let (inbox, receiver) = Inbox::new();
     let identity = Identity {
         system: "multicast",
-        version: 1,
+        version: 2,
         cluster: settings.group,
         me: me.clone(),
         seeds: Some(nodes.clone()),
     };
-    let peers = Peers::with_hooks(&chassis, identity, inbox.clone(), NodeList(nodes.clone()));
+    let initial_members =
+        nodes.iter().map(|node| node.id.0.to_string()).collect::<Vec<_>>().join(", ");
+    let may_stop = tokio::sync::watch::Sender::new(false);
+    let hooks = LinkHooks { initial_members, may_stop: may_stop.subscribe() };
+    let peers = Peers::with_hooks(&chassis, identity, inbox.clone(), hooks);
     for node in nodes {
         peers.add(node);
     }
-    let service = Service::new(&chassis, inbox.clone(), peers.clone());
+    let service = Service::new(&chassis, inbox.clone(), peers.clone(), may_stop);
+    let leaving = tokio::spawn(service.clone().leave_at_shutdown(LEAVE_TIMEOUT));
     let services = service.add_to(Services::default().with(peers.service()));
     let driver = drive(me.id, protocol, service, receiver, chassis.faults.clone());
     let rejected = peers.clone();
-    let driver = async move {
+    let mut driver = Box::pin(async move {
         tokio::select! {
             result = driver => result,
             reason = rejected.rejected() => Err(reason),
         }
-    };
+    });
     let find_node = move |name: &str| peers.find_node(name);
-    chassis.serve_protocol(&me.name, services, inbox, find_node, |_| (), driver).await
+    chassis.serve_protocol(&me.name, services, inbox, find_node, |_| (), &mut driver).await?;
+    // The server may stop before the node has left, because it does not wait for outgoing links.
+    tokio::select! {
+        Err(error) = driver => Err(error),
+        result = leaving => Ok(result?),
+    }
 }
 
 #[cfg(test)]

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::peers::{Hooks, Peer, Peers};
-use chassis::server::status::{invalid, status_with_reason};
+use anyhow::Context as _;
+use chassis::client::channel::is_address;
+use chassis::peers::{Hooks, Peer, Peers, rejection};
+use chassis::server::status::invalid;
 use chassis::{Chassis, EffectHandler, Events, Inbox, Services, Shutdown};
 use multicast_protocol::{
     Batch, Clock, History, MAX_POST_BYTES, Message, Multicast, Notification, Phase, Post, PostId,
@@ -19,7 +21,8 @@ use proto::ensemble::multicast::v1::multicast_service_server::{
 use protocol::{Input, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Response, Status};
+use tonic::codegen::Bytes;
+use tonic::{Response, Status};
 
 /// The history that a node keeps for slow or reconnecting watchers, in bytes.
 const HISTORY_LIMIT: usize = 16 << 20;
@@ -44,12 +47,18 @@ struct Shared {
     last: watch::Sender<Timestamp>,
     phase: watch::Sender<Phase>,
     is_ready: watch::Sender<bool>,
+    may_stop: watch::Sender<bool>,
     events: Events,
     shutdown: Shutdown,
 }
 
 impl Service {
-    pub(crate) fn new(chassis: &Chassis, inbox: Inbox<Multicast>, peers: Peers<Multicast>) -> Self {
+    pub(crate) fn new(
+        chassis: &Chassis,
+        inbox: Inbox<Multicast>,
+        peers: Peers<Multicast>,
+        may_stop: watch::Sender<bool>,
+    ) -> Self {
         Self(Arc::new(Shared {
             inbox,
             peers,
@@ -58,6 +67,7 @@ impl Service {
             last: watch::Sender::new(Timestamp::ZERO),
             phase: watch::Sender::new(Phase::Joining),
             is_ready: watch::Sender::new(false),
+            may_stop,
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
         }))
@@ -65,6 +75,20 @@ impl Service {
 
     pub(crate) fn add_to(&self, services: Services) -> Services {
         services.with_ready(MulticastServiceServer::new(self.clone()), self.0.is_ready.subscribe())
+    }
+
+    /// Leaves the group at shutdown, or gives up after `timeout`. Then closes the links.
+    pub(crate) async fn leave_at_shutdown(self, timeout: Duration) {
+        self.0.shutdown.clone().requested().await;
+        let leave = async {
+            self.0.inbox.put(Input::Request(Request::Leave)).await;
+            let _ = self.0.may_stop.subscribe().wait_for(|may_stop| *may_stop).await;
+        };
+        if tokio::time::timeout(timeout, leave).await.is_err() {
+            self.0.events.publish("stops before it could leave, so the group treats it as crashed");
+            self.0.may_stop.send_replace(true);
+        }
+        self.0.peers.close().await;
     }
 
     fn respond(&self, post: PostId, delivered: bool) {
@@ -269,6 +293,13 @@ impl EffectHandler<Multicast> for Service {
                 phase.send_replace(new);
                 self.0.is_ready.send_replace(new == Phase::Member);
             }
+            Notification::Discovered(_, contact) => match parse_node(&contact) {
+                Ok(node) => self.0.peers.add(node),
+                Err(error) => events.publish(&format!("cannot reach a new node: {error}")),
+            },
+            Notification::MayStop => {
+                self.0.may_stop.send_replace(true);
+            }
             Notification::Replaced => events.publish(
                 "another process has run as this node, so this one joins again: give each its own \
                  MULTICAST_ID",
@@ -285,18 +316,46 @@ impl EffectHandler<Multicast> for Service {
     }
 }
 
-/// Rejects connections from unlisted nodes, because the protocol would ignore them.
-pub(crate) struct NodeList(pub(crate) Vec<Peer>);
+/// Reads `1=host:port`, which is also the contact of a node in the protocol.
+pub(crate) fn parse_node(entry: &str) -> anyhow::Result<Peer> {
+    let (name, address) = entry
+        .split_once(['=', ':'])
+        .filter(|(_, address)| is_address(address))
+        .with_context(|| format!("{entry}: write NAME=HOST:PORT"))?;
+    let digits = name.trim_start_matches(|c: char| !c.is_ascii_digit());
+    let id = digits.parse().map(NodeId);
+    let id = id.with_context(|| format!("{name}: a name ends with a number, such as l1"))?;
+    Ok(Peer { id, name: name.to_owned(), address: address.to_owned() })
+}
+
+/// Rejects nodes with other initial members, which could form a second group. Keeps the links open
+/// while this node leaves.
+pub(crate) struct LinkHooks {
+    /// The ids of the initial members, such as `1, 2, 3`.
+    pub(crate) initial_members: String,
+    pub(crate) may_stop: watch::Receiver<bool>,
+}
 
 #[tonic::async_trait]
-impl Hooks<Multicast> for NodeList {
-    async fn verify(&self, peer: &Peer) -> Result<(), Status> {
-        if self.0.iter().any(|node| node.id == peer.id) {
+impl Hooks<Multicast> for LinkHooks {
+    fn details(&self, _: NodeId) -> Bytes {
+        self.initial_members.clone().into()
+    }
+
+    async fn check_details(&self, peer: &Peer, details: &[u8]) -> Result<(), Status> {
+        let (ours, theirs) = (&self.initial_members, String::from_utf8_lossy(details));
+        if *ours == theirs {
             return Ok(());
         }
-        let message =
-            format!("node {} is not listed here: give all nodes the same list", peer.name);
-        let code = Code::FailedPrecondition;
-        Err(status_with_reason("ensemble.multicast", code, "NOT_LISTED", message, []))
+        let message = format!(
+            "node {} lists the initial members {theirs}, not {ours}: give all nodes the same \
+             list, and set MULTICAST_ADDRESS on a node that joins",
+            peer.name
+        );
+        Err(rejection("OTHER_INITIAL_MEMBERS", message))
+    }
+
+    async fn before_close(&self) {
+        let _ = self.may_stop.clone().wait_for(|may_stop| *may_stop).await;
     }
 }

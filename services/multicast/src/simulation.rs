@@ -34,7 +34,7 @@ pub static SIMULATION: Simulation = Simulation {
     engine: Engine::of::<SimulatedMulticast>(),
 };
 
-struct SimulatedMulticast {
+pub(crate) struct SimulatedMulticast {
     setup: Setup,
     /// The number of starts so far, which stands for the wall clock in seconds.
     starts: u64,
@@ -72,10 +72,12 @@ impl Algorithm for SimulatedMulticast {
         self.invariants.on_start(me);
         Multicast::new(Config {
             me,
-            nodes: self.nodes().into_iter().collect(),
+            initial_members: self.nodes().into_iter().collect(),
+            contact: String::new(),
             incarnation: self.starts * 1_000,
             heartbeat: self.setup.duration("heartbeat"),
             suspect_after: self.setup.duration("suspect"),
+            forget_after: crate::role::FORGET_AFTER,
             // The limits of a run bound the history, so a node that rejoins skips nothing.
             history_limit: usize::MAX,
         })
@@ -103,7 +105,8 @@ impl Algorithm for SimulatedMulticast {
         multicast.view()
     }
 
-    fn describe_request(Request::Send(post): &Request) -> String {
+    fn describe_request(request: &Request) -> String {
+        let Request::Send(post) = request else { return "leave".to_owned() };
         format!("send {}", labels::quote(&post.texts.join(" ")))
     }
 

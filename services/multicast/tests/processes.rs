@@ -54,7 +54,7 @@ fn start_node(node: usize, addresses: &[String], overrides: &[(&str, &str)]) -> 
 }
 
 #[tokio::test]
-async fn duplicate_and_unlisted_nodes_are_rejected_with_the_reason() {
+async fn duplicate_node_and_other_initial_members_are_rejected_with_the_reason() {
     let group = Group::start().await;
     let mut addresses = group.addresses.clone();
     addresses[0] = free_address();
@@ -64,7 +64,35 @@ async fn duplicate_and_unlisted_nodes_are_rejected_with_the_reason() {
         "{duplicate}"
     );
     let fourth = start_node(3, &[group.addresses.clone(), vec![free_address()]].concat(), &[]);
-    until(&fourth, async || fourth.log().contains("node 4 is not listed").then_some(())).await;
+    let reason = "node 4 lists the initial members 1, 2, 3, 4, not 1, 2, 3";
+    until(&fourth, async || fourth.log().contains(reason).then_some(())).await;
+}
+
+#[tokio::test]
+async fn group_that_grows_and_shrinks_tolerates_a_failure() {
+    let mut group = Group::start().await;
+    group.client(0).author("ann").send(&["before".to_owned()]).await.expect("delivered");
+    for node in 3..7 {
+        group.addresses.push(free_address());
+        let settings =
+            [("MULTICAST_ADDRESS", &*group.addresses[node]), ("MULTICAST_SUSPECT_MS", "10000")];
+        group.nodes.push(start_node(node, &group.addresses[..3], &settings));
+    }
+    let shell = Shell::new(&multicast::COMMANDS, &group.addresses[6..]);
+    until(&group.nodes[6], async || group.nodes[6].log().contains("is a member").then_some(()))
+        .await;
+    assert!(shell.succeed("watch --count 1").await.text.ends_with("ann: before\n"));
+    until(&group.nodes[6], async || {
+        (shell.succeed("members").await.json[0][0]["nodes"] == 7).then_some(())
+    })
+    .await;
+
+    group.nodes[3..].iter().for_each(|node| node.signal(Signal::TERM));
+    for node in &mut group.nodes[3..] {
+        assert!(node.wait_for_exit(DEADLINE).await.success(), "{}", node.log());
+    }
+    group.nodes[0].signal(Signal::KILL);
+    group.client(1).author("ann").send(&["after".to_owned()]).await.expect("two of three suffice");
 }
 
 #[tokio::test]

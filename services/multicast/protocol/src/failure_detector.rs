@@ -1,13 +1,13 @@
 //! The failure detector: finds, from heartbeats, a set of nodes that can all reach each other.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::{NodeId, Outbox};
 
-use crate::Multicast;
-use crate::messages::{CrashVector, Notification, Phase, ViewId};
+use crate::messages::{Configuration, CrashVector, Notification, Phase, ViewId};
 use crate::view_change::View;
+use crate::{MAX_MEMBERS, Multicast};
 
 /// Orders the heartbeats of one node, also across restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +27,12 @@ pub(crate) struct PeerState {
     pub(crate) receives_from: BTreeSet<NodeId>,
     /// Its view.
     pub(crate) view: ViewId,
+    pub(crate) is_joint: bool,
+    pub(crate) is_leaving: bool,
+    /// Its contact, unless it is an initial member.
+    contact: Option<String>,
+    /// When it is forgotten, unless it is an initial member or some node hears it before.
+    pub(crate) forget_at: Duration,
 }
 
 impl Default for PeerState {
@@ -36,6 +42,10 @@ impl Default for PeerState {
             received_at: None,
             receives_from: BTreeSet::new(),
             view: ViewId::NONE,
+            is_joint: false,
+            is_leaving: false,
+            contact: None,
+            forget_at: Duration::ZERO,
         }
     }
 }
@@ -50,6 +60,40 @@ impl Multicast {
         alive.map(|(node, _)| *node)
     }
 
+    /// Returns the contacts for a heartbeat, from which the nodes that join learn of each other.
+    pub(crate) fn contacts(&self, now: Duration) -> BTreeMap<NodeId, String> {
+        let me = self.config.me;
+        let own =
+            (!self.config.initial_members.contains(&me)).then(|| (me, self.config.contact.clone()));
+        let contact = |node| Some((node, self.peers[&node].contact.clone()?));
+        self.alive_peers(now).filter_map(contact).chain(own).collect()
+    }
+
+    /// Adds the nodes in a heartbeat to the peers.
+    pub(crate) fn discover(
+        &mut self,
+        now: Duration,
+        from: NodeId,
+        contacts: BTreeMap<NodeId, String>,
+        out: &mut Outbox<Self>,
+    ) {
+        for (node, contact) in contacts.into_iter().filter(|(node, _)| *node != self.config.me) {
+            // The sender may have the old contact of a node that has moved.
+            let is_best_source = node == from || self.alive_peers(now).all(|it| it != node);
+            let peer = self.peers.entry(node).or_default();
+            peer.forget_at = now + self.config.forget_after;
+            if is_best_source && peer.contact.as_ref() != Some(&contact) {
+                peer.contact = Some(contact.clone());
+                out.notify(Notification::Discovered(node, contact));
+            }
+        }
+    }
+
+    /// Stops the heartbeats to nodes that are gone. Their incarnations stay in the crash vector.
+    pub(crate) fn forget_silent_peers(&mut self, now: Duration) {
+        self.peers.retain(|node, peer| now < peer.forget_at || self.configuration.contains(*node));
+    }
+
     /// Suspects a node whose connection has failed.
     pub(crate) fn suspect(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -61,7 +105,8 @@ impl Multicast {
     ///
     /// A link may fail in one direction, or between two nodes that a third one can reach. The node
     /// with the most failed links is therefore removed until no failed link remains. In a tie,
-    /// members of the current view stay.
+    /// members of the current view stay. Nodes that do not count are removed first, so that new
+    /// nodes, whose links are still opening, displace no others.
     pub(crate) fn reachable(&self, now: Duration) -> BTreeSet<NodeId> {
         let receives_from = |one: NodeId, other| self.peers[&one].receives_from.contains(&other);
         let alive = self.alive_peers(now).filter(|node| receives_from(*node, self.config.me));
@@ -74,10 +119,16 @@ impl Multicast {
                     .count()
             };
             let is_new = |node: &NodeId| !self.view.members.contains(node);
-            match group.iter().copied().max_by_key(|node| (failed_links(*node), is_new(node))) {
-                Some(worst) if failed_links(worst) > 0 => group.remove(&worst),
-                Some(_) | None => break,
-            };
+            let is_too_large = group.len() >= MAX_MEMBERS;
+            let worst = group
+                .iter()
+                .copied()
+                .filter(|node| is_too_large || failed_links(*node) > 0)
+                .max_by_key(|node| {
+                    (!self.configuration.contains(*node), failed_links(*node), is_new(node))
+                });
+            let Some(worst) = worst else { break };
+            group.remove(&worst);
         }
         group.insert(self.config.me);
         group
@@ -85,7 +136,10 @@ impl Multicast {
 
     /// Returns the last known view of a node.
     pub(crate) fn view_of(&self, node: NodeId) -> ViewId {
-        self.peers.get(&node).map_or(self.view.id, |peer| peer.view)
+        match node == self.config.me {
+            true => self.view.id,
+            false => self.peers.get(&node).map_or(ViewId::NONE, |peer| peer.view),
+        }
     }
 
     /// Merges another crash vector. If it has a later incarnation of this node, then this node's
@@ -96,9 +150,6 @@ impl Multicast {
         out: &mut Outbox<Self>,
     ) {
         for (node, theirs) in crash_vector {
-            if !self.config.nodes.contains(node) {
-                continue;
-            }
             let ours = self.crash_vector.entry(*node).or_default();
             if *ours >= *theirs {
                 continue;
@@ -117,6 +168,7 @@ impl Multicast {
     /// delivered batches stay valid.
     fn rejoin(&mut self, out: &mut Outbox<Self>) {
         (self.view, self.promised, self.change) = (View::NONE, ViewId::NONE, None);
+        self.configuration = Configuration::new(self.config.initial_members.clone());
         self.pending.clear();
         out.notify(Notification::Replaced);
         self.set_phase(Phase::Joining, out);

@@ -8,7 +8,7 @@
 //! That algorithm blocks when one member crashes, so the members work in views (`view_change.rs`).
 //! A majority agrees on each new view and on the batches that precede it, as in Barbara Liskov and
 //! James Cowling, [Viewstamped Replication Revisited](https://hdl.handle.net/1721.1/71763), 2012,
-//! section 4.2.
+//! section 4.2. Nodes join and leave by the same view change (`reconfiguration.rs`).
 //!
 //! Nothing is on disk. A restarted node has lost its promises, so it joins as a new incarnation,
 //! and replies of an earlier incarnation do not count. See Ellis Michael and others, [Recovering
@@ -27,12 +27,15 @@
 //! - While a majority of the nodes has no state, because they crashed and have not joined again,
 //!   the group waits until all nodes can be reached. It then continues from the latest state that
 //!   is left, which may lack the last batches. A new group starts in the same way.
+//! - A majority must include an initial member. If no initial member remembers the nodes that have
+//!   joined, the initial members may continue without the state of these nodes.
 //! - A node that rejoins receives only the recent history.
 
 mod failure_detector;
 mod history;
 mod messages;
 mod order;
+mod reconfiguration;
 mod status;
 mod view_change;
 
@@ -50,6 +53,8 @@ use self::view_change::{View, ViewChange};
 
 /// The largest post, in bytes as [`Post::size`] counts them.
 pub const MAX_POST_BYTES: usize = 32 << 10;
+/// More members make each message slower, because all of them acknowledge it.
+pub const MAX_MEMBERS: usize = 15;
 /// The maximum number of posts that wait for the next batch.
 const MAX_QUEUED_POSTS: usize = 1024;
 
@@ -58,14 +63,19 @@ const MAX_QUEUED_POSTS: usize = 1024;
 pub struct Config {
     /// This node.
     pub me: NodeId,
-    /// All nodes of the group, including this one.
-    pub nodes: BTreeSet<NodeId>,
+    /// The nodes that form the first view: the same on all nodes. Any other node joins them.
+    pub initial_members: BTreeSet<NodeId>,
+    /// How other processes reach this one. The protocol only passes it on.
+    pub contact: String,
     /// When this process started, in milliseconds since 1970.
     pub incarnation: u64,
     /// The time between two heartbeats.
     pub heartbeat: Duration,
     /// A node without a heartbeat for this long is suspected, and removed from the view.
     pub suspect_after: Duration,
+    /// A node that is silent for this long leaves the configuration, unless it is an initial
+    /// member.
+    pub forget_after: Duration,
     /// The size of the history that a rejoining node can receive, in bytes.
     pub history_limit: usize,
 }
@@ -85,6 +95,11 @@ pub struct Multicast {
 
     /// The last view that this node has started.
     view: View,
+    /// The nodes that count for the next view change.
+    configuration: Configuration,
+    /// Whether this node was asked to leave, and whether it has reported that it may stop.
+    is_leaving: bool,
+    may_stop: bool,
     /// The latest view that this node has promised to join. It takes part in no earlier one.
     promised: ViewId,
     /// The highest view number that any node is known to have promised.
@@ -119,13 +134,16 @@ pub struct Multicast {
 impl Multicast {
     /// Creates a node that has just started.
     pub fn new(config: Config) -> Self {
-        let others = config.nodes.iter().filter(|node| **node != config.me);
+        let others = config.initial_members.iter().filter(|node| **node != config.me);
         Self {
             phase: Phase::Joining,
             crash_vector: BTreeMap::from([(config.me, config.incarnation)]),
             peers: others.map(|node| (*node, PeerState::default())).collect(),
             heartbeats: 0,
             view: View::NONE,
+            configuration: Configuration::new(config.initial_members.clone()),
+            is_leaving: false,
+            may_stop: false,
             promised: ViewId::NONE,
             max_view_number: 0,
             change: None,
@@ -152,6 +170,11 @@ impl Multicast {
     /// The last view that this node has started.
     pub fn view_id(&self) -> ViewId {
         self.view.id
+    }
+
+    /// The nodes that count for the next view change.
+    pub fn configuration(&self) -> &Configuration {
+        &self.configuration
     }
 
     /// The recent batches that this node has delivered.
@@ -185,6 +208,7 @@ impl Multicast {
 
     /// Checks the view, and sends a heartbeat to all nodes.
     fn on_heartbeat_timer(&mut self, now: Duration, out: &mut Outbox<Self>) {
+        self.forget_silent_peers(now);
         self.check_view(now, out);
         if self.phase != Phase::Member {
             self.reject_unconfirmed(out);
@@ -197,6 +221,7 @@ impl Multicast {
     fn send_heartbeats(&mut self, now: Duration, out: &mut Outbox<Self>) {
         self.heartbeats += 1;
         let receives_from = self.alive_peers(now).collect::<BTreeSet<_>>();
+        let contacts = self.contacts(now);
         for node in self.peers.keys() {
             let heartbeat = Heartbeat {
                 sequence: self.heartbeats,
@@ -204,6 +229,9 @@ impl Multicast {
                 receives_from: receives_from.clone(),
                 view: self.view.id,
                 promised: self.promised,
+                is_joint: self.configuration.is_joint(),
+                is_leaving: self.is_leaving,
+                contacts: contacts.clone(),
                 packet: self.retransmission_for(*node),
             };
             out.send(*node, Message::Heartbeat(heartbeat));
@@ -219,15 +247,20 @@ impl Multicast {
     ) {
         let Some(incarnation) = heartbeat.crash_vector.get(&from).copied() else { return };
         let latest = HeartbeatId { incarnation, sequence: heartbeat.sequence };
-        if Some(&incarnation) < self.crash_vector.get(&from) || latest <= self.peers[&from].latest {
+        let is_reordered = self.peers.get(&from).is_some_and(|peer| latest <= peer.latest);
+        if Some(&incarnation) < self.crash_vector.get(&from) || is_reordered {
             // The heartbeat is stale: from an earlier incarnation, or reordered.
             return;
         }
         self.merge_crash_vector(&heartbeat.crash_vector, out);
         self.max_view_number = self.max_view_number.max(heartbeat.promised.number);
         let was_suspected = self.alive_peers(now).all(|node| node != from);
-        let (receives_from, view) = (heartbeat.receives_from, heartbeat.view);
-        self.peers.insert(from, PeerState { latest, received_at: Some(now), receives_from, view });
+        self.discover(now, from, heartbeat.contacts, out);
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        (peer.latest, peer.received_at) = (latest, Some(now));
+        (peer.receives_from, peer.view) = (heartbeat.receives_from, heartbeat.view);
+        (peer.is_joint, peer.is_leaving) = (heartbeat.is_joint, heartbeat.is_leaving);
+        self.merge_configuration(heartbeat.view, heartbeat.is_joint);
         if was_suspected {
             // All nodes learn at once that this one no longer suspects the sender.
             self.send_heartbeats(now, out);
@@ -236,6 +269,7 @@ impl Multicast {
             self.on_packet(from, packet, out);
         }
         self.check_view(now, out);
+        self.check_departure(out);
     }
 }
 
@@ -252,14 +286,15 @@ impl Protocol for Multicast {
             Input::Start | Input::Timeout(Timer::Heartbeat) => self.on_heartbeat_timer(now, out),
             Input::Timeout(Timer::Flush) => self.flush(out),
             Input::Request(Request::Send(post)) => self.send(post, out),
+            Input::Request(Request::Leave) => self.leave(now, out),
             Input::Unreachable(peer) => {
                 self.suspect(peer);
                 self.check_view(now, out);
             }
-            // The sender is not in the group.
-            Input::Message(from, _) if !self.peers.contains_key(&from) => (),
             Input::Message(from, message) => match message {
                 Message::Heartbeat(heartbeat) => self.on_heartbeat(now, from, heartbeat, out),
+                // A node introduces itself with a heartbeat.
+                _ if !self.peers.contains_key(&from) => (),
                 Message::Packet(packet) => self.on_packet(from, packet, out),
                 Message::StartViewChange(change) => {
                     self.on_start_view_change(now, from, change, out);

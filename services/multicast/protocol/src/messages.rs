@@ -5,13 +5,20 @@ use std::fmt::{self, Debug};
 use std::sync::Arc;
 
 use protocol::NodeId;
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+
+/// Reads a number that its receiver increments, and rejects one that is about to overflow.
+fn counter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    let number = u64::deserialize(deserializer)?;
+    number.checked_add(1 << 32).map(|_| number).ok_or_else(|| D::Error::custom("too large"))
+}
 
 /// A Lamport clock. The upper 32 bits are the epoch: the time at which the group was formed, in
 /// seconds. A group that forms again after it lost its state therefore has later clocks.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Clock(pub u64);
+pub struct Clock(#[serde(deserialize_with = "counter")] pub u64);
 
 impl Clock {
     /// Returns the first clock of a group that forms at this time, in milliseconds since 1970.
@@ -130,7 +137,11 @@ impl Debug for Batch {
 /// Identifies a view. Views are ordered, and no two members start the same one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ViewId {
+    /// The sum of the initial members' incarnations. Initial members that have all restarted know
+    /// no earlier `number`, but their views must follow those that other nodes still have.
+    pub generation: u64,
     /// Greater than that of all earlier views that its leader knew.
+    #[serde(deserialize_with = "counter")]
     pub number: u64,
     /// The member that started it.
     pub leader: NodeId,
@@ -140,12 +151,31 @@ pub struct ViewId {
 
 impl ViewId {
     /// The view of a node that has not joined yet.
-    pub const NONE: Self = Self { number: 0, leader: NodeId(0), incarnation: 0 };
+    pub const NONE: Self = Self { generation: 0, number: 0, leader: NodeId(0), incarnation: 0 };
 }
 
 impl Debug for ViewId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "v{}/{:?}", self.number, self.leader)
+    }
+}
+
+/// The nodes that count for a majority, whether they are members or not.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Configuration {
+    /// The initial members, and the nodes that have joined.
+    pub nodes: BTreeSet<NodeId>,
+    /// The nodes before a change, while some member may not know of it. The configuration is then
+    /// called joint.
+    pub old: Option<BTreeSet<NodeId>>,
+}
+
+impl Debug for Configuration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.old {
+            Some(old) => write!(f, "{old:?} -> {:?}", self.nodes),
+            None => write!(f, "{:?}", self.nodes),
+        }
     }
 }
 
@@ -185,6 +215,12 @@ pub struct Heartbeat {
     pub view: ViewId,
     /// The latest view that the sender has promised to join.
     pub promised: ViewId,
+    /// Whether the sender's configuration is joint.
+    pub is_joint: bool,
+    /// Whether the sender wants to leave.
+    pub is_leaving: bool,
+    /// The contacts of the sender and of the nodes in `receives_from`, except for initial members.
+    pub contacts: BTreeMap<NodeId, String>,
     /// Retransmits what the receiver may have missed, if both are in the same view.
     pub packet: Option<Packet>,
 }
@@ -220,6 +256,10 @@ pub struct DoViewChange {
     pub crash_vector: CrashVector,
     /// The last view that the sender has started.
     pub last_normal: ViewId,
+    /// Whether the sender's configuration is joint.
+    pub is_joint: bool,
+    /// Whether the sender wants to leave.
+    pub is_leaving: bool,
     /// The sender's clock.
     pub clock: Clock,
     /// The last batch that the sender has delivered.
@@ -235,6 +275,8 @@ pub struct StartView {
     pub view: ViewId,
     /// Its members.
     pub members: BTreeSet<NodeId>,
+    /// The nodes that count for the next view change.
+    pub configuration: Configuration,
     /// The last view before this one.
     pub previous: ViewId,
     /// All batches of this view have later clocks.
@@ -267,11 +309,14 @@ pub enum Timer {
     Flush,
 }
 
-/// A request of a local author.
+/// A request of the local process.
 #[derive(Debug)]
 pub enum Request {
     /// Multicasts a post. [`Notification::Confirmed`] or [`Notification::Rejected`] follows.
     Send(Post),
+    /// Leaves the configuration, unless this node is an initial member. [`Notification::MayStop`]
+    /// follows.
+    Leave,
 }
 
 /// A notification for the local process.
@@ -289,6 +334,11 @@ pub enum Notification {
     PhaseChanged(Phase),
     /// Another process has run as the same node. This one has left its view, and joins again.
     Replaced,
+    /// A node that is not an initial member has this contact. It precedes the messages for that
+    /// node.
+    Discovered(NodeId, String),
+    /// This node has left the configuration, or is an initial member and stays in it.
+    MayStop,
 }
 
 /// The membership state of a node.

@@ -155,6 +155,10 @@ impl Multicast {
     }
 
     fn deliver_stable(&mut self, out: &mut Outbox<Self>) {
+        if self.acks.len() == self.view.members.len() {
+            // All members have started the view, so every majority of the old nodes knows of it.
+            self.configuration.old = None;
+        }
         while let Some((timestamp, _)) = self.pending.first_key_value()
             && self.is_stable(*timestamp)
         {

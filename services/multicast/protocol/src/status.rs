@@ -27,7 +27,7 @@ pub(crate) struct Receipt {
 pub struct Status {
     /// The membership state of the node.
     pub phase: Phase,
-    /// The number of nodes, whether they are members or not.
+    /// The number of nodes that count for a majority, whether they are members or not.
     pub nodes: usize,
     /// The number of its view.
     pub view: u64,
@@ -84,7 +84,7 @@ impl Multicast {
         let acks = self.acks.get(&self.config.me).into_iter().flatten();
         Status {
             phase: self.phase,
-            nodes: self.config.nodes.len(),
+            nodes: self.configuration.nodes.len(),
             view: self.view.id.number,
             active: self.is_active(),
             members: self.view.members.clone(),

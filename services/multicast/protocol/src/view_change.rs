@@ -50,30 +50,15 @@ pub(crate) struct ViewChange {
 }
 
 impl Multicast {
-    /// Whether nodes with these views can start another one. That takes a majority with state,
-    /// because any two majorities intersect, or all nodes, because then no other state exists.
-    fn is_quorum(&self, views: impl Iterator<Item = ViewId>) -> bool {
-        let (mut nodes, mut with_state) = (0, 0);
-        for view in views {
-            nodes += 1;
-            with_state += usize::from(view != ViewId::NONE);
-        }
-        self.is_majority(with_state) || nodes == self.config.nodes.len()
-    }
-
-    fn is_majority(&self, nodes: usize) -> bool {
-        nodes > self.config.nodes.len() / 2
-    }
-
     /// Starts a view change if one is needed and this node is the leader: the node with the latest
     /// view, and among those the one with the lowest id.
     pub(crate) fn check_view(&mut self, now: Duration, out: &mut Outbox<Self>) {
         let group = self.reachable(now);
-        let has_quorum = self.is_quorum(group.iter().map(|node| self.view_of(*node)));
+        let views = group.iter().map(|node| (*node, self.view_of(*node))).collect();
         let leader = group.iter().max_by_key(|node| (self.view_of(**node), Reverse(**node)));
         let leader = *leader.expect("this node is in the group");
         let is_timed_out = now >= self.view_change_deadline;
-        if !has_quorum {
+        if !self.is_quorum(&views) {
             let phase = if self.view.id == ViewId::NONE { Phase::Joining } else { Phase::NoQuorum };
             self.set_phase(phase, out);
             return;
@@ -93,7 +78,11 @@ impl Multicast {
             None if self.is_active() => members.is_subset(&group) && !have_started,
             None => group.contains(&self.promised.leader),
         };
-        let is_current = self.is_active() && have_started && *members == group;
+        let is_leaving = |node| self.peers.get(&node).map_or(self.is_leaving, |it| it.is_leaving);
+        let is_current = self.is_active()
+            && have_started
+            && *members == group
+            && self.next_configuration(now, &views, is_leaving) == self.configuration;
         if is_current || is_under_way && !is_timed_out {
             return;
         }
@@ -111,7 +100,10 @@ impl Multicast {
     ) {
         let (me, crash_vector) = (self.config.me, self.crash_vector.clone());
         let number = self.max_view_number + 1;
-        let view = ViewId { number, leader: me, incarnation: self.incarnation() };
+        let initial_members =
+            self.config.initial_members.iter().filter_map(|node| crash_vector.get(node));
+        let generation = initial_members.copied().fold(0, u64::saturating_add);
+        let view = ViewId { generation, number, leader: me, incarnation: self.incarnation() };
         self.promise(now, view);
         let message = StartViewChange { view, crash_vector: crash_vector.clone() };
         for node in group.iter().filter(|node| **node != me) {
@@ -135,6 +127,8 @@ impl Multicast {
             view: self.promised,
             crash_vector: self.crash_vector.clone(),
             last_normal: self.view.id,
+            is_joint: self.configuration.is_joint(),
+            is_leaving: self.is_leaving,
             clock: self.clock(),
             delivered: self.history.last(),
             pending: self.pending.values().cloned().collect(),
@@ -163,6 +157,7 @@ impl Multicast {
         out: &mut Outbox<Self>,
     ) {
         self.merge_crash_vector(&state.crash_vector, out);
+        self.merge_configuration(state.last_normal, state.is_joint);
         if let Some(change) = &mut self.change
             && state.view == self.promised
         {
@@ -192,22 +187,22 @@ impl Multicast {
         };
         let states = change.states.iter().filter(|(node, state)| is_valid(node, state));
         let members = states.clone().map(|(node, _)| *node).collect::<BTreeSet<_>>();
-        let views = || states.clone().map(|(_, state)| state.last_normal);
+        let views: BTreeMap<_, _> =
+            states.map(|(node, state)| (*node, state.last_normal)).collect();
         // Only a node with the latest view may lead, because the others lack its state.
-        let is_latest = views().max() == Some(self.view.id);
-        if !required.is_subset(&members) || !self.is_quorum(views()) || !is_latest {
+        let is_latest = views.values().max() == Some(&self.view.id);
+        if !required.is_subset(&members) || !self.is_quorum(&views) || !is_latest {
             return false;
         }
-        let has_majority_with_state =
-            self.is_majority(views().filter(|view| *view != ViewId::NONE).count());
         let change = self.change.take().expect("checked above");
         let mut states = change.states;
         states.retain(|node, _| members.contains(node));
         self.merge(&states, out);
+        let configuration = self.next_configuration(now, &views, |node| states[&node].is_leaving);
 
         let max_clock = states.values().map(|state| state.clock).max().unwrap_or_default();
         let epoch = self.crash_vector.values().max().copied().unwrap_or_default();
-        let first = if has_majority_with_state {
+        let first = if self.is_majority_with_state(&views) {
             max_clock
         } else {
             max_clock.max(Clock::epoch_start(epoch))
@@ -221,6 +216,7 @@ impl Multicast {
             let start = StartView {
                 view: self.promised,
                 members: members.clone(),
+                configuration: configuration.clone(),
                 previous: self.view.id,
                 clock,
                 after: self.history.start().max(state.delivered),
@@ -292,6 +288,7 @@ impl Multicast {
         let acks = start.members.iter().map(|member| (*member, start.clock)).collect();
         self.acks = BTreeMap::from([(self.config.me, acks)]);
         (self.sent, self.sent_at_heartbeat) = (start.clock, start.clock);
+        self.configuration = start.configuration;
         self.view = View { id: start.view, members: start.members, clock: start.clock };
         self.change = None;
         self.view_change_deadline = now + self.config.heartbeat * VIEW_CHANGE_HEARTBEATS;

@@ -148,11 +148,13 @@ impl Model for Group {
     fn node(me: NodeId, _: Vec<()>, seed: u64) -> Multicast {
         Multicast::new(Config {
             me,
-            nodes: (1..=Self::NODES).map(NodeId).collect(),
+            initial_members: (1..=Self::NODES).map(NodeId).collect(),
+            contact: String::new(),
             // Less than the milliseconds since 1970.
             incarnation: seed >> 24,
             heartbeat: Duration::from_millis(20),
             suspect_after: Duration::from_millis(100),
+            forget_after: crate::role::FORGET_AFTER,
             history_limit: 1 << 20,
         })
     }

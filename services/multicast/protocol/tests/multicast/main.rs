@@ -1,6 +1,7 @@
 //! Simulates groups with random faults, and runs golden scripts of single scenarios.
 
 mod restarts;
+mod scaling;
 mod scripts;
 mod simulation;
 
@@ -47,6 +48,16 @@ fn unstable() -> FaultProfile {
 /// Runs one simulation for each seed. With `keeps_majority`, crashes leave a majority with its
 /// state.
 fn run(name: &str, faults: &FaultProfile, keeps_majority: bool, count: u64) {
+    run_scenario(name, faults, keeps_majority, count, Simulation::run);
+}
+
+fn run_scenario(
+    name: &str,
+    faults: &FaultProfile,
+    keeps_majority: bool,
+    count: u64,
+    scenario: fn(&mut Simulation),
+) {
     let mut totals = Totals::new();
     let mut failed = Vec::new();
     for seed in seeds(count) {
@@ -55,8 +66,9 @@ fn run(name: &str, faults: &FaultProfile, keeps_majority: bool, count: u64) {
             if variable("MULTICAST_TRACE").is_some() {
                 simulation.simulator.start_trace();
             }
-            let result =
-                std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| simulation.run()));
+            let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+                scenario(&mut simulation)
+            }));
             if let Some(file) = variable("MULTICAST_TRACE") {
                 std::fs::write(file, simulation.simulator.trace()).expect("a writable file");
             }

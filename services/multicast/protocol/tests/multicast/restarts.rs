@@ -38,6 +38,9 @@ fn proposal(incarnation: u64) -> (Multicast, ViewId) {
             receives_from: BTreeSet::from(ALL),
             view: ViewId::NONE,
             promised: ViewId::NONE,
+            is_joint: false,
+            is_leaving: false,
+            contacts: [].into(),
             packet: None,
         };
         for message in receive(&mut node, from, Message::Heartbeat(heartbeat)) {
@@ -59,6 +62,8 @@ fn after_replies(replies: [[u64; 2]; 2]) -> (Multicast, bool) {
             view,
             crash_vector: crash_vector([10, second, third]),
             last_normal: ViewId::NONE,
+            is_joint: false,
+            is_leaving: false,
             clock: Clock(0),
             delivered: Timestamp::ZERO,
             pending: Vec::new(),
@@ -95,6 +100,9 @@ fn replaced_member_counts_as_restarted() {
         receives_from: BTreeSet::from(ALL),
         view,
         promised: view,
+        is_joint: false,
+        is_leaving: false,
+        contacts: [].into(),
         packet: None,
     };
     receive(&mut node, ALL[1], Message::Heartbeat(heartbeat));

@@ -3,9 +3,10 @@
 //! | command | what it does |
 //! |---|---|
 //! | `request n1 ann 1 hello` | Ann's first post, through n1 |
+//! | `request n4 leave` | n4 leaves the group |
 //! | `messages` | also prints the messages between nodes from here on |
 //!
-//! The group has three nodes. Heartbeats are hidden.
+//! The group has three initial members. Heartbeats are hidden.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,7 +35,11 @@ impl Scenario for Script {
 
     fn request(&mut self, words: &mut ArgumentConsumer<'_>) -> Result<Request, Box<dyn Error>> {
         let mut word = || words.next_pos().map(str::to_owned).ok_or("write: ann 1 hello");
-        let (name, sequence, text) = (word()?, word()?.parse()?, word()?);
+        let name = word()?;
+        if name == "leave" {
+            return Ok(Request::Leave);
+        }
+        let (sequence, text) = (word()?.parse()?, word()?);
         let author = name.bytes().map(u64::from).sum();
         Ok(Request::Send(Post { author, sequence, name, texts: vec![text] }))
     }

@@ -31,11 +31,17 @@ pub(crate) struct Simulation {
     pub(crate) simulator: Simulator<Multicast>,
     /// Whether crashes leave a majority with its state.
     keeps_majority: bool,
-    size: u64,
+    pub(crate) initial_members: u64,
+    /// The highest id of a node that crashes and starts.
+    pub(crate) size: u64,
+    /// The latest view in which a post was confirmed.
+    primary: ViewId,
     next_crash: Duration,
     /// Nodes that crash in their next step.
     crashing: BTreeSet<NodeId>,
     nodes: BTreeMap<NodeId, Deliveries>,
+    /// The probability that an author pauses in a step.
+    pub(crate) idleness: f64,
     /// Each batch by the timestamp of its predecessor, with the processes that delivered it there.
     order: BTreeMap<Timestamp, (Batch, BTreeSet<Process>)>,
     /// The highest timestamp that was ever delivered.
@@ -58,6 +64,8 @@ struct Author {
     sent: u64,
     /// The last post that was confirmed.
     confirmed: u64,
+    /// The primary view when the last post was first sent.
+    primary: Option<ViewId>,
     /// The node that has the post, and when to try another node.
     attempt: Option<(NodeId, Duration)>,
 }
@@ -65,14 +73,16 @@ struct Author {
 /// The count of each kind of event.
 pub(crate) type Totals = BTreeMap<&'static str, u64>;
 
-/// The settings of a node in a group of this size.
+/// The settings of a node in a group with this many initial members.
 pub(crate) fn config(me: NodeId, nodes: u64, incarnation: u64) -> Config {
     Config {
         me,
-        nodes: (1..=nodes).map(NodeId).collect(),
+        initial_members: (1..=nodes).map(NodeId).collect(),
+        contact: format!("host-{}", me.0),
         incarnation,
         heartbeat: ms(100),
         suspect_after: ms(500),
+        forget_after: ms(30_000),
         history_limit: 1 << 20,
     }
 }
@@ -81,10 +91,15 @@ impl Simulation {
     pub(crate) fn new(seed: u64, faults: FaultProfile, keeps_majority: bool) -> Self {
         let nodes = 3 + seed % 3;
         let history_limit = if seed.is_multiple_of(2) { 5_000 } else { 1 << 20 };
+        let forget_after = ms(if seed % 4 < 2 { 1_000 } else { 3_600_000 });
         let mut starts = 0;
         let make = move |me, _, _| {
             starts += 1;
-            Multicast::new(Config { history_limit, ..config(me, nodes, starts * 1_000) })
+            Multicast::new(Config {
+                forget_after,
+                history_limit,
+                ..config(me, nodes, starts * 1_000)
+            })
         };
         let mut simulator = Simulator::new(seed, (1..=nodes).map(NodeId), make);
         let crashes = faults.crashes.filter(|_| !keeps_majority);
@@ -92,10 +107,13 @@ impl Simulation {
         Self {
             simulator,
             keeps_majority,
+            initial_members: nodes,
             size: nodes,
+            primary: ViewId::NONE,
             next_crash: ms(700),
             crashing: BTreeSet::new(),
             nodes: BTreeMap::new(),
+            idleness: 0.9,
             order: BTreeMap::new(),
             latest: Timestamp::ZERO,
             authors: (0..AUTHORS).map(|_| Author::default()).collect(),
@@ -104,15 +122,28 @@ impl Simulation {
     }
 
     pub(crate) fn run(&mut self) {
-        while let Some(step) = self.simulator.step_until(DURATION) {
+        self.run_for(DURATION, Self::crash_or_start);
+        self.simulator.heal();
+        self.recover(RECOVERY);
+    }
+
+    /// Sends posts for this long, and calls `after_step` after each step.
+    pub(crate) fn run_for(&mut self, duration: Duration, after_step: fn(&mut Self)) {
+        let end = self.simulator.now() + duration;
+        while let Some(step) = self.simulator.step_until(end) {
             self.observe(step);
-            self.crash_or_start();
+            after_step(self);
             self.send_posts(true);
         }
-        self.simulator.heal();
-        while let Some(step) = self.simulator.step_until(DURATION + RECOVERY) {
+    }
+
+    /// Sends posts for half of this time, and checks at its end that the group has recovered.
+    pub(crate) fn recover(&mut self, duration: Duration) {
+        let end = self.simulator.now() + duration;
+        self.run_for(duration / 2, |_| ());
+        while let Some(step) = self.simulator.step_until(end) {
             self.observe(step);
-            self.send_posts(self.simulator.now() < DURATION + RECOVERY / 2);
+            self.send_posts(false);
         }
         self.check_recovery();
         self.totals.insert("crashes", self.simulator.counts().crashes);
@@ -138,6 +169,10 @@ impl Simulation {
                 Notification::Confirmed(PostId { author, sequence }) => {
                     let author = &mut self.authors[author as usize];
                     if author.confirmed < sequence {
+                        if let Some(view) = self.simulator.node(node).map(Multicast::view_id) {
+                            assert!(Some(view) >= author.primary, "two primary views: {view:?}");
+                            self.primary = self.primary.max(view);
+                        }
                         (author.confirmed, author.attempt) = (sequence, None);
                         *self.totals.entry("confirmed").or_default() += 1;
                     }
@@ -149,6 +184,11 @@ impl Simulation {
                 Notification::PhaseChanged(phase) => {
                     *self.totals.entry("no quorum").or_default() +=
                         u64::from(phase == Phase::NoQuorum);
+                }
+                Notification::Discovered(..) => (),
+                Notification::MayStop => {
+                    *self.totals.entry("left").or_default() += 1;
+                    self.simulator.crash(node);
                 }
                 Notification::Replaced => panic!("{node} runs once"),
             }
@@ -176,8 +216,10 @@ impl Simulation {
             let disagree =
                 delivered_by.iter().filter(|process| self.keeps_majority || is_alive(process));
             let disagree = disagree.collect::<Vec<_>>();
+            // Initial members that have all crashed continue without the state of the other nodes.
+            let may_start_anew = !self.keeps_majority && self.size > self.initial_members;
             assert!(
-                disagree.is_empty(),
+                disagree.is_empty() || may_start_anew,
                 "after {previous:?} {node} delivers {batch:?}, and {disagree:?} {known:?}"
             );
             *self.totals.entry("lost").or_default() += 1;
@@ -199,11 +241,14 @@ impl Simulation {
             let nodes = self.simulator.nodes().map(|(node, _)| node).collect::<Vec<_>>();
             // Authors pause between posts, so that the group is sometimes idle.
             let Some(node) = nodes.choose(self.simulator.random()).copied() else { return };
-            if self.simulator.random().random_bool(0.9) {
+            if may_begin && self.simulator.random().random_bool(self.idleness) {
                 continue;
             }
             let author = &mut self.authors[id];
             *self.totals.entry("retried").or_default() += u64::from(author.sent > author.confirmed);
+            if author.sent == author.confirmed {
+                author.primary = Some(self.primary);
+            }
             (author.sent, author.attempt) =
                 (author.confirmed + 1, Some((node, now + RETRY_TIMEOUT)));
             let (sequence, texts) = (author.sent, vec!["x".repeat(100)]);
@@ -213,7 +258,7 @@ impl Simulation {
     }
 
     /// Crashes a node if the other nodes with state are a majority, or starts one that is down.
-    fn crash_or_start(&mut self) {
+    pub(crate) fn crash_or_start(&mut self) {
         let now = self.simulator.now();
         if now < self.next_crash || !self.keeps_majority {
             return;
@@ -225,15 +270,27 @@ impl Simulation {
             self.crashing.remove(&node);
             return self.simulator.start(node);
         }
-        let with_state = self.simulator.nodes().filter(|(other, protocol)| {
-            let has_state = protocol.view().view != ViewId::NONE.number;
-            has_state && *other != node && !self.crashing.contains(other)
-        });
-        if with_state.count() > all.len() / 2 {
+        if self.may_crash(node) {
             let kept = self.simulator.random().random_range(0..8);
             self.simulator.crash_after(node, kept);
             self.crashing.insert(node);
         }
+    }
+
+    /// Whether the other nodes with state are a majority, with an initial member that has the
+    /// latest view.
+    fn may_crash(&self, node: NodeId) -> bool {
+        let survivor = |other: &NodeId| {
+            let view = self.simulator.node(*other)?.view_id();
+            (view != ViewId::NONE && *other != node && !self.crashing.contains(other))
+                .then_some(view)
+        };
+        let nodes = self.simulator.nodes().map(|(_, protocol)| protocol);
+        let latest = nodes.max_by_key(|protocol| protocol.view_id()).expect("the node is up");
+        let has_initial_member =
+            (1..=self.initial_members).any(|id| survivor(&NodeId(id)) == Some(latest.view_id()));
+        latest.configuration().has_majority(|node| survivor(node).is_some())
+            && (has_initial_member || self.size == self.initial_members)
     }
 
     /// Checks that all nodes work together again, and that every confirmed post was delivered.
@@ -244,6 +301,11 @@ impl Simulation {
             let state = protocol.view();
             assert_eq!(state.phase, Phase::Member, "{node} {state:?}");
             assert_eq!(state.members.len(), nodes.len(), "{node} {state:?}");
+            assert_eq!(
+                state.nodes,
+                nodes.len().max(self.initial_members as usize),
+                "{node} {state:?}"
+            );
             assert_eq!((state.pending, protocol.history().last()), (0, last), "{node}");
         }
         // A client that has seen a lost batch resumes after its timestamp.
