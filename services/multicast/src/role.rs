@@ -7,7 +7,6 @@ use chassis::peers::{Identity, Peer, Peers};
 use chassis::process::compat::{Prompt, Words, print};
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
 use multicast_protocol::{Config, MAX_MEMBERS, Multicast};
-use protocol::NodeId;
 
 use crate::client::Client;
 use crate::service::{LinkHooks, Service, parse_node};

@@ -180,7 +180,7 @@ impl EffectHandler<TokenRing> for Service {
                 format!("cannot reach {}", self.name(node))
             }
             Notification::Event(Event::Recovered(node)) => {
-                format!("{} is reachable again", self.name(node))
+                format!("reaches {} again", self.name(node))
             }
         };
         self.0.events.publish(&event);

@@ -50,6 +50,11 @@ impl Storage {
 
 fn parse(text: &str, machines: &str) -> anyhow::Result<Record> {
     let contents = serde_json::from_str(text).ok().or_else(|| parse_lines(text, machines));
+    // Deleting the intact file of a later version would lose its promise.
+    ensure!(
+        contents.is_some() || serde_json::from_str::<serde_json::Value>(text).is_err(),
+        "unknown format; start the version of Ensemble that wrote it"
+    );
     let Contents { machines: earlier, record } =
         contents.context("damaged; delete the file, and the node asks the others for the round")?;
     ensure!(
@@ -89,6 +94,12 @@ mod tests {
         fs::write(directory.path().join("l1.round"), "").unwrap();
         let error = format!("{:#}", open("l1").unwrap_err());
         assert!(error.contains("l1.round: damaged"), "{error}");
+    }
+
+    #[test]
+    fn file_of_a_later_version_is_not_called_damaged() {
+        let error = parse(r#"{"records":[]}"#, "l1").unwrap_err();
+        assert!(error.to_string().starts_with("unknown format"), "{error}");
     }
 
     #[test]
