@@ -17,7 +17,7 @@ fn at(port: u16) -> Arc<str> {
 }
 
 fn identity(role: &str, name: &str, started: u64) -> Update {
-    let target = format!("service-{name}");
+    let target = format!("service-{name:.8}");
     let (role, name) = (role.to_owned(), name.to_owned());
     Update::Identity(Identity { target, role, name, started: Some(started) })
 }

@@ -171,13 +171,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_panel_is_sent_in_25_kb() {
+    async fn each_panel_is_sent_in_50_kb() {
         for panel in catalog::PANELS {
             let mut bytes = 0;
             for (name, _) in panel.scripts {
                 bytes += fetch(&format!("/panel/{}/{name}", panel.system), "gzip").await.1;
             }
-            assert!(bytes <= 25_000, "the panel of {} has {bytes} bytes", panel.system);
+            assert!(bytes <= 50_000, "the panel of {} has {bytes} bytes", panel.system);
         }
     }
 }

@@ -13,7 +13,7 @@ fn start_node(sandbox: &Sandbox) -> Process {
     command.env("ENSEMBLE_TLS_DIR", sandbox.path().join("certs/client"));
     command.env("ENSEMBLE_TLS_NAMES", "localhost, group").env("ENSEMBLE_LISTEN", free_address());
     command.env("GOSSIP_ID", "1").env("GOSSIP_ADDRESS", "pod-0.nodes:50101");
-    Process::run(command).expect("the sandbox is writable")
+    Process::run(command).expect("started")
 }
 
 #[tokio::test]
