@@ -1,5 +1,5 @@
 //! Checks layout, contrast and accessibility of every view, on several screens, in light and
-//! dark mode. Saves screenshots only if the scenario is selected by name, because they are slow.
+//! dark mode. Saves screenshots only if the scenario alone is selected, because they are slow.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -31,17 +31,21 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.expect_text("#overview-summary", "18 nodes on 1 host, all serving");
     fill_views(page);
     check_guarantees(cluster, page);
-    let has_screenshots = std::env::args().len() > 1;
+    let has_screenshots = std::env::args().len() == 2;
     let mut problems = String::new();
     for (width, height) in SCREENS {
         page.resize(width, height);
-        // The 4K screen has the same colours as the laptop.
-        let schemes: &[&str] = if width == 3840 { &["light"] } else { &["light", "dark"] };
+        // All screens have the same colours.
+        let schemes: &[&str] = if width != 1400 { &["light"] } else { &["light", "dark"] };
         for scheme in schemes {
             set_scheme(page, scheme);
             for view in
                 ["overview", "overlay", "raft", "chord", "traces", "guarantees", "trace", "panel"]
             {
+                // systems.rs checks the page of every system on the smaller screens.
+                if width != 3840 && COMMANDS.iter().any(|(system, ..)| *system == view) {
+                    continue;
+                }
                 visit(page, view);
                 inspect(page, &format!("{view}-{width}-{scheme}"), &mut problems);
                 if has_screenshots {
@@ -175,7 +179,9 @@ fn axe_violations(page: &Page) -> Vec<Value> {
         page.chromium("Runtime.evaluate", &json!({ "expression": source }));
     }
     list(&page.run_async(
-        "axe.run({ resultTypes: ['violations'] }).then(({ violations }) => violations.map(
+        "// The later rows of a long list look like the first ones, and would take most of the time.
+         const exclude = [':is(.events, .log-lines, .traces, .guarantees) > :nth-child(n + 13)'];
+         axe.run({ exclude }, { resultTypes: ['violations'] }).then((it) => it.violations.map(
            ({ id, nodes: [first] }) => `${id}: ${first.html} ${first.failureSummary}`,
          ), (error) => [String(error)]).then(arguments[0]);",
         &[],

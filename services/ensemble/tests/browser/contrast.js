@@ -63,6 +63,8 @@ while (walker.nextNode()) {
     || element.closest("button:disabled") || !element.checkVisibility({ visibilityProperty: true })) {
     continue;
   }
+  // axe-core checks these long lists without scrolling through them.
+  if (element.closest(".events, .log-lines, .guarantees")) continue;
   const drawn = element.closest("svg") !== null;
   element.scrollIntoView({ block: "center", behavior: "instant" });
   const style = getComputedStyle(element);

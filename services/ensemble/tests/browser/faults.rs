@@ -54,8 +54,7 @@ fn open_menu(page: &Page) {
     page.press(keys::DOWN);
     let below = focus(page);
     assert!(["overlay/B", "overlay/E"].contains(&&*below), "{below}");
-    page.press(keys::LEFT);
-    expect_focus(page, "overlay/B");
+    move_focus(page, keys::LEFT, "overlay/B");
     page.press(keys::RIGHT);
     expect_focus(page, "overlay/E");
     page.press(keys::LEFT);

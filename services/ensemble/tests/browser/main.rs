@@ -5,7 +5,7 @@
 //! it. `scripts/e2e` runs them. `cargo test` does not, because they need Chromium and axe-core from
 //! `scripts/tools`, and take minutes. To run those whose name contains WORD:
 //!
-//!     cargo test --workspace --test browser [-- WORD]
+//!     cargo test --workspace --test browser [-- WORD…]
 
 mod appearance;
 mod chord;
@@ -46,17 +46,18 @@ const SCENARIOS: [(&str, Scenario); 9] = [
 ];
 
 fn main() -> ExitCode {
-    let word = std::env::args().nth(1).unwrap_or_default();
+    let words: Vec<_> = std::env::args().skip(1).collect();
+    let is_wanted = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word));
     let mut page = Page::start();
     let mut results = Vec::new();
     for system in catalog::PANELS.iter().map(|panel| panel.system) {
         let name = format!("one_screen_starts_uses_and_breaks_{system}");
-        if name.contains(&word) {
+        if is_wanted(&name) {
             results.push(run(&name, || systems::test(&mut page, system)));
         }
     }
     let mut cluster = None;
-    for (name, scenario) in SCENARIOS.iter().filter(|(name, _)| name.contains(&word)) {
+    for (name, scenario) in SCENARIOS.iter().filter(|(name, _)| is_wanted(name)) {
         let cluster = cluster.get_or_insert_with(Cluster::start);
         results.push(run(name, || {
             scenario(cluster, &mut page);

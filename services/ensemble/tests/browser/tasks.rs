@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::appearance::inspect;
+use crate::appearance::{inspect, set_scheme};
 use crate::cluster::Cluster;
 use crate::page::{Page, keys};
 use crate::sandbox::{Sandbox, free_ports};
@@ -54,8 +54,7 @@ fn assert_readable(page: &Page, name: &str) {
     let mut problems = String::new();
     for (width, scheme) in [(360, "dark"), (1400, "light")] {
         page.resize(width, 900);
-        let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
-        page.chromium("Emulation.setEmulatedMedia", &json!({ "features": features }));
+        set_scheme(page, scheme);
         page.run_frames(5);
         inspect(page, &format!("{name}-{width}-{scheme}"), &mut problems);
     }
