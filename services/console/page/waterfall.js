@@ -49,7 +49,7 @@ export class Waterfall {
       this.errorText,
       element("div.row.between", this.services, element("div.row", this.again, this.export)),
       element("div.waterfall-columns", element("div.scroll", this.axis, this.rows), this.detail),
-      element("h3", "Path over the nodes"),
+      element("h2", "Path over the nodes"),
       this.overview.element,
     );
     this.rows.addEventListener("keydown", (event) => {
@@ -206,7 +206,7 @@ export class Waterfall {
     const key = nodeOf(each, this.app.state);
     const pair = (name, value) => element("div.leaf", element("dt", name), element("dd", value));
     this.detail.replaceChildren(
-      element("h3", truncate(each.name, 120)),
+      element("h2", truncate(each.name, 120)),
       each.error === null ? "" : element("p.error", each.error),
       element(
         "div.tree",
