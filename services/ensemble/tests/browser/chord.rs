@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::page::Page;
+use crate::page::{Page, keys};
 
 const NODES: &str =
     "[...document.querySelectorAll('#chord-circle .glyph:not([data-node$=registry])')]";
@@ -80,7 +80,7 @@ fn run_commands(cluster: &Cluster, page: &Page) {
 fn check_fingers(page: &Page) {
     page.run("scrollTo(0, 0);", &[]);
     page.click("#chord-table tr:first-child button");
-    page.expect("#panel");
+    page.expect("#chord-circle [data-chosen]");
     let titles = page.wait_until(
         "fingers, a successor and a predecessor",
         "const of = (css) => [...document.querySelectorAll(`#chord-circle .fingers ${css} title`)];
@@ -101,7 +101,7 @@ fn check_fingers(page: &Page) {
          return Math.abs(Math.hypot(x, y) - rim.width / 2) < 3;",
         &[],
     );
-    page.click("#panel-close");
+    page.press(keys::ESCAPE);
     page.wait_until(
         "no fingers",
         "return document.querySelectorAll('#chord-circle .fingers path').length === 0;",
