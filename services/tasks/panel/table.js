@@ -68,7 +68,7 @@ export function table(name, headings, rows) {
   );
   return element(
     "div.scroll",
-    { "data-key": name },
+    { "data-key": name, tabindex: 0 },
     element(
       "table",
       { "aria-label": name },
