@@ -114,7 +114,7 @@ export class Drawing {
       const all = [...this.messages].sort(([, a], [, b]) => compare(a, b)).slice(-MESSAGES_LIMIT);
       this.messages = new Map(all);
       const last = this.chat.lastChild;
-      // A group that forms anew, after all nodes were down, has lost its messages and its clocks.
+      // After all nodes were down, the new group has none of the old messages and clocks.
       const epoch = all.at(-1)?.[1].timestamp.epoch;
       this.keyedLines.show(all.filter(([, it]) => it.delivered && it.timestamp.epoch === epoch));
       if (this.chat.lastChild !== last) this.chat.scrollTop = this.chat.scrollHeight;

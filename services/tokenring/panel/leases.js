@@ -12,7 +12,7 @@ export function tokenName(value) {
 
 export const clientName = (label) => truncate(text(label), 12) || "a client";
 
-/** The view of a node. One that is down or has just restarted has lost its token and its clients. */
+/** The view of a node. A node that is down or has just restarted has no token and no clients. */
 export const viewOf = (node) =>
   node.health === "unreachable" || node.viewed < node.started ? {} : record(node.view);
 
