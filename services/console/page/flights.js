@@ -31,6 +31,7 @@ export class Flights {
     this.all.add({
       ...flight,
       dot,
+      windowWidth: innerWidth,
       start: performance.now() + (flight.after ?? 0),
       lasts: flight.lasts ?? 520,
     });
@@ -41,11 +42,12 @@ export class Flights {
   }
 
   step(time) {
-    const isReduced = reduced();
+    const [isReduced, width] = [reduced(), innerWidth];
     for (const flight of this.all) {
       const progress = (time - flight.start) / flight.lasts;
       if (progress < 0) continue;
-      if (progress >= 1 || !flight.dot.isConnected) {
+      // In a window of another width, the nodes are no longer at the ends of this flight.
+      if (progress >= 1 || !flight.dot.isConnected || flight.windowWidth !== width) {
         flight.dot.remove();
         this.all.delete(flight);
         if (progress >= 1) flight.done?.();

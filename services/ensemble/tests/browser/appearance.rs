@@ -140,8 +140,21 @@ fn check_forced_colours(page: &Page) {
     assert_eq!(differ, true, "the open tab, and the kinds of messages");
 }
 
-/// Collects the problems of the current view.
+/// Collects the lasting problems of the current view. A drawing needs some frames to follow a new
+/// size of the window.
 pub(crate) fn inspect(page: &Page, name: &str, problems: &mut String) {
+    let mut found = find_problems(page, name);
+    for _ in 0..4 {
+        if !found.is_empty() {
+            page.run_frames(30);
+            found = find_problems(page, name);
+        }
+    }
+    problems.push_str(&found);
+}
+
+fn find_problems(page: &Page, name: &str) -> String {
+    let mut problems = String::new();
     let mut report = |what: String| writeln!(problems, "{name}: {what}").expect("a string");
     let sizes = page.run(
         "window.scrollTo(0, 0);
@@ -158,6 +171,7 @@ pub(crate) fn inspect(page: &Page, name: &str, problems: &mut String) {
             .for_each(|text| report(format!("low contrast: {text}")));
         axe_violations(page).iter().for_each(|violation| report(format!("axe-core: {violation}")));
     }
+    problems
 }
 
 /// Takes a screenshot of the whole page, not only of the visible part.

@@ -39,10 +39,15 @@ const background = (element, text) => {
   return layers.reverse().reduce((below, above) => over(above, below), [255, 255, 255, 1]);
 };
 const shape = (text) => {
+  // An outline below the letters separates them from the shapes that they cross.
+  const { paintOrder, stroke } = getComputedStyle(text);
+  if (paintOrder.startsWith("stroke") && stroke !== "none") return rgba(stroke);
   const box = text.getBoundingClientRect();
   const stack = document.elementsFromPoint(box.left + box.width / 2, box.top + box.height / 2);
   for (const each of stack) {
     if (!["rect", "circle", "path"].includes(each.tagName) || !each.closest("svg.picture")) continue;
+    // A moving message covers a text only for a moment.
+    if (each.closest(".flights")) continue;
     const fill = getComputedStyle(each).fill;
     if (fill !== "none" && rgba(fill)[3] === 1) return rgba(fill);
   }
@@ -73,7 +78,7 @@ while (walker.nextNode()) {
   const ink = over([...foreground.slice(0, 3), foreground[3] * opacity(element)], behind);
   const ratio = contrast(ink, behind);
   if (ratio < MIN_CONTRAST) {
-    const name = element.getAttribute("class") ?? element.closest("[class]")?.className;
+    const name = element.getAttribute("class") ?? element.closest("[class]")?.getAttribute("class");
     found.add(`${ratio.toFixed(1)} ${element.tagName}.${name} “${text.data.trim().slice(0, 40)}” `
       + `${ink.slice(0, 3).map(Math.round)} on ${behind.slice(0, 3).map(Math.round)}`);
   }
