@@ -56,9 +56,9 @@ pub(crate) use self::peers::Bootstrap;
 use self::peers::Membership;
 use self::spans::CommandSpans;
 use self::store::Routing;
-use crate::client;
 use crate::config::Members;
 use crate::storage::{Owner, Storage};
+use crate::{client, wire};
 
 /// The size limit of a client's message. The store has a lower one, with etcd's error.
 const MESSAGE_LIMIT: usize = 4 << 20;
@@ -353,6 +353,12 @@ impl Service {
 }
 
 impl EffectHandler<Raft> for Service {
+    fn receive(&mut self, from: NodeId, message: &mut Message) -> bool {
+        let Err(error) = wire::check_storable(message) else { return true };
+        tracing::warn!(from = from.0, %error, "ignored an invalid message");
+        false
+    }
+
     fn notify(&mut self, notification: Notification) {
         match notification {
             Notification::Response(request_id, response, _) => {

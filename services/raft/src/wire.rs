@@ -18,12 +18,15 @@ use chassis::server::status::{Parsed, field_error};
 use proto::ensemble::raft::v1 as pb;
 use raft_protocol::store::{self, Action};
 use raft_protocol::{
-    AppendEntries, AppendEntriesResponse, Entry, EntryId, Index, Message, RequestVote, Term, Time,
+    AppendEntries, AppendEntriesResponse, ConfChange, Entry, EntryId, Index, Message, Payload,
+    RequestVote, SnapshotChunk, Term, Time,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::entry::decode_entries;
+use self::entry::{
+    address, check_position, decode_configuration, decode_entries, encode_configuration,
+};
 
 /// The maximum depth of nested MessagePack values. It protects the stack, and is enough for
 /// transactions of [`store::DEPTH_LIMIT`] levels.
@@ -60,6 +63,32 @@ fn unpack<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Parsed<T> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
     deserializer.set_max_depth(NESTING_LIMIT);
     T::deserialize(&mut deserializer).map_err(|error| field_error(field, error.to_string()))
+}
+
+/// Rejects a member's message with content that this node could write to its disk, but could not
+/// read at its next start.
+pub(crate) fn check_storable(message: &Message) -> Parsed<()> {
+    let check_members = |members| decode_configuration(encode_configuration(members)).map(drop);
+    if let Message::AppendEntries(append) = message {
+        // The next leader continues from this time.
+        time("time", append.time.0)?;
+        for entry in &append.entries {
+            check_position(entry.id(), entry.time)?;
+            if let Payload::Configuration(members) = &entry.payload {
+                check_members(members)?;
+            }
+        }
+    } else if let Message::InstallSnapshot(install) = message {
+        check_position(install.last_included, install.time)?;
+        if let SnapshotChunk::Configuration(members) = &install.chunk {
+            check_members(members)?;
+        }
+    } else if let Message::ConfChange(_, change) = message
+        && let ConfChange::Add(_, text, _) | ConfChange::SetAddress(_, text) = change
+    {
+        address(text)?;
+    }
+    Ok(())
 }
 
 pub(crate) fn decode_request_vote(request: &pb::RequestVoteRequest) -> Parsed<Message> {

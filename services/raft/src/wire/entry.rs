@@ -8,7 +8,9 @@ use chassis::server::status::{FieldError, Parsed, field_error};
 use proto::ensemble::raft::v1 as pb;
 use protocol::{NodeId, RequestId, Trace};
 use raft_protocol::store::Command;
-use raft_protocol::{Configuration, Entry, Index, Member, MemberRole, Payload, Term};
+use raft_protocol::{
+    Configuration, Entry, EntryId, Index, Member, MemberRole, Payload, Term, Time,
+};
 
 use super::{index, legacy, pack, term, time, unpack};
 
@@ -42,16 +44,21 @@ fn encode_command(command: &Command) -> Bytes {
     }
 }
 
-fn decode_entry(entry: pb::Entry) -> Parsed<Entry> {
-    use pb::entry::Payload as Wire;
-    let index = index("index", entry.index)?;
-    if index == Index(0) {
+/// Checks that an entry can have this index, term and time.
+pub(super) fn check_position(id: EntryId, at: Time) -> Parsed<()> {
+    if index("index", id.index.0)? == Index(0) {
         return Err(field_error("index", "0 is before the first entry"));
     }
-    let (term, time) = (term("term", entry.term)?, time("time_ms", entry.time_ms)?);
-    if term == Term(0) {
+    if term("term", id.term.0)? == Term(0) {
         return Err(field_error("term", "term 0 has no leader"));
     }
+    time("time_ms", at.0).map(drop)
+}
+
+fn decode_entry(entry: pb::Entry) -> Parsed<Entry> {
+    use pb::entry::Payload as Wire;
+    let (index, term, time) = (Index(entry.index), Term(entry.term), Time(entry.time_ms));
+    check_position(EntryId { index, term }, time)?;
     let payload = match entry.payload {
         None => Payload::Noop,
         Some(Wire::Command(command)) => Payload::Command(unpack("command", &command)?),

@@ -103,6 +103,30 @@ fn response_of_the_deepest_transaction_fits_into_a_snapshot_and_into_a_message()
 }
 
 #[test]
+fn entry_that_a_restart_could_not_read_is_rejected_on_arrival() {
+    let valid = Entry::clone(&entry(1, Payload::Configuration(members())));
+    for (entry, is_valid) in [
+        (Entry { time: Time(u64::MAX), ..valid.clone() }, false),
+        (Entry { term: Term(0), ..valid.clone() }, false),
+        (Entry { payload: Payload::Configuration(Arc::default()), ..valid.clone() }, false),
+        (valid, true),
+    ] {
+        let entries = vec![Arc::new(entry)];
+        assert_eq!(decode_entries(encode_entries(&entries)).is_ok(), is_valid, "{entries:?}");
+        let (prev_log, leader_commit) = (EntryId::default(), Index(0));
+        let append = AppendEntries {
+            term: Term(3),
+            prev_log,
+            entries,
+            leader_commit,
+            round: 1,
+            time: Time(7),
+        };
+        assert_eq!(check_storable(&Message::AppendEntries(append)).is_ok(), is_valid);
+    }
+}
+
+#[test]
 fn endless_nesting_is_rejected_before_it_exhausts_the_stack() {
     let level = b"\x81\xabTransaction\x81\xa7success\x91";
     let bytes = [&b"\x81\xa6action\x81\xa9Operation"[..], &level.repeat(100_000)].concat();
