@@ -38,6 +38,7 @@ export class TracesView {
       "Export as OTLP JSON",
     );
     this.stats = element("p.soft.numbers#trace-stats");
+    this.sample = element("p.soft#trace-sample", { hidden: true });
     this.errorText = element("p.error#trace-error", { role: "alert" });
     const rows = element("ol.traces#trace-list");
     this.rows = new Keyed(rows, (key) => row(key), drawRow).inOrder();
@@ -70,7 +71,15 @@ export class TracesView {
         this.typing = setTimeout(() => this.load(), 250);
       });
     }
-    this.listView = element("div.stack", filter, this.errorText, this.empty, rows, this.stats);
+    this.listView = element(
+      "div.stack",
+      filter,
+      this.errorText,
+      this.sample,
+      this.empty,
+      rows,
+      this.stats,
+    );
     this.waterfall = new Waterfall(app);
     this.lead = lead(
       "How each request moved through the processes. ",
@@ -158,6 +167,7 @@ export class TracesView {
         ]),
       );
       this.showEmpty(traces.length === 0, filtered);
+      this.showSample(traces.reduce((sum, each) => sum + number(each.skipped), 0));
       this.showStats(record(found.stats));
     } catch (error) {
       if (error.name !== "AbortError") setText(this.errorText, error.message);
@@ -181,6 +191,15 @@ export class TracesView {
             ),
             element("p.soft", "Then run a command, and its trace appears here."),
           ]),
+    );
+  }
+
+  showSample(skipped) {
+    this.sample.hidden = skipped === 0;
+    setText(
+      this.sample,
+      `This list is a sample. Requests between these that have no trace: ${count(skipped)}. ` +
+        "To trace all, start the system with OTEL_TRACES_SAMPLER=parentbased_always_on.",
     );
   }
 

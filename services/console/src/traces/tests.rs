@@ -88,7 +88,7 @@ fn trace_is_assembled_from_several_services_in_any_order() {
         "trace_id": "00000000000000000000000000000007", "name": "span 1",
         "service": "overlay-leader", "node": "7", "start": 1_764_000_000_005.0,
         "duration_us": 20_000, "spans": 3, "services": ["overlay-leader", "overlay-worker"],
-        "errors": 1, "complete": true,
+        "errors": 1, "complete": true, "skipped": 0,
     });
     assert_eq!(listed(&traces, json!({})), [expected]);
     let trace = trace(&traces, 7);

@@ -5,6 +5,7 @@ use std::iter;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use chassis::telemetry::names::{NODE, SKIPPED};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
@@ -25,9 +26,6 @@ const MAX_LIST_LIMIT: usize = 1_000;
 const TRACE_LIMIT: usize = 1 << 20;
 /// The most events of a span that are shown.
 const EVENTS_LIMIT: usize = 64;
-
-/// The attribute with the name of the node, of a span or of a resource.
-const NODE: &str = "ensemble.node";
 
 /// Selects traces. Empty fields select all.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -159,6 +157,7 @@ impl Trace {
             "services": self.spans.iter().map(|span| &span.service).collect::<BTreeSet<_>>(),
             "errors": self.spans.iter().filter(|span| span.error.is_some()).count(),
             "complete": self.complete,
+            "skipped": root.attributes[SKIPPED].as_u64().unwrap_or(0),
         })
     }
 }

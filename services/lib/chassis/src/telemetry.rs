@@ -6,6 +6,7 @@
 //! - `export.rs`: the export by OTLP, with backoff while the collector is down.
 //! - `log_output.rs`: the log on standard output.
 //! - `log_stream.rs`: the log for observers.
+//! - `sampling.rs`: chooses the requests that start a trace.
 //! - `span.rs`: spans, and the propagation of their context.
 //! - `traffic.rs`: the number of messages sent to each peer.
 //! - `view_metrics.rs`: metrics from the view of a protocol.
@@ -14,6 +15,7 @@ pub(crate) mod events;
 mod export;
 pub(crate) mod log_output;
 pub(crate) mod log_stream;
+pub(crate) mod sampling;
 pub(crate) mod span;
 pub(crate) mod traffic;
 mod view_metrics;
@@ -31,10 +33,12 @@ use opentelemetry_sdk::metrics::SdkMeterProvider;
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use protocol::Trace;
 use serde_json::Value;
+use tokio::time::Instant;
 use tracing::info_span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 use self::export::Signal;
+use self::sampling::{Caller, Sampler};
 pub use self::span::{Span, Spans, decode_trace, encode_trace};
 pub use self::view_metrics::{Metric, view_metrics};
 use crate::client::channel::Connector;
@@ -57,6 +61,8 @@ pub mod names {
     pub const MISSING: &str = "ensemble.missing";
     /// Attribute: the index of an entry in the log.
     pub const RAFT_INDEX: &str = "ensemble.raft.index";
+    /// Attribute of a root span: the requests that its process has not traced since the last one.
+    pub const SKIPPED: &str = "ensemble.sampling.skipped";
     /// Histogram: seconds from a call's arrival to its last byte.
     pub const RPC_DURATION: &str = "rpc.server.call.duration";
     /// Gauge: the numbers that a process without a protocol shows to observers, by their `field`.
@@ -80,6 +86,9 @@ pub struct Telemetry {
     registry: prometheus::Registry,
     metrics: SdkMeterProvider,
     traces: Option<SdkTracerProvider>,
+    sampler: Sampler,
+    /// False if `OTEL_TRACES_SAMPLER` chooses a sampler of the SDK instead.
+    samples_by_rate: bool,
     /// The name of this process in its system, once it is known.
     node: OnceLock<Arc<str>>,
     pub(crate) pushes: bool,
@@ -113,7 +122,15 @@ impl Telemetry {
             let provider = SdkTracerProvider::builder().with_span_processor(processor);
             provider.with_resource(resource).build()
         });
-        Ok(Self { registry, metrics: metrics.build(), traces, node: OnceLock::new(), pushes })
+        Ok(Self {
+            registry,
+            metrics: metrics.build(),
+            traces,
+            sampler: Sampler::default(),
+            samples_by_rate: environment.get("OTEL_TRACES_SAMPLER").is_none(),
+            node: OnceLock::new(),
+            pushes,
+        })
     }
 
     /// Returns the meter that creates a role's instruments.
@@ -128,10 +145,7 @@ impl Telemetry {
     }
 
     /// Exports the numbers of a view, such as `ensemble_view{field="requests"}`.
-    pub(crate) fn export_view(
-        &self,
-        view: Arc<impl Fn() -> Option<Value> + Send + Sync + 'static>,
-    ) {
+    pub(crate) fn export_view(&self, view: Arc<dyn Fn() -> Option<Value> + Send + Sync>) {
         self.meter()
             .f64_observable_gauge(names::VIEW)
             .with_description("The numbers that a process shows to observers, by field.")
@@ -167,8 +181,27 @@ impl Telemetry {
         self.traces.as_ref().map(|provider| provider.tracer("ensemble"))
     }
 
+    /// Starts the span of a call, if the call is sampled. `parent` comes from its headers.
+    pub(crate) fn call_span(&self, method: &str, parent: Span, caller: Caller) -> Span {
+        let is_root = parent.is_none();
+        let is_admitted = || match is_root {
+            true => self.sampler.admits(caller, Instant::now()),
+            false => parent.is_sampled(),
+        };
+        let span = match !self.samples_by_rate || is_admitted() {
+            true => self.span(method, SpanKind::Server, parent),
+            false => Span::unsampled(),
+        };
+        if is_root && !span.is_sampled() {
+            self.sampler.skip();
+        } else if is_root && let skipped @ 1.. = self.sampler.take_skipped() {
+            span.set_attribute(names::SKIPPED, skipped.cast_signed());
+        }
+        span
+    }
+
     /// Starts a span, or returns an empty one if traces are not exported.
-    pub(crate) fn span(&self, name: &str, kind: SpanKind, parent: Span) -> Span {
+    fn span(&self, name: &str, kind: SpanKind, parent: Span) -> Span {
         if !self.traces() {
             return Span::default();
         }

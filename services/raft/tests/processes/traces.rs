@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use chassis::client::channel::Connector;
 use chassis::telemetry::{Span, decode_trace};
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use proto::etcdserverpb::DeleteRangeRequest;
 use proto::etcdserverpb::kv_client::KvClient;
+use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, put};
 use testing::collector::{Collector, children_named};
@@ -43,4 +45,39 @@ async fn write_through_a_follower_is_traced_on_all_members() {
     }
     assert_eq!(spans.len(), 5, "{spans:#?}");
     assert!(spans.iter().all(|span| span.error.is_none()), "{spans:#?}");
+}
+
+/// Sends a load, and then one put on a new connection. Returns the spans of the load, and the
+/// number of its requests that the node reports as skipped.
+async fn trace_load(requests: usize, sampler: &str) -> (usize, usize) {
+    let collector = Collector::start();
+    let url = collector.url();
+    let variables =
+        [("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &*url), ("OTEL_TRACES_SAMPLER", sampler)];
+    let cluster = Cluster::start(1, &variables).await;
+    let connect = async || {
+        let address = cluster.address(cluster.ids()[0]);
+        KvClient::new(Connector::new(None).connect(address, TEST_TIMEOUT).await.unwrap())
+    };
+    let (client, mut load) = (connect().await, JoinSet::new());
+    for mut client in vec![client; requests] {
+        load.spawn(async move {
+            client.delete_range(DeleteRangeRequest { key: "k".into(), ..<_>::default() }).await
+        });
+    }
+    load.join_all().await;
+    connect().await.put(put("k", "v")).await.unwrap();
+    let has_put = |_: &[_]| collector.spans().iter().any(|span| span.name == PUT).then_some(());
+    collector.until("", has_put).await;
+    let spans = collector.spans();
+    let skipped = spans.iter().filter_map(|span| span.attributes.get("ensemble.sampling.skipped"));
+    let traced = spans.iter().filter(|span| span.name.ends_with("DeleteRange"));
+    (traced.count(), skipped.map(|count| count.parse::<usize>().unwrap()).sum())
+}
+
+#[tokio::test]
+async fn load_is_sampled_and_counted_unless_the_standard_variable_says_otherwise() {
+    let (traced, skipped) = trace_load(600, "").await;
+    assert!(0 < skipped && traced + skipped == 600, "{traced} traced, {skipped} skipped");
+    assert_eq!(trace_load(600, "always_on").await, (600, 0));
 }

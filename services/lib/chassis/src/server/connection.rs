@@ -23,6 +23,7 @@ use crate::server::health;
 use crate::server::listener::{KEEP_ALIVE_INTERVAL, accept};
 use crate::server::middleware::Calls;
 use crate::server::rights::{Rights, common_name, denial};
+use crate::telemetry::sampling::RequestRate;
 use crate::{Shutdown, Tls};
 
 /// A connection is closed if its TLS handshake or first request takes longer.
@@ -112,14 +113,14 @@ impl Port {
                 (self.router, self.calls.clone(), has_request.clone());
             let (closing, health) = (closing.clone(), self.health);
             let rights = self.rights.zip(client);
-            let has_pages = self.pages.is_some();
+            let (has_pages, rate) = (self.pages.is_some(), RequestRate::default());
             move |mut request: Request<Incoming>| {
                 if has_pages {
                     // Without TLS, a page can identify its client only by this address.
                     request.extensions_mut().insert(peer);
                 }
                 has_request.store(true, Ordering::Relaxed);
-                let (router, call) = (router.clone(), calls.begin(request.uri().path()));
+                let (router, call) = (router.clone(), calls.begin(request.uri().path(), &rate));
                 let closing = closing.clone();
                 let is_health = request.uri().path() == health::Page::PATH;
                 let health = is_health.then(|| health.respond(request.method()));

@@ -13,7 +13,6 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Histogram;
-use opentelemetry::trace::SpanKind;
 use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -21,6 +20,7 @@ use tower::ServiceExt as _;
 
 use crate::server::body_limits::{BufferedBytes, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
+use crate::telemetry::sampling::{Caller, RequestRate};
 use crate::telemetry::{Span, Telemetry, names};
 
 /// Handlers that check the deadline themselves return a more specific error, so they get this much
@@ -61,6 +61,8 @@ pub(crate) struct Call {
     method: Arc<str>,
     kind: MethodKind,
     started: Instant,
+    /// `None` if the call cannot be traced.
+    caller: Option<Caller>,
     span: Span,
     ended: bool,
 }
@@ -104,15 +106,17 @@ impl Calls {
     }
 
     /// Unknown methods share one label, because the number of labels must be bounded.
-    pub(crate) fn begin(self: &Arc<Self>, path: &str) -> Call {
+    pub(crate) fn begin(self: &Arc<Self>, path: &str, connection: &RequestRate) -> Call {
         let known = self.known.get_key_value(path.trim_start_matches('/'));
         let unknown = MethodKind { is_streaming: false, traced: false };
         let (method, kind) = known.unwrap_or((&self.other, &unknown));
+        let started = Instant::now();
         Call {
             calls: self.clone(),
             method: method.clone(),
             kind: *kind,
-            started: Instant::now(),
+            started,
+            caller: (kind.traced && self.telemetry.traces()).then(|| connection.count(started)),
             span: Span::default(),
             ended: false,
         }
@@ -126,10 +130,9 @@ impl Call {
         request: Request<Incoming>,
     ) -> Response<Body> {
         let deadline = time_left_in_headers(request.headers());
-        let telemetry = &self.calls.telemetry;
-        if self.kind.traced && telemetry.traces() {
+        if let Some(caller) = self.caller {
             let parent = Span::from_headers(request.headers());
-            self.span = telemetry.span(&self.method, SpanKind::Server, parent);
+            self.span = self.calls.telemetry.call_span(&self.method, parent, caller);
         }
         let request = request.map(|body| match self.kind.is_streaming {
             true => Body::new(body),
@@ -179,7 +182,7 @@ impl Call {
     fn record_status(&mut self, headers: &HeaderMap) -> bool {
         let Some(code) = headers.get("grpc-status") else { return false };
         let code = Code::from_bytes(code.as_bytes());
-        if code != Code::Ok && !self.span.is_none() {
+        if code != Code::Ok && self.span.is_sampled() {
             let status = Status::from_header_map(headers);
             let message = status.as_ref().map_or("", |status| status.message());
             self.span.fail(if message.is_empty() { code_name(code) } else { message }.to_owned());
@@ -197,7 +200,7 @@ impl Call {
         ];
         self.calls.duration.record(self.started.elapsed().as_secs_f64(), &attributes);
         let span = std::mem::take(&mut self.span);
-        if !span.is_none() {
+        if span.is_sampled() {
             attributes
                 .into_iter()
                 .for_each(|KeyValue { key, value, .. }| span.set_attribute(key, value));

@@ -108,6 +108,11 @@ impl Span {
         !self.0.has_active_span()
     }
 
+    /// Whether this span belongs to a trace that is recorded.
+    pub(crate) fn is_sampled(&self) -> bool {
+        self.0.span().span_context().is_sampled()
+    }
+
     /// Returns the context for a message to another process. It is empty if the trace is not
     /// sampled.
     pub fn trace(&self) -> Trace {
