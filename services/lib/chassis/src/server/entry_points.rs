@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ use crate::{Chassis, Inbox, Services, Switch, Tls};
 /// How often metrics are refreshed if they are pushed to a collector.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = anyhow::Result<T>> + 'a>>;
+
 impl Chassis {
     /// Serves these services and runs a protocol until shutdown. `node` is the name of this process
     /// in its system, `peers` translates the names of its peers, `on_view` receives each view, also
@@ -57,7 +60,7 @@ impl Chassis {
         });
         let services = self.with_observer(node, services, request_view.clone());
         let services = self.with_faults(services, Some((node.to_owned(), Arc::new(peers))));
-        self.serve_refreshed(services, Some(request_view), driver).await
+        self.serve_boxed(services, Some(request_view), Box::pin(driver)).await
     }
 
     /// Serves these services until shutdown, for a role without a protocol. `node` is the name of
@@ -78,7 +81,7 @@ impl Chassis {
         if self.faults.is_applied() {
             services = self.with_faults(services, None);
         }
-        self.serve_refreshed(services, None, std::future::pending()).await
+        self.serve_boxed(services, None, Box::pin(std::future::pending())).await
     }
 
     /// Serves like [`Self::serve_view`], for a role whose own port does not speak gRPC. `work`
@@ -142,7 +145,7 @@ impl Chassis {
         services: Services,
         driver: impl Future<Output = anyhow::Result<Infallible>>,
     ) -> anyhow::Result<()> {
-        self.serve_refreshed(services, None, driver).await
+        self.serve_boxed(services, None, Box::pin(driver)).await
     }
 
     async fn take_listener(&mut self) -> anyhow::Result<TcpListener> {
@@ -164,11 +167,22 @@ impl Chassis {
         tasks
     }
 
+    /// Every crate that awaits an `async fn` compiles its body again, and this one contains the
+    /// servers for HTTP and TLS.
+    fn serve_boxed(
+        self,
+        services: Services,
+        refresh: Option<ViewRequest>,
+        driver: Boxed<'_, Infallible>,
+    ) -> Boxed<'_, ()> {
+        Box::pin(self.serve_refreshed(services, refresh, driver))
+    }
+
     async fn serve_refreshed(
         mut self,
         services: Services,
         refresh: Option<ViewRequest>,
-        driver: impl Future<Output = anyhow::Result<Infallible>>,
+        driver: Boxed<'_, Infallible>,
     ) -> anyhow::Result<()> {
         self.connector.tls().map_or(Ok(()), Tls::check_names)?;
         let (health, health_server) = tonic_health::server::health_reporter();
