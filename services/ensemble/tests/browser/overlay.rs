@@ -1,5 +1,7 @@
 //! The view of the overlay with its animated requests, and the traces.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -155,5 +157,7 @@ fn count_spans(text: &str) -> usize {
     let resources = list(&file["resourceSpans"]);
     let scopes = resources.iter().flat_map(|resource| list(&resource["scopeSpans"]));
     let spans = scopes.flat_map(|scope| list(&scope["spans"]));
-    spans.filter(|span| span["traceId"].as_str().is_some_and(|id| id.len() == 32)).count()
+    let spans = spans.filter(|span| span["traceId"].as_str().is_some_and(|id| id.len() == 32));
+    // An exporter sends a span again after a timeout.
+    spans.map(|span| span["spanId"].to_string()).collect::<BTreeSet<_>>().len()
 }
