@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::{Parser, ValueEnum};
@@ -10,6 +11,7 @@ use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::load::Tally;
 use testing::bench::process::{Process, free_addresses};
 use testing::bench::rounds::Rounds;
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options};
 
 /// Measure the broker beside the proxy of libzmq in the same run
@@ -28,6 +30,8 @@ enum Part {
     LockStep,
     /// 1 client with 1,000 requests in flight
     Window,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
 }
 
 fn main() -> ExitCode {
@@ -37,7 +41,7 @@ fn main() -> ExitCode {
 
 struct Side {
     /// Where clients connect.
-    address: String,
+    address: SocketAddr,
     rounds: Rounds,
     _processes: Vec<Process>,
 }
@@ -53,33 +57,32 @@ impl Side {
         let mut processes = vec![Process::start(name, command)?];
         processes[0].listening(front).await?;
         let rounds = Rounds::new(&processes);
-        for _ in 0..2 {
-            let mut worker = Command::new(libzmq);
-            worker.arg("work").arg(format!("tcp://{back}"));
-            processes.push(Process::start("worker", worker)?);
-        }
-        Ok(Self { address: format!("tcp://{front}"), rounds, _processes: processes })
+        processes.extend([start_worker(libzmq, back)?, start_worker(libzmq, back)?]);
+        Ok(Self { address: front, rounds, _processes: processes })
     }
+}
 
-    async fn round(
-        &mut self,
-        libzmq: &PathBuf,
-        clients: usize,
-        window: usize,
-        seconds: f64,
-    ) -> anyhow::Result<()> {
-        let mut command = Command::new(libzmq);
-        command.args(["request", &self.address]);
-        command.args([clients.to_string(), window.to_string(), seconds.to_string()]);
-        let round = async {
-            let output = tokio::task::spawn_blocking(move || command.output()).await??;
-            let error = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "the clients failed: {error}");
-            let completed = String::from_utf8(output.stdout)?.trim().parse()?;
-            Ok(Tally { seconds, completed, ..Tally::default() })
-        };
-        self.rounds.run(round).await
-    }
+fn start_worker(libzmq: &PathBuf, broker: SocketAddr) -> anyhow::Result<Process> {
+    let mut worker = Command::new(libzmq);
+    worker.arg("work").arg(format!("tcp://{broker}"));
+    Process::start("worker", worker)
+}
+
+async fn round(
+    libzmq: &PathBuf,
+    broker: SocketAddr,
+    clients: usize,
+    window: usize,
+    seconds: f64,
+) -> anyhow::Result<Tally> {
+    let mut command = Command::new(libzmq);
+    command.args(["request", &format!("tcp://{broker}")]);
+    command.args([clients.to_string(), window.to_string(), seconds.to_string()]);
+    let output = tokio::task::spawn_blocking(move || command.output()).await??;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "the clients failed: {error}");
+    let completed = String::from_utf8(output.stdout)?.trim().parse()?;
+    Ok(Tally { seconds, completed, ..Tally::default() })
 }
 
 async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
@@ -87,6 +90,14 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
     let (clients, window, goal) = match part {
         Part::LockStep => (8, 1, 0.8),
         Part::Window => (1, 1000, 0.35),
+        Part::Up => {
+            let load = async |up: &Up, time: Duration| {
+                let broker = up.address("BROKER_SERVICE_PORT");
+                let _workers = [start_worker(libzmq, broker)?, start_worker(libzmq, broker)?];
+                round(libzmq, broker, 8, 1, time.as_secs_f64()).await
+            };
+            return up::measure("broker", "replies to 8 clients", quick, load).await;
+        }
     };
     let ports: [SocketAddr; 8] = free_addresses();
     let mut ours = Command::new(env!("CARGO_BIN_EXE_broker"));
@@ -104,7 +115,7 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
     ];
     for _ in 0..rounds {
         for side in &mut sides {
-            side.round(libzmq, clients, window, seconds).await?;
+            side.rounds.run(round(libzmq, side.address, clients, window, seconds)).await?;
         }
     }
     let [ours, peer] = sides.map(|side| side.rounds);

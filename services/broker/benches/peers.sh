@@ -6,3 +6,5 @@ fi
 mkdir -p target/peers
 cc -O2 -o target/peers/libzmq services/broker/benches/libzmq.c -lzmq -lpthread
 set -- --libzmq "$PWD/target/peers/libzmq" "$@"
+version=$(awk '/^#define ZMQ_VERSION_/ { print $3 }' /usr/include/zmq.h | paste -sd .)
+set -- --peers "zmq_proxy of libzmq $version" "$@"

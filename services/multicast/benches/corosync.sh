@@ -25,13 +25,13 @@ for mount in /dev/shm /etc /run /tmp /var; do mount -t tmpfs tmpfs $mount; done
 mkdir -p /etc/libqb /etc/corosync /var/lib/corosync
 ln -s /run /var/run
 touch /etc/libqb/force-filesystem-sockets
-# By default it takes several seconds to notice a crash.
+# By default it takes several seconds to notice a crash. This is the timeout of our nodes.
 cat >/etc/corosync/corosync.conf <<END
 totem {
   version: 2
   cluster_name: bench
   transport: udpu
-  token: 300
+  token: 500
   token_coefficient: 0
 }
 nodelist {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -11,9 +12,13 @@ use chassis::client::channel::Connector;
 use clap::{Parser, ValueEnum};
 use multicast::client::{Client, Watch};
 use testing::bench::figures::{Figure, Goal, Section};
-use testing::bench::process::{POLL_INTERVAL, Process, free_addresses};
+use testing::bench::load::{Tally, closed_loop};
+use testing::bench::process::{Failure, Process, command, free_address_list};
+use testing::bench::scale::Scale;
 use testing::bench::spread::Spread;
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options, usage};
+use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
 const NODES: usize = 3;
@@ -69,39 +74,45 @@ enum Part {
     Failover,
     /// Memory and CPU time without messages
     Idle,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
+    /// Rate, latency and cost of larger clusters
+    Scale,
 }
 
 struct Group {
-    addresses: [SocketAddr; NODES],
+    addresses: Vec<SocketAddr>,
     nodes: Vec<Process>,
 }
 
 impl Group {
-    async fn start() -> anyhow::Result<Self> {
-        let mut group = Self { addresses: free_addresses(), nodes: Vec::new() };
-        for node in 0..NODES {
+    async fn start(size: usize) -> anyhow::Result<Self> {
+        let mut group = Self { addresses: free_address_list(size), nodes: Vec::new() };
+        for node in 0..size {
             group.nodes.push(group.process(node)?);
         }
-        group.client(0)?.watch(0).open().await?;
+        for node in 0..size {
+            group.client(node)?.watch(0).open().await?;
+        }
         Ok(group)
     }
 
     fn process(&self, node: usize) -> anyhow::Result<Process> {
         let nodes = (1..).zip(&self.addresses).map(|(id, address)| format!("{id}={address}"));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_multicast-node"));
-        command
-            .env_clear()
-            .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
-            .env("MULTICAST_ID", (node + 1).to_string());
+        let mut command = command(env!("CARGO_BIN_EXE_multicast-node"));
+        command.env("MULTICAST_ID", (node + 1).to_string());
         command.env("MULTICAST_NODES", nodes.collect::<Vec<_>>().join(","));
         Process::start(format!("node {}", node + 1), command)
     }
 
     /// A client of one node.
     fn client(&self, node: usize) -> anyhow::Result<Client> {
-        AnyNode::new(Connector::new(None), &[self.addresses[node].to_string()], DEADLINE)
-            .map(Client)
+        connect(self.addresses[node])
     }
+}
+
+fn connect(node: SocketAddr) -> anyhow::Result<Client> {
+    AnyNode::new(Connector::new(None), &[node.to_string()], DEADLINE).map(Client)
 }
 
 fn main() -> ExitCode {
@@ -112,16 +123,21 @@ fn main() -> ExitCode {
         Part::Rate => rate(&cli, round, rounds).await,
         Part::Failover => failover(&cli, rounds).await,
         Part::Idle => idle(4 * round).await,
+        Part::Up => {
+            let load = async |up: &Up, time| chat(&up.nodes("MULTICAST", 5), 64, time).await;
+            up::measure("multicast", "texts by 64 clients", cli.options.quick, load).await
+        }
+        Part::Scale => scale(cli.options.quick).await,
     }))
 }
 
 /// Each node has a sender and a receiver.
 async fn rate(cli: &Cli, round: Duration, rounds: usize) -> anyhow::Result<Vec<Section>> {
-    let group = Group::start().await?;
+    let group = Group::start(NODES).await?;
     let (mut rates, mut peer) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
         let clients = cli.measure_peer(round, round)?;
-        peer.extend(clients.into_iter().map(|[rate, _]| rate));
+        peer.push(Spread::of(clients.into_iter().map(|[rate, _]| rate)).median);
         let mut work = JoinSet::new();
         for node in 0..NODES {
             let client = group.client(node)?;
@@ -138,8 +154,9 @@ async fn rate(cli: &Cli, round: Duration, rounds: usize) -> anyhow::Result<Vec<S
         rates.push(Spread::of(delivered).median / round.as_secs_f64());
     }
     let mut section = Section::new("three senders, 64 bytes", PEER);
+    let ratio = Spread::of_ratios(&rates, &peer);
     let delivered = Figure::new("delivered by each node", "per second", Spread::of(rates).median);
-    let delivered = delivered.against(Spread::of(peer).median);
+    let delivered = delivered.against(Spread::of(peer).median).by_rounds(ratio);
     section.add(delivered.goal(Goal::RatioAtLeast(0.7)));
     let memory = usage::largest_memory(&group.nodes)?.resident;
     section.add(Figure::new("memory of a node", "MiB", memory));
@@ -166,31 +183,59 @@ async fn receive(mut watch: Watch, round: Duration) -> anyhow::Result<Option<f64
 }
 
 async fn failover(cli: &Cli, rounds: usize) -> anyhow::Result<Vec<Section>> {
-    let (mut times, mut peer) = (Vec::new(), Vec::new());
-    let mut group = Group::start().await?;
-    for round in 0..rounds {
+    let mut peer = Vec::new();
+    for _ in 0..rounds {
         let clients = cli.measure_peer(Duration::from_secs(4), Duration::from_secs(1))?;
         peer.push(clients.into_iter().map(|[_, pause]| pause).fold(0.0, f64::max));
-        let victim = round % NODES;
-        let mut author = group.client((victim + 1) % NODES)?.author("bench");
-        author.send(&["before".to_owned()]).await?;
-        let killed = Instant::now();
-        group.nodes[victim].kill_and_wait();
-        author.send(&["after".to_owned()]).await?;
-        times.push(killed.elapsed().as_secs_f64() * 1e3);
-        group.nodes[victim] = group.process(victim)?;
-        while group.client(victim)?.watch(0).open().await.is_err() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
     }
-    let mut section = Section::new("a node is killed", "Corosync with `token: 300`");
-    let figure = Figure::new("until the others deliver again", "ms", Spread::of(times).median);
-    section.add(figure.against(Spread::of(peer).median).goal(Goal::AtMost(500.0)));
+    let title = "a node fails: time until the others deliver again";
+    let mut section = Section::new(title, "Corosync with our timeout");
+    for (name, failure) in Failure::ALL {
+        let mut times = Vec::new();
+        for round in 0..rounds {
+            let (group, victim) = (Group::start(NODES).await?, round % NODES);
+            let mut author = group.client((victim + 1) % NODES)?.author("bench");
+            author.send(&["before".to_owned()]).await?;
+            let failed = Instant::now();
+            group.nodes[victim].fail(failure)?;
+            author.send(&["after".to_owned()]).await?;
+            times.push(failed.elapsed().as_secs_f64() * 1e3);
+        }
+        let ratio = Spread::of_ratios(&times, &peer);
+        let figure = Figure::new(name, "ms", Spread::of(times).median);
+        let figure = figure.against(Spread::of(peer.clone()).median).by_rounds(ratio);
+        section.add(figure.goal(Goal::RatioAtMost(1.0)));
+    }
+    section.note("Corosync's node is killed in both rows: over UDP, that is as silent as a freeze");
     Ok(vec![section])
 }
 
+/// Runs clients that are spread over these nodes, and send one text at a time.
+async fn chat(nodes: &[SocketAddr], clients: usize, duration: Duration) -> anyhow::Result<Tally> {
+    let mut authors = Vec::new();
+    for address in nodes.iter().cycle().take(clients) {
+        authors.push(Arc::new(Mutex::new(connect(*address)?.author("bench"))));
+    }
+    let send = move |client: usize, _| {
+        let author = authors[client].clone();
+        async move { author.lock().await.send(&[TEXT.to_owned()]).await }
+    };
+    closed_loop(clients, duration, send).await
+}
+
+async fn scale(quick: bool) -> anyhow::Result<Vec<Section>> {
+    let mut scale = Scale::new("texts", "nodes", "n (n − 1)", quick);
+    for size in [3, 5, 9, 15] {
+        let group = Group::start(size).await?;
+        let load = async |clients, time| chat(&group.addresses, clients, time).await;
+        scale.measure(size, &group.nodes, load).await?;
+        scale.count_messages(&group.addresses, (size * (size - 1)) as f64, load).await?;
+    }
+    Ok(scale.into_sections())
+}
+
 async fn idle(duration: Duration) -> anyhow::Result<Vec<Section>> {
-    let group = Group::start().await?;
+    let group = Group::start(NODES).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
     let used = usage::cpu_percent(&group.nodes, duration).await?;
     let mut section = Section::new("idle", "");

@@ -12,3 +12,5 @@ if [ ! -x "$corosync/client" ]; then
     "$corosync"/usr/lib/*/libcpg.so -Wl,--allow-shlib-undefined
 fi
 set -- --corosync "$corosync" "$@"
+version=$(sed -n 's/^Version: //p' "$corosync"/usr/lib/*/pkgconfig/libcpg.pc)
+set -- --peers "Corosync $version, three nodes with transport udpu and token 500" "$@"

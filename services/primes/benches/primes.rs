@@ -9,6 +9,7 @@ use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::load::Tally;
 use testing::bench::process::{Process, free_addresses};
 use testing::bench::rounds::Rounds;
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options, peer};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -38,14 +39,23 @@ enum Peer {
 enum Part {
     /// Responses per second with 64 clients, each of which has one request in flight
     Throughput,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
 }
 
 fn main() -> ExitCode {
     let Cli { options, peer } = Cli::parse();
+    let measure = async |part| match part {
+        Part::Throughput => measure(options.quick).await,
+        Part::Up => {
+            let load = async |up: &Up, time| round(up.address("PRIMES_PORT"), time).await;
+            up::measure("primes", "responses to 64 clients", options.quick, load).await
+        }
+    };
     bench::run(async {
         match peer {
             Some(Peer::Lines { address }) => serve_lines(address).await,
-            None => options.measure(async |Part::Throughput| measure(options.quick).await).await,
+            None => options.measure(measure).await,
         }
     })
 }

@@ -6,3 +6,5 @@ if [ ! -x "$python/bin/celery" ]; then
 fi
 redis=$(redis)
 set -- --python "$python/bin/python" --redis "$redis" "$@"
+version=$("$python/bin/pip" freeze | grep -E '^(celery|dask)==' | paste -sd ' ')
+set -- --peers "$version, with the settings of services/tasks/benches/tasks/peers.py" "$@"

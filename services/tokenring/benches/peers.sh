@@ -1,3 +1,5 @@
 # shellcheck shell=bash
 redis=$(redis)
 set -- --redis "$redis" "$@"
+version=$("$redis" --version | grep -oP 'v=\K\S+')
+set -- --peers "Redis $version, one server with appendfsync always" "$@"

@@ -62,7 +62,7 @@ pub(super) struct Clients {
     nodes: Vec<NodeServiceClient<Channel>>,
     /// The same connections, for [`Operation::Relay`].
     relays: Vec<OverlayNodeClient<Channel>>,
-    addresses: [String; NODES],
+    addresses: Vec<String>,
     /// The keys to find.
     keys: Arc<[Bytes]>,
     /// The paths through the relay. Each request takes a random one.
@@ -71,7 +71,7 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) async fn connect(cluster: &Cluster, keys: Arc<[Bytes]>) -> anyhow::Result<Self> {
-        let addresses = cluster.addresses.map(|address| address.to_string());
+        let addresses: Vec<_> = cluster.addresses.iter().map(ToString::to_string).collect();
         let (connector, mut nodes, mut relays) = (Connector::new(None), Vec::new(), Vec::new());
         for address in &addresses {
             let channel = connector.connect(address, CONNECT_DEADLINE).await?;

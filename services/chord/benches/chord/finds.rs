@@ -12,7 +12,7 @@ use super::cluster::Cluster;
 
 /// The numbers of clients, with a section for each.
 pub(super) const CLIENTS: [usize; 3] = [1, 16, 64];
-const GOAL: Goal = Goal::RatioAtLeast(0.8);
+const GOAL: Goal = Goal::RatioAtLeast(1.2);
 pub(super) const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
 /// What limits the rate when no core is saturated.
 pub(super) const LIMIT: &str = "limited by the network's round trips";

@@ -1,16 +1,18 @@
 //! Measures the hash ring: six real nodes beside a bare tonic relay whose requests take the same
-//! paths. A test of `chord-protocol` compares the length of paths with the paper.
+//! paths.
 
 mod clients;
 mod cluster;
 mod finds;
 mod idle;
 mod saves;
+mod scale;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options, peer::PeerServer};
 
 /// Measure the hash ring, and print each figure beside that of a peer
@@ -35,6 +37,10 @@ enum Part {
     Finds,
     /// Saves per second and their latency
     Saves,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
+    /// Rate, latency and cost of larger clusters
+    Scale,
 }
 
 /// The number and duration of the measurements.
@@ -76,6 +82,11 @@ fn main() -> ExitCode {
             Part::Idle => idle::measure(schedule).await,
             Part::Finds => finds::measure(schedule).await,
             Part::Saves => saves::measure(schedule).await,
+            Part::Up => {
+                let load = async |up: &Up, time| scale::find(&up.nodes("CHORD", 6), 64, time).await;
+                up::measure("chord", "finds by 64 clients", options.quick, load).await
+            }
+            Part::Scale => scale::measure(options.quick).await,
         };
         options.measure(measure).await
     })

@@ -16,8 +16,13 @@ use gossip_protocol::{Config, Gossip, MemberId, Notification, Request};
 use protocol::{NodeId, RequestId};
 use simulator::Simulator;
 use testing::bench::figures::{Figure, Goal, Section};
-use testing::bench::process::{POLL_INTERVAL, Process, free_addresses};
+use testing::bench::load::{Tally, closed_loop};
+use testing::bench::process::{
+    Failure, POLL_INTERVAL, Process, command, free_address_list, free_addresses,
+};
+use testing::bench::scale::Scale;
 use testing::bench::spread::Spread;
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options, usage};
 
 const NODES: usize = 5;
@@ -37,17 +42,19 @@ struct Cli {
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Part {
-    /// Rounds and messages until a rumor has reached everyone, simulated
-    Rounds,
     /// CPU time and memory without requests
     Idle,
     /// Time until all members have an event
     Events,
-    /// Time until all members know that one was killed
+    /// Time until all members know that one was killed or frozen
     Crashes,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
+    /// Rate, latency and cost of larger clusters
+    Scale,
 }
 
-/// Five processes that know each other. The last one is killed in the end.
+/// Processes that know each other.
 struct Group {
     processes: Vec<Process>,
     peer: Peer,
@@ -87,23 +94,18 @@ fn count_logs_with(processes: &[Process], text: &str) -> usize {
 }
 
 impl Group {
-    async fn native() -> anyhow::Result<Self> {
-        let addresses: [_; NODES] = free_addresses();
-        let peers = (1..).zip(&addresses).map(|(id, address)| format!("{id}={address}"));
+    async fn native(addresses: &[SocketAddr]) -> anyhow::Result<Self> {
+        let peers = (1..=NODES).zip(addresses).map(|(id, address)| format!("{id}={address}"));
         let peers = peers.collect::<Vec<_>>().join(",");
         let (mut processes, mut clients) = (Vec::new(), Vec::new());
         for (id, address) in (1..).zip(addresses) {
-            let (id, address) = (format!("{id}"), address.to_string());
-            let mut command = Command::new(env!("CARGO_BIN_EXE_gossip-node"));
-            command
-                .env_clear()
-                .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
-                .args([&id, &address, &peers]);
+            let mut command = command(env!("CARGO_BIN_EXE_gossip-node"));
+            command.args([&format!("{id}"), &address.to_string(), &peers]);
             processes.push(Process::start(format!("node {id}"), command)?);
-            clients.push(AnyNode::new(Connector::new(None), &[address], DEADLINE).map(Client)?);
+            clients.push(connect(*address)?);
         }
-        let joined = async || all_see(&clients, MemberState::Alive, NODES).await;
-        until("five members", joined).await?;
+        let joined = async || all_see(&clients, MemberState::Alive, addresses.len()).await;
+        until("all members", joined).await?;
         Ok(Self { processes, peer: Peer::Native(clients) })
     }
 
@@ -111,7 +113,7 @@ impl Group {
         let (addresses, commands) = (free_addresses::<NODES>(), free_addresses::<NODES>());
         let mut processes = Vec::new();
         for (id, (address, rpc)) in addresses.iter().zip(&commands).enumerate() {
-            let mut command = Command::new(program);
+            let mut command = command(program);
             command.args(["agent", "-profile=local", "-log-level=info", "-retry-interval=1s"]);
             command.args([format!("-node=n{id}"), format!("-bind={address}")]);
             command.args([format!("-rpc-addr={rpc}"), format!("-retry-join={}", addresses[0])]);
@@ -151,10 +153,10 @@ impl Group {
         Ok(time)
     }
 
-    /// Kills the last member. Returns the milliseconds until all others know.
-    async fn kill(mut self) -> anyhow::Result<f64> {
-        let mut victim = self.processes.pop().expect("five processes");
-        victim.kill();
+    /// Makes the last member fail. Returns the milliseconds until all others know.
+    async fn fail(mut self, failure: Failure) -> anyhow::Result<f64> {
+        let victim = self.processes.pop().expect("five processes");
+        victim.fail(failure)?;
         match &self.peer {
             Peer::Native(clients) => {
                 let others = &clients[..NODES - 1];
@@ -173,7 +175,7 @@ impl Group {
 async fn idle(serf: &Path, duration: Duration) -> anyhow::Result<Section> {
     let mut section = Section::new("idle: five members", "Serf, local profile");
     let (mut cpu, mut memory) = (Vec::new(), Vec::new());
-    for group in [Group::native().await?, Group::serf(serf).await?] {
+    for group in [Group::native(&free_address_list(NODES)).await?, Group::serf(serf).await?] {
         tokio::time::sleep(WARM_UP).await;
         cpu.push(usage::cpu_percent(&group.processes, duration).await?);
         memory.push(usage::largest_memory(&group.processes)?.resident);
@@ -188,7 +190,7 @@ async fn idle(serf: &Path, duration: Duration) -> anyhow::Result<Section> {
 async fn events(serf: &Path, count: usize) -> anyhow::Result<Section> {
     let mut section = Section::new("one event, five members", "Serf, local profile");
     let mut times = Vec::new();
-    for group in [Group::native().await?, Group::serf(serf).await?] {
+    for group in [Group::native(&free_address_list(NODES)).await?, Group::serf(serf).await?] {
         let mut all = Vec::new();
         for number in 0..count {
             all.push(group.spread(number).await?);
@@ -203,16 +205,53 @@ async fn events(serf: &Path, count: usize) -> anyhow::Result<Section> {
 }
 
 async fn crashes(serf: &Path, count: usize) -> anyhow::Result<Section> {
-    let mut section = Section::new("one of five members is killed", "Serf, local profile");
-    let (mut native_times, mut serf_times) = (Vec::new(), Vec::new());
-    for _ in 0..count {
-        native_times.push(Group::native().await?.kill().await? / 1e3);
-        serf_times.push(Group::serf(serf).await?.kill().await? / 1e3);
+    let title = "one of five members fails: time until all others know";
+    let mut section = Section::new(title, "Serf, local profile");
+    for (name, failure) in Failure::ALL {
+        let (mut ours, mut peer) = (Vec::new(), Vec::new());
+        for _ in 0..count {
+            ours.push(Group::native(&free_address_list(NODES)).await?.fail(failure).await? / 1e3);
+            peer.push(Group::serf(serf).await?.fail(failure).await? / 1e3);
+        }
+        let ratio = Spread::of_ratios(&ours, &peer);
+        let figure =
+            Figure::new(format!("{name}: median of {count}"), "s", Spread::of(ours).median);
+        let figure = figure.against(Spread::of(peer).median).by_rounds(ratio);
+        section.add(figure.goal(Goal::RatioAtMost(1.0)));
     }
-    let what = format!("until all others detect it, median of {count}");
-    let figure = Figure::new(what, "s", Spread::of(native_times).median);
-    section.add(figure.against(Spread::of(serf_times).median).goal(Goal::AtMost(2.0)));
+    section.note("Serf has no setting for its suspicion timeout, which is longer than ours");
     Ok(section)
+}
+
+fn connect(node: SocketAddr) -> anyhow::Result<Client> {
+    AnyNode::new(Connector::new(None), &[node.to_string()], DEADLINE).map(Client)
+}
+
+/// Runs clients that are spread over these nodes. Each waits until its rumor has stopped spreading.
+async fn publish(
+    nodes: &[SocketAddr],
+    clients: usize,
+    duration: Duration,
+) -> anyhow::Result<Tally> {
+    let nodes = nodes.iter().copied().map(connect).collect::<anyhow::Result<Vec<_>>>()?;
+    let publish = move |client: usize, _| {
+        let node = nodes[client % nodes.len()].clone();
+        async move { node.publish(None, "rumor").await }
+    };
+    closed_loop(clients, duration, publish).await
+}
+
+async fn scale(quick: bool) -> anyhow::Result<Vec<Section>> {
+    // Each push has a response.
+    let mut scale = Scale::new("rumors", "members", "2 n ln n", quick);
+    for size in [5, 20, 50, 100].into_iter().take(if quick { 2 } else { 4 }) {
+        let addresses = free_address_list(size);
+        let group = Group::native(&addresses).await?;
+        let load = async |clients, time| publish(&addresses, clients, time).await;
+        scale.measure(size, &group.processes, load).await?;
+        scale.count_messages(&addresses, 2.0 * size as f64 * (size as f64).ln(), load).await?;
+    }
+    Ok([scale.into_sections(), rounds(if quick { 1 } else { 5 })?].concat())
 }
 
 /// Publishes a rumor in a simulated group in which a message takes as long as a round. Returns the
@@ -245,19 +284,21 @@ fn simulate(nodes: u64, seed: u64) -> anyhow::Result<(f64, f64)> {
     Ok((last.as_secs_f64() * 1e3, f64::from(messages) / nodes as f64))
 }
 
-fn rounds(runs: u64) -> anyhow::Result<Section> {
-    let mut section = Section::new("rounds to reach everyone, simulated", "log₂ n + ln n");
+fn rounds(runs: u64) -> anyhow::Result<Vec<Section>> {
+    let mut traffic = Section::new("simulated pushes per member", "ln n");
+    let mut section = Section::new("simulated rounds to reach all", "log₂ n + ln n");
     for nodes in [5, 50, 1_000] {
         let all =
             (0..runs).map(|seed| simulate(nodes, seed)).collect::<anyhow::Result<Vec<_>>>()?;
         let expected = (nodes as f64).log2() + (nodes as f64).ln();
         let spread = Spread::of(all.iter().map(|(rounds, _)| *rounds));
-        let figure = Figure::new(format!("{nodes} members"), "rounds", spread.median);
+        let figure = Figure::at_size(nodes as usize, "members", "rounds", spread.median);
         section.add(figure.against(expected).goal(Goal::RatioAtMost(1.2)));
         let messages = Spread::of(all.iter().map(|(_, messages)| *messages)).median;
-        section.add(Figure::new(format!("{nodes} members"), "messages per member", messages));
+        let figure = Figure::at_size(nodes as usize, "members", "messages", messages);
+        traffic.add(figure.against((nodes as f64).ln()));
     }
-    Ok(section)
+    Ok(vec![section, traffic])
 }
 
 fn main() -> ExitCode {
@@ -265,10 +306,14 @@ fn main() -> ExitCode {
     let (idle_seconds, count) = if options.quick { (5, 5) } else { (30, 30) };
     bench::run(options.measure(async |part| {
         let section = match part {
-            Part::Rounds => rounds(count as u64),
             Part::Idle => idle(&serf, Duration::from_secs(idle_seconds)).await,
             Part::Events => events(&serf, count).await,
             Part::Crashes => crashes(&serf, count.div_ceil(10)).await,
+            Part::Up => {
+                let load = async |up: &Up, time| publish(&up.nodes("GOSSIP", 6), 16, time).await;
+                return up::measure("gossip", "rumors by 16 clients", options.quick, load).await;
+            }
+            Part::Scale => return scale(options.quick).await,
         };
         Ok(vec![section?])
     }))

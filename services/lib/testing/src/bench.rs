@@ -9,11 +9,14 @@ pub mod load;
 pub mod peer;
 pub mod process;
 pub mod rounds;
+pub mod scale;
 pub mod spread;
+pub mod up;
 pub mod usage;
 
 use std::fmt::Debug;
 use std::io::{self, Write as _};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -35,6 +38,12 @@ pub struct Options<Part: ValueEnum + Send + Sync + 'static> {
     /// Measure this part only; may be repeated
     #[arg(long, value_enum, value_name = "PART")]
     only: Vec<Part>,
+    /// Also write the figures to this file, as JSON
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// The versions and settings of the peers, which `scripts/bench` knows
+    #[arg(long, hide = true, default_value = "")]
+    peers: String,
     /// `cargo bench` passes this to every benchmark
     #[arg(long = "bench", hide = true)]
     _bench: bool,
@@ -56,7 +65,10 @@ impl<Part: ValueEnum + Copy + Debug + PartialEq + Send + Sync + 'static> Options
             for &part in Part::value_variants() {
                 if self.only.is_empty() || self.only.contains(&part) {
                     eprintln!("measuring {part:?} …");
-                    sections.extend(measure(part).await.with_context(|| format!("{part:?}"))?);
+                    let measured = measure(part).await.with_context(|| format!("{part:?}"))?;
+                    let text: String = measured.iter().map(Section::to_string).collect();
+                    io::stdout().write_all(text.as_bytes()).context("printing the figures")?;
+                    sections.extend(measured);
                 }
             }
             anyhow::Ok(sections)
@@ -68,8 +80,11 @@ impl<Part: ValueEnum + Copy + Debug + PartialEq + Send + Sync + 'static> Options
             signal = signals.next() => bail!("stopped by a signal: {signal:?}"),
             () = tokio::time::sleep(DEADLINE) => bail!("not done after {DEADLINE:?}"),
         };
-        let text: String = sections.iter().map(Section::to_string).collect();
-        io::stdout().write_all(text.as_bytes()).context("printing the figures")
+        let Some(path) = &self.json else { return Ok(()) };
+        let sections: Vec<_> = sections.iter().map(Section::to_json).collect();
+        let report =
+            serde_json::json!({ "peers": self.peers, "quick": self.quick, "sections": sections });
+        std::fs::write(path, report.to_string()).with_context(|| path.display().to_string())
     }
 }
 

@@ -34,11 +34,7 @@ impl Clients {
         in_flight: usize,
         schedule: Schedule,
     ) -> anyhow::Result<Self> {
-        let connector = Connector::new(None);
-        let mut channels = Vec::with_capacity(CHANNELS);
-        for _ in 0..CHANNELS {
-            channels.push(connector.connect(&cluster.address, CONNECT_DEADLINE).await?);
-        }
+        let channels = connect(&cluster.address).await?;
         send(&channels, in_flight, schedule.warm_up).await?;
         Ok(Self { name, in_flight, channels, rounds: Rounds::new(&cluster.processes) })
     }
@@ -55,8 +51,20 @@ impl Clients {
     }
 }
 
+pub(super) async fn connect(address: &str) -> anyhow::Result<Vec<Channel>> {
+    let (connector, mut channels) = (Connector::new(None), Vec::new());
+    for _ in 0..CHANNELS {
+        channels.push(connector.connect(address, CONNECT_DEADLINE).await?);
+    }
+    Ok(channels)
+}
+
 /// Sends requests for `duration`. Later responses do not count.
-async fn send(channels: &[Channel], in_flight: usize, duration: Duration) -> anyhow::Result<Tally> {
+pub(super) async fn send(
+    channels: &[Channel],
+    in_flight: usize,
+    duration: Duration,
+) -> anyhow::Result<Tally> {
     let end = Instant::now() + duration;
     let mut running = JoinSet::new();
     for channel in channels.iter().cycle().take(in_flight) {

@@ -1,6 +1,5 @@
 //! Six processes on loopback: the overlay, or a relay of the same shape.
 
-use std::env;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
@@ -34,16 +33,13 @@ const EXPECTED_RESULT: &str = "A|B|C-processed;B-processed;E|F-processed;D-proce
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Starts one process of the overlay, which finds the others at these addresses. With
-/// `OTEL_EXPORTER_OTLP_ENDPOINT` it sends spans.
-#[expect(clippy::disallowed_methods, reason = "no service, so it has no settings of its own")]
+/// Starts one process of the overlay, which finds the others at these addresses.
 pub(super) fn start_overlay(index: usize, addresses: &[SocketAddr; 6]) -> anyhow::Result<Process> {
     let (id, binary, _) = PROCESSES[index];
     let all = PROCESSES.iter().zip(addresses).map(|((id, ..), address)| format!("{id}={address}"));
     let mut command = Command::new(binary);
     command
         .env_clear()
-        .envs(env::vars().filter(|(name, _)| name.starts_with("OTEL_")))
         .env("OVERLAY_ID", id)
         .env("OVERLAY_ADDRESSES", all.collect::<Vec<_>>().join(","))
         .env("ENSEMBLE_EXIT_WITH_PARENT", "on");

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options, peer::PeerServer};
 
 /// The payload of every request: 64 bytes.
@@ -37,6 +38,8 @@ enum Part {
     Throughput,
     /// Requests per second when the queue is full
     Overload,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
 }
 
 /// How long and how often everything is measured.
@@ -79,6 +82,13 @@ fn main() -> ExitCode {
             Part::Idle => idle::measure(schedule).await,
             Part::Throughput => throughput::measure(schedule).await,
             Part::Overload => overload::measure(schedule).await,
+            Part::Up => {
+                let load = async |up: &Up, time| {
+                    let leader = up.address("OVERLAY_A_PORT").to_string();
+                    clients::send(&clients::connect(&leader).await?, 64, time).await
+                };
+                up::measure("overlay", "requests by 64 clients", options.quick, load).await
+            }
         };
         options.measure(measure).await
     })

@@ -1,4 +1,4 @@
-//! Three nodes on loopback with their data on disk: ours, or etcd's.
+//! Nodes on loopback with their data on disk: ours, or etcd's.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use rustix::fs::statfs;
 use tempfile::TempDir;
-use testing::bench::process::{POLL_INTERVAL, Process, free_addresses};
+use testing::bench::process::{POLL_INTERVAL, Process, command, free_address_list, free_addresses};
 use tokio::task::JoinSet;
 
 use super::Cli;
@@ -73,7 +73,7 @@ impl Setup {
     }
 }
 
-/// Three nodes. Dropping this kills them and removes their data.
+/// The nodes. Dropping this kills them and removes their data.
 #[derive(Debug)]
 pub(super) struct Cluster<'a> {
     pub(super) kind: Kind,
@@ -81,9 +81,9 @@ pub(super) struct Cluster<'a> {
     /// Declared before the directory, so that the nodes are killed before it is removed.
     pub(super) processes: Vec<Process>,
     /// Where the nodes serve clients.
-    pub(super) addresses: [SocketAddr; NODES],
+    pub(super) addresses: Vec<SocketAddr>,
     /// Where nodes of etcd serve each other.
-    peers: [SocketAddr; NODES],
+    peers: Vec<SocketAddr>,
     connections: Vec<Connection>,
     directory: TempDir,
 }
@@ -92,13 +92,22 @@ impl<'a> Cluster<'a> {
     /// Starts three empty nodes, and waits until they agree. Returns the time until the first put
     /// was acknowledged.
     pub(super) async fn start(setup: &'a Setup, kind: Kind) -> anyhow::Result<(Self, Duration)> {
-        let (addresses, peers) = (free_addresses(), free_addresses());
+        Self::start_with(setup, kind, NODES).await
+    }
+
+    /// The same with another number of nodes.
+    pub(super) async fn start_with(
+        setup: &'a Setup,
+        kind: Kind,
+        size: usize,
+    ) -> anyhow::Result<(Self, Duration)> {
+        let (addresses, peers) = (free_address_list(size), free_address_list(size));
         let directory = tempfile::tempdir_in(setup.data.path()).context("creating a directory")?;
-        let connections = addresses.map(Connection::lazy).into();
+        let connections = addresses.iter().copied().map(Connection::lazy).collect();
         let processes = Vec::new();
         let mut cluster = Self { kind, setup, processes, addresses, peers, connections, directory };
         let started = Instant::now();
-        for index in 0..NODES {
+        for index in 0..size {
             cluster.processes.push(cluster.start_node(index)?);
         }
         let acknowledged = cluster.put_acknowledged(&ALL_NODES, key(0)).await?;
@@ -119,9 +128,10 @@ impl<'a> Cluster<'a> {
     }
 
     fn command(&self, index: usize) -> Command {
-        // The kernel kills the node if this program dies without cleaning up.
-        let mut command = Command::new("setpriv");
-        command.env_clear().args(["--pdeathsig", "KILL", "--"]);
+        let mut command = match self.kind {
+            Kind::Ours => command(env!("CARGO_BIN_EXE_raft-node")),
+            Kind::Etcd | Kind::TunedEtcd => command(&self.setup.etcd),
+        };
         let directory = self.directory.path().join(index.to_string());
         match self.kind {
             Kind::Ours => self.ours(index, &directory, &mut command),
@@ -135,9 +145,8 @@ impl<'a> Cluster<'a> {
     }
 
     fn ours(&self, index: usize, directory: &Path, command: &mut Command) {
-        let members = join(self.addresses, |number, address| format!("{number}={address}"));
+        let members = join(&self.addresses, |number, address| format!("{number}={address}"));
         command
-            .arg(env!("CARGO_BIN_EXE_raft-node"))
             .env("RAFT_ID", (index + 1).to_string())
             .env("RAFT_MEMBERS", members)
             .env("RAFT_DIRECTORY", directory);
@@ -145,8 +154,8 @@ impl<'a> Cluster<'a> {
 
     fn etcd(&self, index: usize, directory: &Path, command: &mut Command) {
         let (clients, peers) = (self.addresses[index], self.peers[index]);
-        let members = join(self.peers, |number, peer| format!("n{number}=http://{peer}"));
-        command.arg(&self.setup.etcd).arg("--data-dir").arg(directory);
+        let members = join(&self.peers, |number, peer| format!("n{number}=http://{peer}"));
+        command.arg("--data-dir").arg(directory);
         command.arg("--name").arg(format!("n{}", index + 1));
         command.arg("--listen-client-urls").arg(format!("http://{clients}"));
         command.arg("--advertise-client-urls").arg(format!("http://{clients}"));
@@ -247,7 +256,7 @@ impl<'a> Cluster<'a> {
 }
 
 /// A list of all members, as both programs expect it.
-fn join(addresses: [SocketAddr; NODES], member: impl Fn(usize, SocketAddr) -> String) -> String {
-    let members = addresses.into_iter().enumerate().map(|(index, it)| member(index + 1, it));
+fn join(addresses: &[SocketAddr], member: impl Fn(usize, SocketAddr) -> String) -> String {
+    let members = addresses.iter().copied().enumerate().map(|(index, it)| member(index + 1, it));
     members.collect::<Vec<_>>().join(",")
 }

@@ -3,9 +3,8 @@
 
 use std::time::Instant;
 
-use anyhow::Context as _;
-use rustix::process::{Pid, Signal, kill_process};
 use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::process::Failure;
 use testing::bench::spread::Spread;
 
 use super::Schedule;
@@ -14,8 +13,6 @@ use super::cluster::{Cluster, Kind, NODES, Setup};
 
 const GOAL: Goal = Goal::RatioAtMost(1.0);
 const STRETCH_GOAL: Goal = Goal::RatioAtMost(0.5);
-/// The connections of a frozen leader stay open, so only a timeout shows that it is gone.
-const FAULTS: [(&str, Signal); 2] = [("killed", Signal::KILL), ("frozen", Signal::STOP)];
 /// Puts before the fault, so that the client is connected.
 const PUTS_BEFORE: usize = 20;
 
@@ -25,17 +22,18 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
     let mut section = Section::new(title, Kind::TunedEtcd.name());
     let (mut ours, _) = Cluster::start(setup, Kind::Ours).await?;
     let (mut peer, _) = Cluster::start(setup, Kind::TunedEtcd).await?;
-    for (name, signal) in FAULTS {
+    for (name, failure) in Failure::ALL {
         let mut samples_ms = [Vec::new(), Vec::new()];
         for _ in 0..schedule.failovers {
             for (cluster, samples_ms) in [&mut ours, &mut peer].into_iter().zip(&mut samples_ms) {
-                samples_ms.push(replace_leader(cluster, signal).await?);
+                samples_ms.push(replace_leader(cluster, failure).await?);
             }
         }
+        let ratio = Spread::of_ratios(&samples_ms[0], &samples_ms[1]);
         let spreads = samples_ms.map(Spread::of);
         let what = format!("{name}: median of {}", schedule.failovers);
         let figure = Figure::new(what, "ms", spreads[0].median).against(spreads[1].median);
-        section.add(figure.goal(GOAL).stretch_goal(STRETCH_GOAL));
+        section.add(figure.by_rounds(ratio).goal(GOAL).stretch_goal(STRETCH_GOAL));
         for (kind, Spread { min, max, .. }) in [ours.kind, peer.kind].into_iter().zip(spreads) {
             section.note(format!("{name}, {}: {min:.0} to {max:.0} ms", kind.name()));
         }
@@ -43,9 +41,9 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
     Ok(vec![section])
 }
 
-/// Sends the leader a signal, and returns the milliseconds until another node acknowledges a put.
+/// Makes the leader fail, and returns the milliseconds until another node acknowledges a put.
 /// Then restarts the old leader, and waits until it has caught up.
-async fn replace_leader(cluster: &mut Cluster<'_>, signal: Signal) -> anyhow::Result<f64> {
+async fn replace_leader(cluster: &mut Cluster<'_>, failure: Failure) -> anyhow::Result<f64> {
     let (leader, survivors) = loop {
         let leader = cluster.agreed_leader().await?;
         let survivors: Vec<_> = (0..NODES).filter(|&node| node != leader).collect();
@@ -56,9 +54,8 @@ async fn replace_leader(cluster: &mut Cluster<'_>, signal: Signal) -> anyhow::Re
             break (leader, survivors);
         }
     };
-    let pid = Pid::from_raw(cluster.processes[leader].pid().try_into()?).context("no process")?;
     let failed = Instant::now();
-    kill_process(pid, signal).context("sending a signal to the leader")?;
+    cluster.processes[leader].fail(failure)?;
     let acknowledged = cluster.put_acknowledged(&survivors, key(0)).await?;
     cluster.restart(leader)?;
     cluster.agreed_leader().await?;

@@ -12,6 +12,7 @@ mod failover;
 mod large;
 mod memory;
 mod range;
+mod scale;
 mod start;
 mod throughput;
 mod watchers;
@@ -21,6 +22,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options};
 
 use self::cluster::Setup;
@@ -58,6 +60,10 @@ enum Part {
     Start,
     /// The memory of a node, idle and with keys
     Memory,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
+    /// Rate, latency and cost of larger clusters
+    Scale,
 }
 
 /// How long and how often everything is measured.
@@ -116,6 +122,11 @@ fn main() -> ExitCode {
             Part::Range => range::measure(&setup, schedule).await,
             Part::Start => start::measure(&setup, schedule).await,
             Part::Memory => memory::measure(&setup, schedule).await,
+            Part::Up => {
+                let load = async |up: &Up, time| scale::put(&up.nodes("RAFT", 5), 64, time).await;
+                up::measure("raft", "puts by 64 clients", cli.options.quick, load).await
+            }
+            Part::Scale => scale::measure(&setup, cli.options.quick).await,
         };
         cli.options.measure(measure).await
     })

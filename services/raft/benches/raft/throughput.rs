@@ -14,9 +14,9 @@ use super::connection::{Operation, VALUE};
 /// rate when the clients are spread over all nodes.
 const LOADS: [(Operation, usize, f64, f64); 4] = [
     (Operation::Put, 1, 1.5, 2.0),
-    (Operation::Put, 64, 2.0, 4.0),
-    (Operation::Put, 256, 2.0, 4.0),
-    (Operation::Get, 64, 2.0, 4.0),
+    (Operation::Put, 64, 2.5, 4.0),
+    (Operation::Put, 256, 2.5, 4.0),
+    (Operation::Get, 64, 2.5, 5.0),
 ];
 /// The stretch goal for the ratio of our better rate to etcd's rate with its leader alone.
 const BEST_STRETCH_GOAL: Goal = Goal::RatioAtLeast(2.0);

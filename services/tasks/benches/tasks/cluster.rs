@@ -1,6 +1,7 @@
 //! A master and its workers with their default settings, and a bare tonic client.
 
 use std::ffi::OsStr;
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,8 @@ const QUEUE_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) struct Cluster {
     pub(super) directory: TempDir,
     pub(super) processes: Vec<Process>,
+    /// The address of the master.
+    pub(super) address: SocketAddr,
     pub(super) client: TaskServiceClient<Channel>,
 }
 
@@ -57,7 +60,7 @@ impl Cluster {
             command
                 .env_clear()
                 .env("ENSEMBLE_EXIT_WITH_PARENT", "on")
-                .env("TASKS_ID", number.to_string());
+                .env("TASKS_ID", format!("{}-{number}", address.port()));
             command.env("TASKS_ADDRESS", worker_address.to_string());
             command.env("TASKS_MASTERS", address.to_string());
             command.env("TMPDIR", directory.path());
@@ -67,7 +70,7 @@ impl Cluster {
         }
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
         let client = TaskServiceClient::new(endpoint.connect_lazy());
-        let cluster = Self { directory, processes, client };
+        let cluster = Self { directory, processes, address, client };
         cluster.until_connected(workers).await?;
         Ok(cluster)
     }

@@ -8,12 +8,14 @@ mod peers;
 mod postgres;
 #[path = "../../tests/processes/proxy.rs"]
 mod proxy;
+mod scale;
 mod schedules;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options};
 
 use self::peers::Baselines;
@@ -48,6 +50,10 @@ enum Part {
     Large,
     /// 10,000 schedules that are due in the same second
     Schedules,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
+    /// Rate, latency and cost of larger clusters
+    Scale,
 }
 
 fn main() -> ExitCode {
@@ -61,6 +67,13 @@ fn main() -> ExitCode {
             Part::Shell => parts::shell(&peers, quick).await?,
             Part::Large => parts::large(quick).await?,
             Part::Schedules => schedules::measure(quick).await?,
+            Part::Up => {
+                let load = async |up: &Up, time| {
+                    scale::run_tasks(&[up.address("TASKS_MASTER_PORT")], &up.token, 16, time).await
+                };
+                return up::measure("tasks", "tasks of 16 clients", quick, load).await;
+            }
+            Part::Scale => return scale::measure(quick).await,
         };
         Ok(vec![section])
     }))

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use proto::ensemble::tasks::v1 as pb;
 use sqlx::Connection as _;
 use testing::bench::figures::{Figure, Goal, Section};
-use testing::bench::load::Tally;
+use testing::bench::load::closed_loop;
 use testing::bench::spread::Spread;
 use testing::bench::usage;
 use tokio::task::JoinSet;
@@ -63,23 +63,12 @@ fn appends(duration: Duration) -> anyhow::Result<f64> {
 
 /// Submissions per second by clients that each have one request in flight.
 async fn submit(cluster: &Cluster, duration: Duration) -> anyhow::Result<f64> {
-    let mut clients = JoinSet::new();
-    let end = Instant::now() + duration;
-    for _ in 0..CLIENTS {
-        let mut client = cluster.client.clone();
-        clients.spawn(async move {
-            let mut tally = Tally::default();
-            while Instant::now() < end {
-                let started = Instant::now();
-                match client.submit(shell_command("true")).await {
-                    Ok(_) => tally.record(started.elapsed()),
-                    Err(status) => tally.fail(status).await,
-                }
-            }
-            tally
-        });
-    }
-    Ok(Tally::collect(clients, duration).await?.rate())
+    let client = cluster.client.clone();
+    let submit = move |_, _| {
+        let mut client = client.clone();
+        async move { client.submit(shell_command("true")).await }
+    };
+    Ok(closed_loop(CLIENTS, duration, submit).await?.rate())
 }
 
 pub(super) async fn submissions(quick: bool) -> anyhow::Result<Section> {
@@ -94,7 +83,7 @@ pub(super) async fn submissions(quick: bool) -> anyhow::Result<Section> {
     let ratio = Spread::of_ratios(&ours, &disk);
     let figure = Figure::new(format!("{CLIENTS} clients"), "per second", Spread::of(ours).median);
     let figure = figure.against(Spread::of(disk).median).by_rounds(ratio);
-    section.add(figure.goal(Goal::RatioAtLeast(1.5)).stretch_goal(Goal::RatioAtLeast(3.0)));
+    section.add(figure.goal(Goal::RatioAtLeast(2.0)).stretch_goal(Goal::RatioAtLeast(3.0)));
     Ok(section)
 }
 

@@ -4,6 +4,7 @@
 mod clients;
 mod servers;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -11,8 +12,11 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::load::Tally;
+use testing::bench::process::Failure;
 use testing::bench::rounds::Rounds;
+use testing::bench::scale::Scale;
 use testing::bench::spread::Spread;
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options, usage};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -45,6 +49,10 @@ enum Part {
     Failover,
     /// The CPU time and memory of idle nodes
     Idle,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
+    /// Rate, latency and cost of larger clusters
+    Scale,
 }
 
 /// How long and how often everything is measured.
@@ -59,7 +67,7 @@ struct Schedule {
 const THOROUGH: Schedule = Schedule {
     rounds: 5,
     round: Duration::from_secs(2),
-    failovers: 10,
+    failovers: 5,
     idle: Duration::from_secs(30),
 };
 const QUICK: Schedule = Schedule {
@@ -79,6 +87,13 @@ fn main() -> ExitCode {
         Part::Locks => locks(&cli, schedule).await,
         Part::Failover => failovers(&cli, schedule).await,
         Part::Idle => idle(&cli, schedule).await,
+        Part::Up => {
+            let load = async |up: &Up, time| {
+                contend(Kind::Ring(NODES), &up.nodes("TOKENRING", NODES), 8, time).await
+            };
+            up::measure("tokenring", "locks by 8 clients", cli.options.quick, load).await
+        }
+        Part::Scale => scale(&cli).await,
     }))
 }
 
@@ -88,21 +103,23 @@ async fn locks(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     for clients in [1, 8] {
         let side = async |kind| {
             let servers = Servers::start(cli, kind).await?;
-            contend(&servers, clients, schedule.round / 4).await?;
+            contend(kind, &servers.addresses, clients, schedule.round / 4).await?;
             let rounds = Rounds::new(&servers.processes);
             anyhow::Ok((servers, rounds))
         };
-        let mut sides = [side(Kind::Ring).await?, side(Kind::Redis).await?];
+        let mut sides = [side(Kind::Ring(NODES)).await?, side(Kind::Redis).await?];
         for _ in 0..schedule.rounds {
             for (servers, rounds) in &mut sides {
-                rounds.run(contend(servers, clients, schedule.round)).await?;
+                rounds
+                    .run(contend(servers.kind, &servers.addresses, clients, schedule.round))
+                    .await?;
             }
         }
         let [(_, ours), (_, peer)] = &sides;
         let ratio = Spread::of_ratios(&ours.rates(), &peer.rates());
         let figure = Figure::new(format!("clients: {clients}"), "per second", ours.rate());
         let figure = figure.against(peer.rate()).by_rounds(ratio);
-        section.add(figure.goal(Goal::RatioAtLeast(1.0)));
+        section.add(figure.goal(Goal::RatioAtLeast(1.2)));
         for (servers, rounds) in &sides {
             let note = rounds.note("limited by round trips and the disk");
             section.note(format!("{}, clients: {clients}: {note}", servers.kind.name()));
@@ -112,10 +129,15 @@ async fn locks(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
 }
 
 /// Runs clients that want the same lock for some time.
-async fn contend(servers: &Servers, clients: usize, duration: Duration) -> anyhow::Result<Tally> {
+async fn contend(
+    kind: Kind,
+    servers: &[SocketAddr],
+    clients: usize,
+    duration: Duration,
+) -> anyhow::Result<Tally> {
     let mut running = JoinSet::new();
     for client in 0..clients {
-        let mut lock_client = servers.lock_client(client).await?;
+        let mut lock_client = kind.connect(servers, client).await?;
         running.spawn(async move {
             let (started, mut tally) = (Instant::now(), Tally::default());
             while started.elapsed() < duration {
@@ -132,9 +154,33 @@ async fn contend(servers: &Servers, clients: usize, duration: Duration) -> anyho
     Tally::collect(running, duration).await
 }
 
-/// Kills the node whose client holds the lock, while a client of another node waits.
+async fn scale(cli: &Cli) -> anyhow::Result<Vec<Section>> {
+    let mut scale = Scale::new("locks", "nodes", "1, if every node wants it", cli.options.quick);
+    for size in [3, 5, 9, 15] {
+        let ring = Servers::start(cli, Kind::Ring(size)).await?;
+        let load = async |clients, time| contend(ring.kind, &ring.addresses, clients, time).await;
+        scale.measure(size, &ring.processes, load).await?;
+        // With one client, the token would stay at its node.
+        scale.count_messages(&ring.addresses, 1.0, async |_, time| load(size, time).await).await?;
+    }
+    Ok(scale.into_sections())
+}
+
 async fn failovers(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
-    let mut ring = Servers::start(cli, Kind::Ring).await?;
+    let mut section = Section::new("the holder's node fails: time until the next lock", "");
+    for (name, failure) in Failure::ALL {
+        let Spread { median, min, max } = fail_holder(cli, schedule, failure).await?;
+        let what = format!("{name}: median of {}", schedule.failovers);
+        section.add(Figure::new(what, "ms", median).goal(Goal::AtMost(6000.0)));
+        section.note(format!("{name}: {min:.0} to {max:.0} ms"));
+    }
+    Ok(vec![section])
+}
+
+/// Makes the node fail whose client holds the lock. Returns the milliseconds that a client of
+/// another node then waits.
+async fn fail_holder(cli: &Cli, schedule: Schedule, failure: Failure) -> anyhow::Result<Spread> {
+    let mut ring = Servers::start(cli, Kind::Ring(NODES)).await?;
     let mut times_ms = Vec::new();
     for failover in 0..schedule.failovers {
         let (victim, next) = (failover % NODES, (failover + 2) % NODES);
@@ -149,20 +195,15 @@ async fn failovers(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>
         // The client waits before the node dies.
         sleep(Duration::from_millis(50)).await;
         let killed = Instant::now();
-        ring.processes[victim].kill();
+        ring.processes[victim].fail(failure)?;
         times_ms.push((timeout(DEADLINE, waiting).await??? - killed).as_secs_f64() * 1e3);
         ring.restart(victim).await?;
     }
-    let mut section = Section::new("kill -9 the holder's node: time until the next lock", "");
-    let times_ms = Spread::of(times_ms);
-    let what = format!("median of {}", schedule.failovers);
-    section.add(Figure::new(what, "ms", times_ms.median).goal(Goal::AtMost(6000.0)));
-    section.note(format!("{:.0} to {:.0} ms", times_ms.min, times_ms.max));
-    Ok(vec![section])
+    Ok(Spread::of(times_ms))
 }
 
 async fn idle(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
-    let ring = Servers::start(cli, Kind::Ring).await?;
+    let ring = Servers::start(cli, Kind::Ring(NODES)).await?;
     sleep(Duration::from_secs(1)).await;
     let used = usage::cpu_percent(&ring.processes, schedule.idle).await?;
     let memory = usage::largest_memory(&ring.processes)?;

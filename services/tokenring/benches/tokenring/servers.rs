@@ -2,12 +2,11 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
-use testing::bench::process::{POLL_INTERVAL, Process, START_DEADLINE, free_addresses};
+use testing::bench::process::{POLL_INTERVAL, Process, START_DEADLINE, command, free_address_list};
 
 use crate::Cli;
 use crate::clients::{LockClient, Redis, Ring};
@@ -17,16 +16,29 @@ pub(crate) const NODES: usize = 5;
 /// The implementation of the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Five nodes with their default settings.
-    Ring,
+    /// This many nodes with their default settings.
+    Ring(usize),
     /// One server that syncs its file after every write.
     Redis,
 }
 
 impl Kind {
+    /// Connects a client; those of our ring use its nodes in turn.
+    pub(crate) async fn connect(
+        self,
+        servers: &[SocketAddr],
+        client: usize,
+    ) -> anyhow::Result<LockClient> {
+        let address = servers[client % servers.len()];
+        Ok(match self {
+            Self::Ring(_) => LockClient::Ring(Ring::connect(address).await?),
+            Self::Redis => LockClient::Redis(Redis::connect(address, client).await?),
+        })
+    }
+
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Ring => "ours",
+            Self::Ring(_) => "ours",
             Self::Redis => "Redis",
         }
     }
@@ -37,7 +49,7 @@ pub(crate) struct Servers {
     pub(crate) kind: Kind,
     /// Declared before the directory, so that they are killed before it is removed.
     pub(crate) processes: Vec<Process>,
-    pub(crate) addresses: [SocketAddr; NODES],
+    pub(crate) addresses: Vec<SocketAddr>,
     directory: TempDir,
 }
 
@@ -47,11 +59,12 @@ impl Servers {
         let directory = tempfile::Builder::new().prefix("bench-tokenring-").tempdir_in(&cli.data);
         let directory =
             directory.with_context(|| format!("creating a directory in {}", cli.data.display()))?;
-        let (processes, addresses) = (Vec::new(), free_addresses());
+        let size = if let Kind::Ring(size) = kind { size } else { 1 };
+        let (processes, addresses) = (Vec::new(), free_address_list(size));
         let mut servers = Self { kind, processes, addresses, directory };
         match kind {
-            Kind::Ring => {
-                for node in 0..NODES {
+            Kind::Ring(_) => {
+                for node in 0..size {
                     servers.processes.push(servers.start_node(node)?);
                 }
             }
@@ -67,7 +80,8 @@ impl Servers {
         }
         let started = Instant::now();
         loop {
-            let locked = async { self.lock_client(0).await?.lock_and_unlock().await };
+            let locked =
+                async { self.kind.connect(&self.addresses, 0).await?.lock_and_unlock().await };
             match tokio::time::timeout(Duration::from_secs(5), locked).await {
                 Ok(Ok(())) => return Ok(()),
                 failed => {
@@ -79,14 +93,6 @@ impl Servers {
         }
     }
 
-    /// Connects a client; those of our ring use its nodes in turn.
-    pub(crate) async fn lock_client(&self, client: usize) -> anyhow::Result<LockClient> {
-        Ok(match self.kind {
-            Kind::Ring => LockClient::Ring(Ring::connect(self.addresses[client % NODES]).await?),
-            Kind::Redis => LockClient::Redis(Redis::connect(self.addresses[0], client).await?),
-        })
-    }
-
     pub(crate) async fn restart(&mut self, node: usize) -> anyhow::Result<()> {
         self.processes[node].kill_and_wait();
         self.processes[node] = self.start_node(node)?;
@@ -94,8 +100,8 @@ impl Servers {
     }
 
     fn start_node(&self, node: usize) -> anyhow::Result<Process> {
-        let machines = (1..).zip(self.addresses).map(|(id, address)| format!("l{id}={address}"));
-        let mut command = command(Path::new(env!("CARGO_BIN_EXE_tokenring-node")));
+        let machines = (1..).zip(&self.addresses).map(|(id, address)| format!("l{id}={address}"));
+        let mut command = command(env!("CARGO_BIN_EXE_tokenring-node"));
         command
             .env("TOKENRING_ID", format!("l{}", node + 1))
             .env("TOKENRING_MACHINES", machines.collect::<Vec<_>>().join(","))
@@ -110,11 +116,4 @@ impl Servers {
         command.args(["--port", &self.addresses[0].port().to_string(), "--bind", "127.0.0.1"]);
         Process::start("Redis", command)
     }
-}
-
-/// Returns a command whose process the kernel kills if the benchmark itself is killed.
-fn command(program: &Path) -> Command {
-    let mut command = Command::new("setpriv");
-    command.env_clear().args(["--pdeathsig", "KILL", "--"]).arg(program);
-    command
 }

@@ -17,8 +17,10 @@ use anyhow::{Context as _, ensure};
 use clap::{Parser, ValueEnum};
 use serde_json::{Value, json};
 use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::load::Tally;
 use testing::bench::process::Process;
 use testing::bench::spread::Spread;
+use testing::bench::up::{self, Up};
 use testing::bench::{self, Options};
 use transfer::client::Client;
 
@@ -51,6 +53,8 @@ enum Part {
     Bottleneck,
     /// Two transfers at once
     Two,
+    /// The rate under `ensemble up`, with and without traces
+    Up,
 }
 
 /// The processes of the benchmark.
@@ -212,15 +216,30 @@ impl Testbed {
             figure.by_rounds(Spread::of_ratios(native, peer))
         };
         let plain = figure(label.to_owned(), native);
-        let plain = plain.goal(Goal::RatioAtLeast(1.0)).stretch_goal(Goal::RatioAtLeast(1.5));
+        let plain = plain.goal(Goal::RatioAtLeast(1.2)).stretch_goal(Goal::RatioAtLeast(1.5));
         Ok([plain, figure(format!("{label}, with a key"), sealed)])
     }
+}
+
+/// Sends one file after another for some time.
+async fn send_files(up: &Up, duration: Duration) -> anyhow::Result<Tally> {
+    let client = Client::new(up.address("TRANSFER_PORT"), Duration::from_secs(10));
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, vec![1; 8 << 20])?;
+    let (started, mut tally) = (Instant::now(), Tally::default());
+    while started.elapsed() < duration {
+        let sent = Instant::now();
+        client.put(file.reopen()?, "file", false, &mut |_| true)?;
+        tally.record(sent.elapsed());
+    }
+    Ok(Tally { seconds: started.elapsed().as_secs_f64(), ..tally })
 }
 
 async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
     let rounds = if quick { 1 } else { 5 };
     let mut section = Section::new(format!("{part:?}"), PEER);
     let network = match part {
+        Part::Up => return up::measure("transfer", "files of 8 MiB", quick, send_files).await,
         Part::Bottleneck => None,
         Part::Clean | Part::Lossy | Part::Two => match Network::new() {
             Ok(network) => Some(network),
@@ -233,7 +252,7 @@ async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
     let mib = match part {
         Part::Two if !quick => 1024,
         Part::Bottleneck => 32,
-        Part::Clean | Part::Lossy | Part::Two => 64,
+        Part::Clean | Part::Lossy | Part::Two | Part::Up => 64,
     };
     let mut testbed = Testbed::new(network, mib, rounds)?;
     let (server, quinn) = (testbed.server, testbed.quinn);
@@ -250,7 +269,7 @@ async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
             }
         }
         (Part::Two, _) => section.add(fairness(&testbed).await?),
-        (Part::Bottleneck | Part::Lossy, _) => {
+        (Part::Bottleneck | Part::Lossy | Part::Up, _) => {
             let links = [(server, 21_400), (quinn, 21_401), (sealed(server), 21_410)];
             for (server, port) in links {
                 let arguments = [format!("127.0.0.1:{port}"), server.to_string()];

@@ -3,6 +3,7 @@
 use std::fmt::{self, Display};
 
 use command::{Table, strip};
+use serde_json::{Value, json};
 
 use super::spread::Spread;
 
@@ -30,13 +31,32 @@ pub struct Figure {
     goal: Option<Goal>,
     /// The stretch goal, which is not required.
     stretch_goal: Option<Goal>,
+    /// For a point of a curve: the size of the cluster, and what that number counts.
+    size: Option<(usize, &'static str)>,
 }
 
 impl Figure {
     /// Creates a figure. `ours` is `None` if only the peer is measured.
     pub fn new(what: impl Into<String>, unit: &'static str, ours: impl Into<Option<f64>>) -> Self {
         let (what, ours) = (what.into(), ours.into());
-        Self { what, unit, ours, peer: None, ratio: None, goal: None, stretch_goal: None }
+        Self {
+            what,
+            unit,
+            ours,
+            peer: None,
+            ratio: None,
+            goal: None,
+            stretch_goal: None,
+            size: None,
+        }
+    }
+
+    /// Creates a point of a curve, such as that for 5 `nodes`.
+    pub fn at_size(size: usize, dimension: &'static str, unit: &'static str, ours: f64) -> Self {
+        Self {
+            size: Some((size, dimension)),
+            ..Self::new(format!("{dimension}: {size}"), unit, ours)
+        }
     }
 
     /// Adds the peer's figure, if there is one.
@@ -131,6 +151,24 @@ impl Section {
     /// Adds a figure.
     pub fn add(&mut self, figure: Figure) {
         self.figures.push(figure);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.figures.is_empty()
+    }
+
+    /// The form that `scripts/bench-report` reads.
+    pub(super) fn to_json(&self) -> Value {
+        let figure = |figure: &Figure| {
+            let Figure { unit, ours, peer, ratio, size, .. } = figure;
+            let ratio = ratio.map(|it| [it.min, it.median, it.max]);
+            json!({
+                "cells": figure.cells(), "unit": unit, "ours": ours, "peer": peer, "ratio": ratio,
+                "size": size,
+            })
+        };
+        let figures: Vec<_> = self.figures.iter().map(figure).collect();
+        json!({ "title": self.title, "peer": self.peer, "figures": figures, "notes": self.notes })
     }
 
     /// Adds a sentence below the figures.

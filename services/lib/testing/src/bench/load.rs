@@ -1,7 +1,7 @@
 //! Results of a closed loop: a number of clients, each of which sends its next request as soon as
 //! it has the response to the last one.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use tokio::task::JoinSet;
@@ -12,6 +12,32 @@ use super::spread::quantiles_ms;
 const DRAIN_DEADLINE: Duration = Duration::from_secs(15);
 /// How long a client waits after a failed request, so that it does not spin.
 const FAILURE_DELAY: Duration = Duration::from_millis(10);
+
+/// Runs clients for some time. `request` receives the number of a client, and the number of its
+/// earlier requests. Later responses do not count.
+pub async fn closed_loop<T: Send, E: ToString + Send, F: Future<Output = Result<T, E>> + Send>(
+    clients: usize,
+    duration: Duration,
+    request: impl Fn(usize, usize) -> F + Clone + Send + 'static,
+) -> anyhow::Result<Tally> {
+    let end = Instant::now() + duration;
+    let run = |client| {
+        let request = request.clone();
+        async move {
+            let mut tally = Tally::default();
+            for turn in 0.. {
+                let (sent, response) = (Instant::now(), request(client, turn));
+                match response.await {
+                    _ if Instant::now() >= end => break,
+                    Ok(_) => tally.record(sent.elapsed()),
+                    Err(error) => tally.fail(error).await,
+                }
+            }
+            tally
+        }
+    };
+    Tally::collect((0..clients).map(run).collect(), duration).await
+}
 
 /// The results of one client or of many.
 #[derive(Clone, Debug, Default)]

@@ -1,11 +1,13 @@
 //! Processes whose resources are measured.
 
+use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use chassis::client::health;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::process::{self, free_address};
 
@@ -17,6 +19,28 @@ const CHECK_DEADLINE: Duration = Duration::from_secs(1);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How many lines of a log an error shows.
 const LOG_LINES: usize = 10;
+
+/// How a process fails.
+#[derive(Clone, Copy, Debug)]
+pub enum Failure {
+    /// The kernel closes its connections, so its peers know at once.
+    Killed,
+    /// It is silent like a dead machine, so only a timeout shows that it is gone.
+    Frozen,
+}
+
+impl Failure {
+    /// Both kinds, with their names.
+    pub const ALL: [(&str, Self); 2] = [("killed", Self::Killed), ("frozen", Self::Frozen)];
+}
+
+/// A command without variables. The kernel kills its process if the benchmark dies, even a frozen
+/// one.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("setpriv");
+    command.env_clear().args(["--pdeathsig", "KILL", "--"]).arg(program);
+    command
+}
 
 /// A running process. It is killed when this is dropped.
 #[derive(Debug)]
@@ -107,15 +131,19 @@ impl Process {
         Ok(())
     }
 
-    /// Sends SIGKILL without waiting.
-    pub fn kill(&mut self) {
-        // The process may have exited already.
-        let _ = self.process.child.kill();
+    /// Kills or freezes the process, without waiting.
+    pub fn fail(&self, failure: Failure) -> anyhow::Result<()> {
+        let signal = match failure {
+            Failure::Killed => Signal::KILL,
+            Failure::Frozen => Signal::STOP,
+        };
+        kill_process(Pid::from_child(&self.process.child), signal).context("sending a signal")
     }
 
     /// Kills the process and waits until its ports and files are free.
     pub fn kill_and_wait(&mut self) {
-        self.kill();
+        // The process may have exited already.
+        let _ = self.process.child.kill();
         let _ = self.process.child.wait();
     }
 }
@@ -123,4 +151,9 @@ impl Process {
 /// Addresses on loopback with free ports.
 pub fn free_addresses<const N: usize>() -> [SocketAddr; N] {
     std::array::from_fn(|_| free_address().parse().expect("an address"))
+}
+
+/// The same for a number that is not a constant.
+pub fn free_address_list(count: usize) -> Vec<SocketAddr> {
+    (0..count).flat_map(|_| free_addresses::<1>()).collect()
 }

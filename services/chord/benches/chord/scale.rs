@@ -1,0 +1,113 @@
+//! Lookups in larger and larger rings: of processes, and then of simulated nodes.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::ensure;
+use chord_protocol::{Action, Chord, Config, Id, Mode, Notification, Operation, Peer, Request};
+use proto::ensemble::chord::v1 as pb;
+use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
+use protocol::{NodeId, RequestId, Trace};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use simulator::Simulator;
+use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::load::{Tally, closed_loop};
+use testing::bench::scale::Scale;
+
+use super::cluster::Cluster;
+
+/// The lookups in each simulated ring.
+const LOOKUPS: u64 = 2_000;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Runs clients that look up other keys each time, through these nodes in turn.
+pub(super) async fn find(
+    nodes: &[SocketAddr],
+    clients: usize,
+    duration: Duration,
+) -> anyhow::Result<Tally> {
+    let mut connections = Vec::new();
+    for address in nodes {
+        connections.push(NodeServiceClient::connect(format!("http://{address}")).await?);
+    }
+    let find = move |client: usize, turn: usize| {
+        let mut node = connections[(client + turn) % connections.len()].clone();
+        let request = pb::FindRequest { key: format!("{client}-{turn}").into(), ..<_>::default() };
+        async move { node.find(request).await }
+    };
+    closed_loop(clients, duration, find).await
+}
+
+pub(super) async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
+    // The hops of section V-C of the paper, and the response.
+    let mut scale = Scale::new("finds", "nodes", "½ log₂ n + 1", quick);
+    for size in [6, 16, 32, 64].into_iter().take(if quick { 2 } else { 4 }) {
+        let ring = Cluster::with_size(size).await?;
+        let load = async |clients, duration| find(&ring.addresses, clients, duration).await;
+        scale.measure(size, &ring.processes, load).await?;
+        scale.count_messages(&ring.addresses, (size as f64).log2() / 2.0 + 1.0, load).await?;
+    }
+    let sizes = &[100, 1_000, 10_000][..if quick { 2 } else { 3 }];
+    Ok([scale.into_sections(), simulate(sizes)?].concat())
+}
+
+/// Lets a ring grow by joins, and measures it at each size.
+fn simulate(sizes: &[usize]) -> anyhow::Result<Vec<Section>> {
+    let mut random = StdRng::seed_from_u64(0);
+    let ids: Vec<u64> = (0..sizes[sizes.len() - 1]).map(|_| random.random()).collect();
+    let peer = |id: u64| Peer { id: Id(id), address: id.to_string().into() };
+    // Each node joins through one of an earlier wave.
+    let contacts: BTreeMap<_, _> =
+        (1..ids.len()).map(|index| (ids[index], ids[index / 2])).collect();
+    let mut ring = Simulator::new(0, [NodeId(ids[0])], move |me, _, seed| {
+        let contacts = contacts.get(&me.0).copied().map(peer).into_iter().collect();
+        Chord::new(Config::new(peer(me.0), 64), contacts, StdRng::seed_from_u64(seed))
+    });
+    let mut hops = Section::new("simulated finds", "½ log₂ n");
+    let mut idle = Section::new("inputs of an idle simulated node", "");
+    let mut started = 1;
+    for &size in sizes {
+        eprintln!("  simulated nodes: {size} …");
+        while started < size {
+            let wave = &ids[started..size.min(2 * started)];
+            wave.iter().for_each(|id| ring.start(NodeId(*id)));
+            started += wave.len();
+            let deadline = ring.now() + 60 * SECOND;
+            while ring.nodes().filter(|(_, node)| node.ready().is_some()).count() < started {
+                ensure!(ring.now() < deadline, "{started} simulated nodes do not form a ring");
+                ring.run_until(ring.now() + SECOND / 2, |_, _| ());
+            }
+        }
+        let (mean, predicted) =
+            (mean_hops(&mut ring, &ids[..size], &mut random)?, (size as f64).log2() / 2.0);
+        let figure = Figure::at_size(size, "nodes", "hops", mean).against(predicted);
+        hops.add(figure.goal(Goal::RatioAtMost(1.2)));
+        let before = ring.counts().steps;
+        ring.run_until(ring.now() + SECOND, |_, _| ());
+        let inputs = (ring.counts().steps - before) as f64 / size as f64;
+        idle.add(Figure::at_size(size, "nodes", "per second", inputs));
+    }
+    Ok(vec![hops, idle])
+}
+
+fn mean_hops(ring: &mut Simulator<Chord>, ids: &[u64], random: &mut StdRng) -> anyhow::Result<f64> {
+    for _ in 0..LOOKUPS {
+        let (id, key) = (Id(random.random()), b"key".to_vec().into());
+        let find = Operation { id, key, action: Action::Find, trace: Trace::default() };
+        let request = Request::Execute(RequestId(random.random()), find, Mode::Recursive, SECOND);
+        ring.request(NodeId(ids[random.random_range(0..ids.len())]), request);
+    }
+    let (mut completed, mut hops) = (0, 0);
+    ring.run_until(ring.now() + SECOND, |_, step| {
+        for notification in step.notifications {
+            if let Notification::Completed(_, Ok(result)) = notification {
+                completed += 1;
+                hops += result.path.len() - 1;
+            }
+        }
+    });
+    ensure!(completed == LOOKUPS, "only {completed} of {LOOKUPS} simulated finds succeeded");
+    Ok(hops as f64 / LOOKUPS as f64)
+}

@@ -1,0 +1,111 @@
+//! Measures a system as a user runs it: by `ensemble up`, with its console, traces and faults.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use tempfile::TempDir;
+
+use super::figures::{Figure, Goal, Section};
+use super::load::Tally;
+use super::process::{POLL_INTERVAL, Process, free_addresses};
+use super::rounds::Rounds;
+
+const COMPOSE: &str = include_str!("../../../../../compose.yaml");
+
+/// A system on free ports. Dropping this stops it and removes its data.
+#[derive(Debug)]
+pub struct Up {
+    /// The token of a system that needs one.
+    pub token: String,
+    program: PathBuf,
+    /// By the variable that sets the port.
+    addresses: BTreeMap<&'static str, SocketAddr>,
+    supervisor: Option<Process>,
+    directory: TempDir,
+}
+
+impl Up {
+    async fn start(system: &str, variables: &[(&str, &str)]) -> anyhow::Result<Self> {
+        let benchmark = std::env::current_exe()?;
+        let program = benchmark.ancestors().nth(2).context("no target directory")?.join("ensemble");
+        ensure!(program.exists(), "{} is not built; use scripts/bench", program.display());
+        let names = COMPOSE.split("${").filter_map(|rest| rest.split(':').next());
+        let is_port =
+            |name: &&str| ["_PORT", "_INPUTS", "_OUTPUTS"].iter().any(|it| name.ends_with(it));
+        let addresses =
+            names.filter(is_port).map(|name| (name, free_addresses::<1>()[0])).collect();
+        // Unlike /tmp, this directory is always on a disk.
+        let directory = tempfile::tempdir_in("/var/tmp")?;
+        let mut up =
+            Self { token: chassis::secret(), program, addresses, supervisor: None, directory };
+        let mut command = up.command();
+        command.args(["up", system]).envs(variables.iter().copied());
+        let supervisor = up.supervisor.insert(Process::start("ensemble up", command)?);
+        while !supervisor.log().contains("are healthy") {
+            supervisor.ensure_running()?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(up)
+    }
+
+    fn command(&self) -> Command {
+        let mut command = super::process::command(&self.program);
+        command.current_dir(&self.directory).env("XDG_RUNTIME_DIR", self.directory.path());
+        command.envs(self.addresses.iter().map(|(name, it)| (name, it.port().to_string())));
+        command.env("TASKS_TOKEN", &self.token);
+        command
+    }
+
+    /// The address whose port this variable of `compose.yaml` sets.
+    pub fn address(&self, variable: &str) -> SocketAddr {
+        self.addresses[variable]
+    }
+
+    /// The addresses from `PREFIX_1_PORT` to `PREFIX_COUNT_PORT`.
+    pub fn nodes(&self, prefix: &str, count: usize) -> Vec<SocketAddr> {
+        (1..=count).map(|number| self.address(&format!("{prefix}_{number}_PORT"))).collect()
+    }
+}
+
+impl Drop for Up {
+    fn drop(&mut self) {
+        // If this fails, the services exit with their supervisor.
+        let _ = self.command().arg("down").output();
+    }
+}
+
+/// Measures the rate of a load with the default traces, beside that without any. `load` runs for
+/// the given time, and `what` describes it.
+pub async fn measure(
+    system: &str,
+    what: &str,
+    quick: bool,
+    load: impl AsyncFn(&Up, Duration) -> anyhow::Result<Tally>,
+) -> anyhow::Result<Vec<Section>> {
+    let (count, round) = if quick { (2, 300) } else { (7, 1000) };
+    let round = Duration::from_millis(round);
+    let traced = Up::start(system, &[]).await?;
+    let untraced = Up::start(system, &[("OTEL_TRACES_EXPORTER", "none")]).await?;
+    let mut sides = [traced, untraced].map(|up| (up, Rounds::new(&[])));
+    for (up, _) in &sides {
+        load(up, round).await?;
+    }
+    for _ in 0..count {
+        for (up, rounds) in &mut sides {
+            rounds.run(load(up, round)).await?;
+        }
+    }
+    let [(_, traced), (_, untraced)] = &sides;
+    let mut section = Section::new("as `ensemble up` starts it", "the same without traces");
+    section.add(traced.compare_with(untraced, what).goal(Goal::RatioAtLeast(0.9)));
+    let [[p99], [untraced_p99]] = [traced, untraced].map(|it| it.sum().latency_ms([0.99]));
+    if p99 > 0.0 {
+        section.add(Figure::new("p99", "ms", p99).against(untraced_p99));
+    }
+    traced.sum().problems().into_iter().for_each(|problems| section.note(problems));
+    Ok(vec![section])
+}

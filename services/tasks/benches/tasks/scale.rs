@@ -1,0 +1,83 @@
+//! Tasks with more and more workers, and with several masters, on PostgreSQL.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use proto::ensemble::tasks::v1 as pb;
+use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
+use testing::bench::figures::Section;
+use testing::bench::load::{Tally, closed_loop};
+use testing::bench::scale::Scale;
+use testing::process::free_address;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Endpoint;
+
+use crate::cluster::{Cluster, shell_command};
+use crate::postgres::Postgres;
+
+/// The workers while the number of masters grows.
+const WORKERS: usize = 6;
+
+/// Runs clients that each submit a task to one of these masters, and follow it to its end.
+pub(super) async fn run_tasks(
+    masters: &[SocketAddr],
+    token: &str,
+    clients: usize,
+    duration: Duration,
+) -> anyhow::Result<Tally> {
+    let header: AsciiMetadataValue = format!("Bearer {token}").parse()?;
+    let authorize = move |mut request: tonic::Request<()>| {
+        request.metadata_mut().insert("authorization", header.clone());
+        Ok(request)
+    };
+    let mut connections = Vec::new();
+    for address in masters {
+        let channel = Endpoint::from_shared(format!("http://{address}"))?.connect().await?;
+        connections.push(TaskServiceClient::with_interceptor(channel, authorize.clone()));
+    }
+    let run = move |client: usize, _| {
+        let mut master = connections[client % connections.len()].clone();
+        async move {
+            let id = master.submit(shell_command("true")).await?.into_inner().id;
+            let mut events = master.follow(pb::FollowRequest { id, ..<_>::default() }).await?;
+            while events.get_mut().message().await?.is_some() {}
+            anyhow::Ok(())
+        }
+    };
+    closed_loop(clients, duration, run).await
+}
+
+pub(super) async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
+    let mut by_workers = Scale::new("tasks", "workers", "", quick);
+    for workers in [2, 20, 200].into_iter().take(if quick { 2 } else { 3 }) {
+        measure_size(&mut by_workers, workers, 1, workers).await?;
+    }
+    let mut by_masters = Scale::new("tasks", "masters", "", quick);
+    for masters in 1..=3 {
+        measure_size(&mut by_masters, masters, masters, WORKERS).await?;
+    }
+    let mut sections = [by_workers.into_sections(), by_masters.into_sections()].concat();
+    sections[0].note("PostgreSQL runs with fsync=off, and its own cost is not counted");
+    Ok(sections)
+}
+
+async fn measure_size(
+    scale: &mut Scale,
+    size: usize,
+    masters: usize,
+    workers: usize,
+) -> anyhow::Result<()> {
+    let database = Postgres::start(&free_address()).await.context("install PostgreSQL")?;
+    let (mut clusters, mut processes) = (Vec::new(), Vec::new());
+    for _ in 0..masters {
+        let mut cluster =
+            Cluster::start_on(database.url().as_ref(), Cluster::directory()?, workers / masters)
+                .await?;
+        processes.append(&mut cluster.processes);
+        clusters.push(cluster);
+    }
+    let masters: Vec<_> = clusters.iter().map(|cluster| cluster.address).collect();
+    let load = async |clients, duration| run_tasks(&masters, "none", clients, duration).await;
+    scale.measure(size, &processes, load).await
+}
