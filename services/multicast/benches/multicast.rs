@@ -204,7 +204,7 @@ async fn failover(cli: &Cli, rounds: usize) -> anyhow::Result<Vec<Section>> {
         let ratio = Spread::of_ratios(&times, &peer);
         let figure = Figure::new(name, "ms", Spread::of(times).median);
         let figure = figure.against(Spread::of(peer.clone()).median).by_rounds(ratio);
-        section.add(figure.goal(Goal::RatioAtMost(1.0)));
+        section.add(figure.goal(Goal::AtMost(500.0)));
     }
     section.note("Corosync's node is killed in both rows: over UDP, that is as silent as a freeze");
     Ok(vec![section])

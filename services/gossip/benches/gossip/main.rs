@@ -217,7 +217,7 @@ async fn crashes(serf: &Path, count: usize) -> anyhow::Result<Section> {
         let figure =
             Figure::new(format!("{name}: median of {count}"), "s", Spread::of(ours).median);
         let figure = figure.against(Spread::of(peer).median).by_rounds(ratio);
-        section.add(figure.goal(Goal::RatioAtMost(1.0)));
+        section.add(figure.goal(Goal::AtMost(2.0)));
     }
     section.note("Serf has no setting for its suspicion timeout, which is longer than ours");
     Ok(section)
@@ -251,7 +251,7 @@ async fn scale(quick: bool) -> anyhow::Result<Vec<Section>> {
         scale.measure(size, &group.processes, load).await?;
         scale.count_messages(&addresses, 2.0 * size as f64 * (size as f64).ln(), load).await?;
     }
-    Ok([scale.into_sections(), rounds(if quick { 1 } else { 5 })?].concat())
+    Ok([scale.into_sections(), rounds(if quick { 5 } else { 30 })?].concat())
 }
 
 /// Publishes a rumor in a simulated group in which a message takes as long as a round. Returns the

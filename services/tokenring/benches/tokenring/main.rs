@@ -67,7 +67,7 @@ struct Schedule {
 const THOROUGH: Schedule = Schedule {
     rounds: 5,
     round: Duration::from_secs(2),
-    failovers: 5,
+    failovers: 10,
     idle: Duration::from_secs(30),
 };
 const QUICK: Schedule = Schedule {
