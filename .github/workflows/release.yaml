@@ -20,6 +20,12 @@ jobs:
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with: { persist-credentials: false }
+      - name: Compare the tag with the version that the programs print
+        run: |
+          if ! grep -qFx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml; then
+            echo "::error::$GITHUB_REF_NAME: Cargo.toml has another version; change it first"
+            exit 1
+          fi
       - uses: ./.github/actions/setup
       - run: sudo --preserve-env env "PATH=$PATH" scripts/tools --platforms
       - run: sudo --preserve-env env "PATH=$PATH" scripts/release
@@ -96,9 +102,24 @@ jobs:
         run: |
           scripts/manifests "ghcr.io/${GITHUB_REPOSITORY,,}" "${GITHUB_REF_NAME#v}" files
           cd files && sha256sum -- *.* >SHA256SUMS
+      # GitHub attests private repositories only in its enterprise plan.
       - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
+        if: ${{ !github.event.repository.private }}
         with: { subject-checksums: images.sha256 }
       - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
+        if: ${{ !github.event.repository.private }}
         with: { subject-checksums: files/SHA256SUMS }
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes files/*
+      - name: Pull the images without a login, as users do
+        if: ${{ !github.event.repository.private }}
+        run: |
+          docker logout ghcr.io
+          tar -x -f files/ensemble-compose.tar.gz && cd ensemble-compose
+          if ! docker compose --profile '*' pull --quiet; then
+            echo "::error::an image cannot be pulled; make its package public, and repeat this job"
+            exit 1
+          fi
+      - name: Create the release
+        run: |
+          gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes \
+            --prerelease=${{ contains(github.ref_name, '-') }} files/*
         env: { GH_TOKEN: "${{ github.token }}" }
