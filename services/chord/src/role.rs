@@ -19,7 +19,7 @@ use rand::rngs::StdRng;
 use self::settings::{NodeConfig, NodeSettings, RegistrySettings, Source};
 use crate::id_scheme::{IdScheme, RingConfig};
 use crate::service::{
-    JoinOrder, LocalNode, Registration, Registry, RegistryStorage, Service, metrics,
+    Discovery, JoinOrder, LocalNode, Registration, Registry, RegistryStorage, Service, metrics,
     registry_services,
 };
 
@@ -141,7 +141,7 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     // A stopping node must still serve requests while it leaves the ring.
     let mut stop = std::mem::take(&mut chassis.shutdown);
     let Some(bootstrap) = prepare(&node_config, &chassis, &mut stop).await? else { return Ok(()) };
-    let Bootstrap { me, ring, contacts, create_after, registry } = bootstrap;
+    let Bootstrap { me, ring, contacts: seeds, create_after, registry } = bootstrap;
     let NodeSettings { replicas, lookup: mode, .. } = node_config.settings;
     let config = Config {
         replicas,
@@ -152,10 +152,17 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         ..Config::new(me.clone(), ring.id_space.bits())
     };
     let successors = config.successors();
-    let protocol = Chord::new(config, contacts.clone(), StdRng::seed_from_u64(chassis::seed()));
     let (inbox, receiver) = Inbox::new();
+    let mut contacts = seeds.clone();
+    if let Some(name) = node_config.discover {
+        let connector = chassis.connector.clone();
+        let discovery = Discovery { name, ring: ring.clone(), seeds: seeds.clone(), connector };
+        contacts = discovery.contacts().await;
+        tokio::spawn(discovery.repeat_until_joined(contacts.clone(), inbox.clone()));
+    }
+    let protocol = Chord::new(config, contacts, StdRng::seed_from_u64(chassis::seed()));
     let (id, node) = (me.node(), LocalNode { me, ring, successors, mode, registry });
-    let service = Service::new(&chassis, inbox.clone(), node, &contacts);
+    let service = Service::new(&chassis, inbox.clone(), node, &seeds);
     let services = service.services(Services::default());
     tokio::spawn(service.clone().leave_on_shutdown(stop));
     tokio::spawn(service.clone().warn_until_joined());

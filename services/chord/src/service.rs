@@ -1,6 +1,7 @@
 //! The gRPC services of the registry and the nodes, and the effects of the protocol.
 
 mod compat;
+mod discovery;
 mod error;
 mod handshake;
 mod join_order;
@@ -30,6 +31,7 @@ use tokio::sync::watch as signal;
 use tonic::Status;
 use tracing::{info, warn};
 
+pub(crate) use self::discovery::Discovery;
 pub(crate) use self::join_order::JoinOrder;
 use self::metrics::Metrics;
 pub(crate) use self::registration::Registration;

@@ -58,6 +58,9 @@ chassis::settings! {
         /// in this list start a ring when all of them run. If unset, the node starts a ring at
         /// once.
         join: Option<String> = "",
+        /// Without a registry: `host:port` with a DNS name for all nodes. If one of them is a
+        /// member, the nodes of CHORD_JOIN join its ring instead of starting another one.
+        discover: Option<String> = "",
         /// Without a registry: m, the number of bits of an id [default: 64]. The same for all
         /// nodes.
         bits: Option<u32> = "",
@@ -98,30 +101,39 @@ pub(super) enum Source {
 pub(super) struct NodeConfig {
     pub(super) address: Arc<str>,
     pub(super) source: Source,
+    /// `CHORD_DISCOVER`, if this node may start a ring.
+    pub(super) discover: Option<Arc<str>>,
     pub(super) ring: Arc<str>,
     pub(super) settings: NodeSettings,
 }
 
 impl NodeConfig {
     pub(super) fn new(settings: NodeSettings) -> anyhow::Result<Self> {
+        let discover = settings.discover.as_ref().map(|name| address("CHORD_DISCOVER", name));
         let address = address("CHORD_ADDRESS", &settings.address)?;
         let source = source(&settings, &address)?;
+        let is_contact = matches!(source, Source::Contacts { is_contact: true, .. });
+        let discover = discover.transpose()?.filter(|_| is_contact);
         let ring = id_scheme::name(&settings.ring).context("CHORD_RING")?;
         ensure_within("CHORD_REPLICAS", settings.replicas as u64, 2, REPLICAS_LIMIT as u64)?;
         ensure_within("CHORD_STABILIZE_MS", settings.stabilize_ms, 10, 60_000)?;
         ensure_within("CHORD_RPC_TIMEOUT_MS", settings.rpc_timeout_ms, 10, 60_000)?;
         ensure_within("CHORD_CREATE_AFTER_MS", settings.create_after_ms, 1, 600_000)?;
         ensure_within("CHORD_STORE_MIB", settings.store_mib, 1, 65_536)?;
-        Ok(Self { address, source, ring, settings })
+        Ok(Self { address, source, discover, ring, settings })
     }
 }
 
 fn source(settings: &NodeSettings, own_address: &Arc<str>) -> anyhow::Result<Source> {
     if let Some(registry) = &settings.registry {
-        ensure!(
-            settings.join.is_none(),
-            "CHORD_JOIN and CHORD_REGISTRY exclude each other; unset one of them"
-        );
+        for (name, value) in
+            [("CHORD_JOIN", &settings.join), ("CHORD_DISCOVER", &settings.discover)]
+        {
+            ensure!(
+                value.is_none(),
+                "{name} and CHORD_REGISTRY exclude each other; unset one of them"
+            );
+        }
         ensure!(
             settings.bits.is_none(),
             "CHORD_BITS and CHORD_REGISTRY exclude each other, because the registry sets m; unset \

@@ -118,6 +118,20 @@ async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
 }
 
 #[tokio::test]
+async fn restarted_seed_joins_the_ring_that_it_discovers() {
+    let mut ring = TestRing::without_registry(3);
+    let [seed, other] = [1, 3].map(|number| ring.addresses[&number].clone());
+    ring.extra_variables = vec![("CHORD_JOIN", seed), ("CHORD_DISCOVER", other)];
+    ring.grow(3).await;
+    let keys = ring.fill().await;
+    ring.nodes[&1].signal(Signal::TERM);
+    ring.wait_for_exit(1).await;
+    ring.run(1);
+    ring.wait_until_stable().await;
+    ring.assert_all_found(&keys).await;
+}
+
+#[tokio::test]
 async fn joining_node_is_alive_but_not_ready() {
     let mut ring = TestRing::without_registry(2);
     // Node 2 can join only through node 1, which is not running.
