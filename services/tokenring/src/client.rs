@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector, TransportError, reason, transport_error};
-use chassis::client::{AnyNode, CallError, request};
+use chassis::client::{AnyNode, CallError, request, within};
 use chassis::telemetry::Span;
 use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_client::LockServiceClient;
@@ -38,8 +38,6 @@ use crate::{DEFAULT_LEASE, NO_MAJORITY, TAKEN};
 const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 const MIN_UNLOCK_DEADLINE: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// How often a waiting client checks that it has a connection.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a waiting client checks that its node responds.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// A waiting client leaves a node that does not respond for this long.
@@ -172,11 +170,13 @@ impl Client {
         })
     }
 
-    /// Returns once no node has accepted a connection for the duration of the deadline.
+    /// Returns once no node has responded for the duration of the deadline. A connection alone
+    /// proves nothing, because a proxy or a port that needs TLS accepts it too.
     async fn unreachable(&self) -> CallError {
         loop {
-            sleep(CHECK_INTERVAL).await;
-            if let Err(error) = self.nodes.call(|_, _| async { Ok(Response::new(())) }).await {
+            sleep(PING_INTERVAL).await;
+            let ping = |channel, _| within(PING_TIMEOUT, ping(LockServiceClient::new(channel)));
+            if let Err(error) = self.nodes.call(ping).await {
                 return error;
             }
         }
@@ -220,12 +220,20 @@ async fn acquire(
     }
 }
 
+/// Succeeds if a node responds at all.
+async fn ping(mut client: LockServiceClient<Channel>) -> Result<Response<()>, Status> {
+    // No lock has the fencing token 0, so this changes nothing.
+    match client.renew(pb::RenewRequest::default()).await {
+        Err(status) if transport_error(&status).is_some() => Err(status),
+        Ok(_) | Err(_) => Ok(Response::new(())),
+    }
+}
+
 /// Returns once a node has stopped responding, because a frozen one keeps its connections open.
-async fn unresponsive(mut client: LockServiceClient<Channel>) -> Status {
+async fn unresponsive(client: LockServiceClient<Channel>) -> Status {
     loop {
         sleep(PING_INTERVAL).await;
-        // No lock has the fencing token 0, so this changes nothing.
-        if timeout(PING_TIMEOUT, client.renew(pb::RenewRequest::default())).await.is_err() {
+        if timeout(PING_TIMEOUT, ping(client.clone())).await.is_err() {
             return Status::unavailable(format!("no response within {PING_TIMEOUT:?}"));
         }
     }

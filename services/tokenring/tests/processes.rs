@@ -131,6 +131,22 @@ async fn lock_fails_when_no_node_runs() {
 }
 
 #[tokio::test]
+async fn lock_fails_when_a_proxy_accepts_connections_without_a_node_behind_it() {
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = proxy.local_addr().expect("it is bound").to_string();
+    tokio::spawn(async move {
+        while let Ok((connection, _)) = proxy.accept().await {
+            let _ = connection.readable().await;
+        }
+    });
+    let client = Client::new(Connector::new(None), &[address], Duration::from_secs(1));
+    let error = within_deadline(client.expect("an address").lock(&LockOptions::default()))
+        .await
+        .expect_err("none");
+    assert!(error.to_string().starts_with("no node responds"), "{error}");
+}
+
+#[tokio::test]
 async fn stopping_node_passes_the_token_on_when_its_client_has_unlocked() {
     // No token is regenerated within the deadline.
     let mut ring = Ring::start_with(3, &[("TOKENRING_TOKEN_TIMEOUT_MS", "600000")]);
