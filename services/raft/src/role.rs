@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use axum::http::uri::Authority;
 use chassis::telemetry::view_metrics;
 use chassis::{Chassis, Environment, Inbox, Role, Settings as _, Switch, drive};
 use protocol::NodeId;
@@ -34,6 +35,9 @@ chassis::settings! {
         /// The address of this node, `host:port`, if it is not an initial member. It then sends the
         /// cluster a request to add it.
         address: Option<String> = "",
+        /// The host at which etcd's clients reach the ports of all members, such as `127.0.0.1` for
+        /// published ports of containers [default: the hosts that the members use].
+        client_host: Option<String> = "",
         /// `on` joins as a learner, which receives the log but does not vote until it is promoted.
         learner: Switch = "off",
         /// The directory for the log and snapshots of this node alone [default: `raft-data-ID`].
@@ -92,6 +96,12 @@ struct Identity {
 impl Identity {
     fn from_settings(settings: &Settings) -> anyhow::Result<Self> {
         let me = parse_id(&settings.id).context("RAFT_ID")?;
+        if let Some(host) = &settings.client_host {
+            anyhow::ensure!(
+                format!("{host}:1").parse::<Authority>().is_ok(),
+                "RAFT_CLIENT_HOST={host}: not a host; write it without a scheme and a port"
+            );
+        }
         let initial_members = match (&settings.members, &settings.config) {
             (Some(_), Some(_)) => {
                 anyhow::bail!(
@@ -198,6 +208,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let node = Node {
         id: me,
         address,
+        client_host: settings.client_host,
         initial_members,
         owner,
         storage,

@@ -80,6 +80,8 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) address: String,
+    /// Replaces the host of each member in the list for etcd's clients.
+    pub(crate) client_host: Option<String>,
     pub(crate) initial_members: Members,
     pub(crate) owner: Owner,
     pub(crate) storage: Storage,
@@ -288,7 +290,9 @@ impl Service {
             if must_join && retry_at <= Instant::now() {
                 let request = pb::AddMemberRequest { id: id.0, address: address.clone(), learner };
                 match client.send(request).await {
-                    Ok(_) => return tracing::info!(%address, "joined the cluster"),
+                    Ok(_) => {
+                        return tracing::info!(%address, "the cluster lists this node as a member");
+                    }
                     Err(error) => tracing::warn!(%error, "not a member yet; retrying"),
                 }
                 retry_at = Instant::now() + JOIN_RETRY_INTERVAL;

@@ -155,3 +155,12 @@ async fn cluster_continues_after_all_addresses_have_changed() {
     }
     assert_eq!(cluster.client().send(get("k")).await.unwrap().kvs[0].version, 4);
 }
+
+#[tokio::test]
+async fn client_host_changes_only_the_addresses_for_clients() {
+    let cluster = Cluster::start(1, &[("RAFT_CLIENT_HOST", "gateway.example")]).await;
+    let list = cluster.client().send(MemberListRequest { linearizable: true }).await.unwrap();
+    let (_, port) = cluster.address(1).rsplit_once(':').unwrap();
+    assert_eq!(list.members[0].client_ur_ls, [format!("http://gateway.example:{port}")]);
+    assert_eq!(list.members[0].peer_ur_ls, [format!("http://{}", cluster.address(1))]);
+}

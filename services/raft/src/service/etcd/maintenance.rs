@@ -24,12 +24,16 @@ impl Cluster for Service {
         let view = self.view().await?;
         let scheme = if self.0.connector.is_secure() { "https" } else { "http" };
         let members = view.members.into_iter().map(|member| {
-            let urls = vec![format!("{scheme}://{}", member.address)];
+            let peer_url = format!("{scheme}://{}", member.address);
+            let client_url = match (&self.0.node.client_host, member.address.rsplit_once(':')) {
+                (Some(host), Some((_, port))) => format!("{scheme}://{host}:{port}"),
+                (None, _) | (_, None) => peer_url.clone(),
+            };
             pb::Member {
                 id: member_id(member.id),
                 name: format!("raft-{}", member.id.0),
-                peer_ur_ls: urls.clone(),
-                client_ur_ls: urls,
+                peer_ur_ls: vec![peer_url],
+                client_ur_ls: vec![client_url],
                 is_learner: member.role != MemberRole::Voter,
             }
         });
