@@ -65,6 +65,9 @@ x-overlay-host: &overlay-host
   profiles: [overlay]
   image: localhost/ensemble/host:dev
 
+# Without `restart`, `docker compose restart` would start a process while its host is down.
+x-overlay-host-first: &overlay-host-first { condition: service_started, restart: true }
+
 x-overlay-environment: &overlay-environment
   <<: *telemetry
   # Published ports and the console arrive by the default network.
@@ -83,7 +86,8 @@ x-overlay-process: &overlay-process
   <<: *role
   restart: on-failure
   profiles: [overlay]
-  volumes: ["./services/overlay/two_hosts_config.json:/two_hosts_config.json:ro"]
+  # With `z`, SELinux lets containers read the file.
+  volumes: ["./services/overlay/two_hosts_config.json:/two_hosts_config.json:ro,z"]
 
 x-overlay-team-leader: &overlay-team-leader
   <<: *overlay-process
@@ -98,6 +102,7 @@ x-overlay-worker: &overlay-worker
 x-raft-environment: &raft-environment
   <<: *telemetry
   RAFT_DIRECTORY: /data
+  RAFT_CLIENT_HOST: ${RAFT_CLIENT_HOST:-}
   RAFT_MEMBERS: >-
     1=raft-1:${RAFT_1_PORT:-50071},
     2=raft-2:${RAFT_2_PORT:-50072},
@@ -244,7 +249,7 @@ x-tasks-worker: &tasks-worker
   stop_grace_period: 35s
   # The root is read-only: commands can write here.
   working_dir: /tmp
-  tmpfs: ["/tmp:uid=65532"]
+  tmpfs: ["/tmp:uid=65532,exec"]
   pids_limit: 1000
   # Orphans of commands need a parent that reaps them.
   init: true
@@ -392,39 +397,39 @@ services:
     image: localhost/ensemble/overlay-leader:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: overlay-leader } }
     network_mode: service:host-1
-    depends_on: [host-1]
+    depends_on: { host-1: *overlay-host-first }
     environment: { <<: *overlay-environment, OVERLAY_ID: A }
 
   overlay-b:
     <<: *overlay-team-leader
     build: { <<: *build, args: { <<: *build-args, ROLE: overlay-team-leader } }
     network_mode: service:host-1
-    depends_on: [host-1]
+    depends_on: { host-1: *overlay-host-first }
     environment: { <<: *overlay-environment, OVERLAY_ID: B }
 
   overlay-c:
     <<: *overlay-worker
     build: { <<: *build, args: { <<: *build-args, ROLE: overlay-worker } }
     network_mode: service:host-2
-    depends_on: [host-2]
+    depends_on: { host-2: *overlay-host-first }
     environment: { <<: *overlay-environment, OVERLAY_ID: C }
 
   overlay-d:
     <<: *overlay-worker
     network_mode: service:host-1
-    depends_on: [host-1]
+    depends_on: { host-1: *overlay-host-first }
     environment: { <<: *overlay-environment, OVERLAY_ID: D }
 
   overlay-e:
     <<: *overlay-team-leader
     network_mode: service:host-2
-    depends_on: [host-2]
+    depends_on: { host-2: *overlay-host-first }
     environment: { <<: *overlay-environment, OVERLAY_ID: E }
 
   overlay-f:
     <<: *overlay-worker
     network_mode: service:host-2
-    depends_on: [host-2]
+    depends_on: { host-2: *overlay-host-first }
     environment: { <<: *overlay-environment, OVERLAY_ID: F }
 
   # ── raft ──────────────────────────────────────────────────────────────────────────────────────
@@ -970,7 +975,7 @@ services:
     image: otel/opentelemetry-collector-contrib:0.139.0
     command: [--config=/etc/collector.yaml]
     ports: ["127.0.0.1:${COLLECTOR_PORT:-14317}:4317"]
-    volumes: ["./docker/collector.yaml:/etc/collector.yaml:ro"]
+    volumes: ["./docker/collector.yaml:/etc/collector.yaml:ro,z"]
 
   jaeger:
     <<: *container
@@ -985,14 +990,14 @@ services:
     image: prom/prometheus:v3.7.3
     command: [--config.file=/etc/prometheus.yaml, --storage.tsdb.path=/prometheus]
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
-    volumes: ["./docker/prometheus.yaml:/etc/prometheus.yaml:ro", "prometheus:/prometheus"]
+    volumes: ["./docker/prometheus.yaml:/etc/prometheus.yaml:ro,z", "prometheus:/prometheus"]
 
   grafana:
     <<: *container
     profiles: [collector]
     image: grafana/grafana:12.2.1
     ports: ["127.0.0.1:${GRAFANA_PORT:-3000}:3000"]
-    volumes: ["./docker/grafana:/etc/grafana/provisioning:ro"]
+    volumes: ["./docker/grafana:/etc/grafana/provisioning:ro,z"]
     tmpfs: ["/var/lib/grafana:mode=1777", "/tmp:mode=1777"]
     environment:
       # Visitors read without a login, and the default password opens nothing.

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from support import topology
+from support import cli, topology
 
 REGISTRY, TAG = "registry.invalid/owner/repository", "1.2.3"
 
@@ -45,3 +45,10 @@ def test_compose_archive_needs_no_build_and_no_other_file(files, published, tmp_
         assert "mem_limit" in service, name
         for volume in service.get("volumes", []):
             assert volume["type"] != "bind" or pathlib.Path(volume["source"]).exists(), name
+
+
+def test_command_line_knows_the_roles_of_the_compose_archive(files, tmp_path):
+    topology.run("tar", "-xf", str(files / "ensemble-compose.tar.gz"), "-C", str(tmp_path))
+    file, certs = tmp_path / "ensemble-compose/compose.yaml", tmp_path / "certs"
+    cli.ensemble("--file", str(file), "certs", "--out", str(certs))
+    assert {"console", "overlay-f", "raft-5"} <= {path.name for path in certs.iterdir()}

@@ -26,6 +26,9 @@ pub(crate) struct Compose {
 pub(crate) struct Service {
     image: Option<String>,
     build: Build,
+    /// For an image in any registry, as in a release.
+    #[serde(rename = "x-ensemble-role")]
+    role: Option<String>,
     pub(crate) profiles: Vec<String>,
     pub(crate) environment: Environment,
     pub(crate) network_mode: Option<String>,
@@ -172,11 +175,11 @@ impl Service {
         Ok(())
     }
 
-    /// Returns the role from the build argument `ROLE` or from the image name. Returns `None` for
-    /// an image that does not contain a role.
+    /// Returns the role from `x-ensemble-role`, the build argument `ROLE` or the image name.
+    /// Returns `None` for an image that does not contain a role.
     pub(crate) fn role(&self) -> Option<&str> {
         let image = self.image.as_deref().and_then(role_of_image);
-        self.build.role.as_deref().or(image)
+        self.role.as_deref().or(self.build.role.as_deref()).or(image)
     }
 
     pub(crate) fn addresses(&self) -> &[String] {

@@ -145,6 +145,12 @@ def test_processes_recover_after_their_host_loses_its_network_namespace(overlay)
     wait_until_complete()
 
 
+def test_compose_restart_brings_back_the_hosts_with_their_processes(overlay):
+    services = [topology.service_of(process) for process in "ABCDEF"]
+    topology.compose("restart", "host-1", "host-2", *services)
+    wait_until_complete()
+
+
 def test_rolling_restart_under_load_fails_no_request_except_at_the_leader(overlay):
     # Also loads the types, which the leader cannot describe while it restarts.
     wait_until_complete()
