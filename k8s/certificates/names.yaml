@@ -1,5 +1,4 @@
-# A patch for every certificate: the names of all Services, and of nine pods of each system.
-# Clients reject a wildcard with only one label after it, such as *.raft-nodes.
+# A patch for every certificate: the names of all Services and pods in the namespace `ensemble`.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -16,89 +15,78 @@ spec:
   dnsNames:
     - broker
     - broker.ensemble
+    - broker.ensemble.svc
+    - broker.ensemble.svc.cluster.local
     - broker-gcd
     - broker-prime
     - chord
     - chord.ensemble
+    - chord.ensemble.svc
+    - chord.ensemble.svc.cluster.local
     - chord-nodes
-    - chord-0.chord-nodes
-    - chord-1.chord-nodes
-    - chord-2.chord-nodes
-    - chord-3.chord-nodes
-    - chord-4.chord-nodes
-    - chord-5.chord-nodes
-    - chord-6.chord-nodes
-    - chord-7.chord-nodes
-    - chord-8.chord-nodes
+    - "*.chord-nodes.ensemble.svc"
     - console
     - console.ensemble
+    - console.ensemble.svc
+    - console.ensemble.svc.cluster.local
     - gossip
     - gossip.ensemble
-    - gossip-0.gossip
-    - gossip-1.gossip
-    - gossip-2.gossip
-    - gossip-3.gossip
-    - gossip-4.gossip
-    - gossip-5.gossip
-    - gossip-6.gossip
-    - gossip-7.gossip
-    - gossip-8.gossip
+    - gossip.ensemble.svc
+    - gossip.ensemble.svc.cluster.local
+    - gossip-nodes
+    - "*.gossip-nodes.ensemble.svc"
     - multicast
     - multicast.ensemble
+    - multicast.ensemble.svc
+    - multicast.ensemble.svc.cluster.local
     - multicast-nodes
-    - multicast-0.multicast-nodes
-    - multicast-1.multicast-nodes
-    - multicast-2.multicast-nodes
-    - multicast-3.multicast-nodes
-    - multicast-4.multicast-nodes
-    - multicast-5.multicast-nodes
-    - multicast-6.multicast-nodes
-    - multicast-7.multicast-nodes
-    - multicast-8.multicast-nodes
+    - "*.multicast-nodes.ensemble.svc"
     - overlay
     - overlay.ensemble
+    - overlay.ensemble.svc
+    - overlay.ensemble.svc.cluster.local
     - overlay-nodes
-    - a.overlay-nodes
-    - b.overlay-nodes
-    - c.overlay-nodes
-    - d.overlay-nodes
-    - e.overlay-nodes
-    - f.overlay-nodes
+    - overlay-a
+    - overlay-b
+    - overlay-c
+    - overlay-d
+    - overlay-e
+    - overlay-f
     - pipeline
     - pipeline.ensemble
+    - pipeline.ensemble.svc
+    - pipeline.ensemble.svc.cluster.local
     - pipeline-nodes
-    - pipeline-registry-0.pipeline
     - primes
     - primes.ensemble
+    - primes.ensemble.svc
+    - primes.ensemble.svc.cluster.local
+    - primes-nodes
     - raft
     - raft.ensemble
+    - raft.ensemble.svc
+    - raft.ensemble.svc.cluster.local
     - raft-nodes
-    - raft-0.raft-nodes
-    - raft-1.raft-nodes
-    - raft-2.raft-nodes
-    - raft-3.raft-nodes
-    - raft-4.raft-nodes
-    - raft-5.raft-nodes
-    - raft-6.raft-nodes
-    - raft-7.raft-nodes
-    - raft-8.raft-nodes
+    - "*.raft-nodes.ensemble.svc"
     - tasks
     - tasks.ensemble
+    - tasks.ensemble.svc
+    - tasks.ensemble.svc.cluster.local
+    - tasks-masters
     - tasks-workers
     - text
     - text.ensemble
+    - text.ensemble.svc
+    - text.ensemble.svc.cluster.local
+    - text-nodes
     - tokenring
     - tokenring.ensemble
+    - tokenring.ensemble.svc
+    - tokenring.ensemble.svc.cluster.local
     - tokenring-nodes
-    - tokenring-0.tokenring-nodes
-    - tokenring-1.tokenring-nodes
-    - tokenring-2.tokenring-nodes
-    - tokenring-3.tokenring-nodes
-    - tokenring-4.tokenring-nodes
-    - tokenring-5.tokenring-nodes
-    - tokenring-6.tokenring-nodes
-    - tokenring-7.tokenring-nodes
-    - tokenring-8.tokenring-nodes
+    - "*.tokenring-nodes.ensemble.svc"
     - transfer
     - transfer.ensemble
+    - transfer.ensemble.svc
+    - transfer.ensemble.svc.cluster.local
     - transfer-nodes

@@ -36,7 +36,7 @@ class System:
 SYSTEMS = {
     "raft": System(50071, "put KEY 1", "list", ("statefulset/raft", 3, 5), "raft-2"),
     "chord": System(50081, "put KEY 1", "list", ("statefulset/chord", 6, 8)),
-    "gossip": System(50101, "put KEY 1", None, ("statefulset/gossip", 5, 7)),
+    "gossip": System(50101, "put KEY 1", "list", ("statefulset/gossip", 5, 7)),
     "multicast": System(50111, "send KEY", None, ("statefulset/multicast", 3, 5)),
     "tokenring": System(
         50091, "lock -- sleep 0", None, ("statefulset/tokenring", 3, 5), "tokenring-2"
@@ -51,6 +51,8 @@ SYSTEMS = {
     "broker": System(5559, "gcd 12 18", None, ("deployment/broker-gcd", 2, 3), has_tls=False),
     "transfer": System(12300, "generate --size 10k", volume="transfer-0", has_tls=False),
 }
+# Each of these has a process with only one pod, so requests fail while it restarts.
+NOT_REPLICATED = {"broker", "overlay", "pipeline", "transfer"}
 
 
 class Client(Background):
@@ -61,6 +63,7 @@ class Client(Background):
         self.options = ""
         self.acknowledged: list[str] = []
         self.errors: list[str] = []
+        self.reported = 0
         super().__init__(self.send_requests)
 
     def run(self, command: str) -> str:
@@ -92,24 +95,24 @@ class Client(Background):
 
         wait_until(f"{self.name} works after {step}", works, 1)
         print(f"{self.name}, {step}: {len(self.acknowledged)} succeeded, {len(self.errors)} failed")
+        for error in self.errors[self.reported :]:
+            print(error)
+        self.reported = len(self.errors)
 
 
 def wait_for_voters(raft: Client, count: int) -> None:
     wait_until(f"{count} members vote", lambda: raft.run("member list").count("voter") == count, 1)
 
 
-def set_member(raft: Client, ordinal: int, *, is_member: bool) -> None:
-    """Adds or removes a member of Raft."""
-    address = f"raft-{ordinal}.raft-nodes:50071"
-
-    def is_done() -> bool:
+def remove_member(raft: Client, ordinal: int) -> None:
+    def is_removed() -> bool:
         # A request that failed may have taken effect.
-        if (address in raft.run("member list")) == is_member:
+        if f"raft-{ordinal}.raft-nodes" not in raft.run("member list"):
             return True
-        raft.run(f"member add {ordinal} {address}" if is_member else f"member remove {ordinal}")
+        raft.run(f"member remove {ordinal}")
         return False
 
-    wait_until(f"the membership of raft-{ordinal} has changed", is_done, 1)
+    wait_until(f"raft-{ordinal} is not a member", is_removed, 1)
 
 
 def scale_up(client: Client) -> None:
@@ -125,9 +128,14 @@ def scale_down(client: Client) -> None:
         assert namespace.get(workload)["spec"]["replicas"] == larger, "apply has stopped voters"
         wait_for_voters(client, larger)
         for ordinal in reversed(range(initial, larger)):
-            set_member(client, ordinal, is_member=False)
+            remove_member(client, ordinal)
         namespace.kubectl("scale", workload, f"--replicas={initial}")
     assert namespace.get(workload)["spec"]["replicas"] == initial
+
+
+def replace_seeds(client: Client) -> None:
+    """Deletes the pods through which all others join, at the same time."""
+    client.namespace.kubectl("delete", "pods", *(f"{client.name}-{it}" for it in range(3)))
 
 
 def lose_volume(client: Client) -> None:
@@ -135,12 +143,11 @@ def lose_volume(client: Client) -> None:
     claim = f"persistentvolumeclaim/data-{pod}"
     old = namespace.get(claim)["metadata"]["uid"]
     if client.name == "raft":
-        set_member(client, 2, is_member=False)
+        remove_member(client, 2)
     namespace.kubectl("delete", claim, "--wait=false")
     namespace.kubectl("delete", "pod", pod)
     wait_until("there is a new claim", lambda: namespace.get(claim)["metadata"]["uid"] != old, 1)
     if client.name == "raft":
-        set_member(client, 2, is_member=True)
         wait_for_voters(client, 3)
 
 
@@ -149,7 +156,7 @@ def turn_on_tls(client: Client) -> None:
     namespace, certs = client.namespace, client.namespace.directory / "certs"
     resources = manifests.render(pathlib.Path("k8s/certificates"))
     names = {name for each in resources for name in each["spec"].get("dnsNames", [])}
-    cli.ensemble("certs", "--out", str(certs), *names)
+    cli.ensemble("certs", "--out", str(certs), *map(namespace.localize, names))
     for suffix, owner in {"": "client", "-raft": "raft-1", "-console": "console"}.items():
         source = f"--from-file={certs / owner}"
         namespace.kubectl("create", "secret", "generic", f"ensemble-tls{suffix}", source)
@@ -178,6 +185,19 @@ def console_session(namespace: Namespace, authority: pathlib.Path | None = None)
         yield session
 
 
+def check_from_another_namespace(namespace: Namespace) -> None:
+    """Runs the commands that connect to every node, at the addresses that the nodes report."""
+    other = Namespace(namespace.directory)
+    script = f"""ensemble raft --endpoints raft.{namespace.name}:50071 status
+        ensemble chord --endpoints chord.{namespace.name}:50081 check"""
+    try:
+        other.create()
+        other.start_client("raft", "chord")
+        wait_until("another namespace reaches every node", lambda: other.shell(script), 1)
+    finally:
+        other.delete()
+
+
 def test_every_overlay_is_in_the_table():
     assert {path.name for path in manifests.overlays()} == {*SYSTEMS, "console"}
 
@@ -195,6 +215,7 @@ def test_raft_and_chord_keep_their_keys_through_scaling_and_appear_in_the_consol
             change(chord)
             raft.check(change.__name__)
             chord.check(change.__name__)
+    check_from_another_namespace(namespace)
     with console_session(namespace) as session:
         wait_until(
             "the console reads a key", lambda: session.run(f"raft get {raft.acknowledged[0]}")
@@ -214,11 +235,16 @@ def test_system_works_after_every_change(namespace, name):
     namespace.wait_until_ready()
     with Client(namespace, name) as client:
         client.check("apply")
-        for change in (scale_up, scale_down) if client.system.scale else ():
+        changes = [scale_up, scale_down] if client.system.scale else []
+        if changes and client.system.scale[0].startswith("statefulset"):
+            changes.insert(1, replace_seeds)
+        for change in changes:
             change(client)
             client.check(change.__name__)
+        failed = len(client.errors)
         namespace.kubectl("rollout", "restart", "statefulsets,deployments", OWN_PODS)
         client.check("restart")
+        assert name in NOT_REPLICATED or client.errors[failed:] == []
         if client.system.volume:
             lose_volume(client)
             client.check("lose_volume")

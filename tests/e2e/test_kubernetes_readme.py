@@ -35,6 +35,8 @@ def commands(text: str, tag: str = "") -> list[str]:
 def run(namespace: Namespace, lines: list[str]) -> None:
     """Runs commands beside a copy of k8s/, with this namespace and with free ports."""
     shutil.copytree(ROOT / "k8s", namespace.directory / "k8s", dirs_exist_ok=True)
+    names = namespace.directory / "k8s/certificates/names.yaml"
+    names.write_text(namespace.localize(names.read_text()))
     replacements, variables = {"namespace ensemble": f"namespace {namespace.name}"}, {}
 
     def bash(line: str) -> str:

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from support import manifests
+from support import manifests, topology
 
 pytestmark = pytest.mark.kubernetes
 
@@ -17,6 +17,13 @@ def test_manifests_are_valid(overlay_path, components):
     assert resources
     # A field that both the oldest and the newest version have is in all versions between them.
     assert manifests.problems(resources, [versions[0], versions[-1]]) == []
+
+
+@pytest.mark.parametrize("system", topology.SYSTEMS)
+def test_address_for_clients_outlives_the_pods(system):
+    services = manifests.of_kind(manifests.render(pathlib.Path("k8s/overlays", system)), "Service")
+    (spec,) = [each["spec"] for each in services if each["metadata"]["name"] == system]
+    assert "clusterIP" not in spec, "DNS caches keep the addresses of deleted pods"
 
 
 def test_only_raft_and_the_console_have_their_own_certificates():
@@ -43,7 +50,8 @@ def test_no_resource_belongs_to_two_overlays():
 def test_certificates_have_the_names_of_all_services_and_peers(overlay_path):
     services = manifests.of_kind(manifests.render(overlay_path), "Service")
     names = {each["metadata"]["name"] for each in services}
-    names |= set(re.findall(r"([\w-]+\.[a-z-]+):\d+", manifests.kustomize(overlay_path)))
+    text = manifests.kustomize(overlay_path).replace("$(POD_NAMESPACE)", "ensemble")
+    names |= {f"*{domain}" for domain in re.findall(r"(\.[a-z.-]+):\d+", text)}
     resources = manifests.render(pathlib.Path("k8s/certificates"))
     certificates = {each["spec"].get("secretName"): each["spec"] for each in resources}
     for secret in ("ensemble-tls", "ensemble-tls-raft", "ensemble-tls-console"):

@@ -16,7 +16,7 @@ spec:
     spec:
       # After SIGTERM a node hands over its keys for up to eight seconds, and then finishes open
       # requests.
-      terminationGracePeriodSeconds: 20
+      terminationGracePeriodSeconds: 25
       containers:
         - name: role
           image: localhost/ensemble/chord-node:dev
@@ -32,13 +32,16 @@ spec:
                   fieldPath: metadata.name
             # The address of this node, which also determines its id.
             - name: CHORD_ADDRESS
-              value: $(POD_NAME).chord-nodes:50081
+              value: $(POD_NAME).chord-nodes.$(POD_NAMESPACE).svc:50081
             # A node joins through one of these. If all of them are joining, one starts a ring.
             - name: CHORD_JOIN
               value: >-
-                chord-0.chord-nodes:50081,
-                chord-1.chord-nodes:50081,
-                chord-2.chord-nodes:50081
+                chord-0.chord-nodes.$(POD_NAMESPACE).svc:50081,
+                chord-1.chord-nodes.$(POD_NAMESPACE).svc:50081,
+                chord-2.chord-nodes.$(POD_NAMESPACE).svc:50081
+            # If those three restart together, they find the other pods here.
+            - name: CHORD_DISCOVER
+              value: chord-nodes:50081
           startupProbe: &probe
             grpc:
               port: 50081

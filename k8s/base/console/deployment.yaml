@@ -24,7 +24,7 @@ spec:
         ensemble/tokenring-client: "true"
         ensemble/transfer-client: "true"
     spec:
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 15
       containers:
         - name: role
           image: localhost/ensemble/console:dev
@@ -59,12 +59,12 @@ spec:
                 overlay=overlay-nodes:50051,
                 raft=raft-nodes:50071,
                 chord=chord-nodes:50081,
-                gossip=gossip:50101,
+                gossip=gossip-nodes:50101,
                 multicast=multicast-nodes:50111,
-                tasks=tasks:50061,
+                tasks=tasks-masters:50061,
                 tasks-workers=tasks-workers:50062,
-                text=text:5560,
-                primes=primes:50132,
+                text=text-nodes:5560,
+                primes=primes-nodes:50132,
                 pipeline=pipeline-nodes:50141,
                 broker=broker:50133,
                 broker-prime=broker-prime:50134,
@@ -81,4 +81,4 @@ spec:
               cpu: 50m
               memory: 32Mi
             limits:
-              memory: 128Mi
+              memory: 1Gi

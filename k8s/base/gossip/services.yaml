@@ -1,11 +1,22 @@
-# Gives every member a DNS name. Clients connect to any of them, and the console sees all.
+# Gives every member a DNS name, even before it is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: gossip-nodes
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  ports:
+    - name: grpc
+      port: 50101
+      appProtocol: kubernetes.io/h2c
+---
+# The address for clients.
 apiVersion: v1
 kind: Service
 metadata:
   name: gossip
 spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
   ports:
     - name: grpc
       port: 50101

@@ -6,10 +6,10 @@ metadata:
   name: gossip
 spec:
   replicas: 3
-  serviceName: gossip
+  serviceName: gossip-nodes
   template:
     spec:
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 15
       containers:
         - name: role
           image: localhost/ensemble/gossip-node:dev
@@ -25,10 +25,12 @@ spec:
                 fieldRef:
                   fieldPath: metadata.name
             - name: GOSSIP_ADDRESS
-              value: $(GOSSIP_ID).gossip:50101
+              value: $(GOSSIP_ID).gossip-nodes.$(POD_NAMESPACE).svc:50101
             # The seed nodes, from which a member learns about all others.
             - name: GOSSIP_PEERS
-              value: 0=gossip-0.gossip:50101,1=gossip-1.gossip:50101
+              value: >-
+                0=gossip-0.gossip-nodes.$(POD_NAMESPACE).svc:50101,
+                1=gossip-1.gossip-nodes.$(POD_NAMESPACE).svc:50101
           startupProbe: &probe
             grpc:
               port: 50101
@@ -39,4 +41,4 @@ spec:
               cpu: 50m
               memory: 16Mi
             limits:
-              memory: 128Mi
+              memory: 1Gi

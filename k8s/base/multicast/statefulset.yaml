@@ -13,7 +13,7 @@ spec:
   podManagementPolicy: Parallel
   template:
     spec:
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 15
       containers:
         - name: role
           image: localhost/ensemble/multicast-node:dev
@@ -28,13 +28,13 @@ spec:
                 fieldRef:
                   fieldPath: metadata.name
             - name: MULTICAST_ADDRESS
-              value: $(MULTICAST_ID).multicast-nodes:50111
+              value: $(MULTICAST_ID).multicast-nodes.$(POD_NAMESPACE).svc:50111
             # The initial members, through which the other nodes join.
             - name: MULTICAST_NODES
               value: >-
-                multicast-0=multicast-0.multicast-nodes:50111,
-                multicast-1=multicast-1.multicast-nodes:50111,
-                multicast-2=multicast-2.multicast-nodes:50111
+                multicast-0=multicast-0.multicast-nodes.$(POD_NAMESPACE).svc:50111,
+                multicast-1=multicast-1.multicast-nodes.$(POD_NAMESPACE).svc:50111,
+                multicast-2=multicast-2.multicast-nodes.$(POD_NAMESPACE).svc:50111
           startupProbe: &probe
             grpc:
               port: 50111
@@ -47,4 +47,4 @@ spec:
               cpu: 50m
               memory: 64Mi
             limits:
-              memory: 256Mi
+              memory: 1Gi

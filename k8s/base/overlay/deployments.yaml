@@ -10,7 +10,6 @@ spec:
     metadata:
       labels: *a
     spec:
-      hostname: a
       containers:
         - name: role
           image: localhost/ensemble/overlay-leader:dev
@@ -26,7 +25,6 @@ spec:
     metadata:
       labels: *b
     spec:
-      hostname: b
       containers:
         - name: role
           image: localhost/ensemble/overlay-team-leader:dev
@@ -42,7 +40,6 @@ spec:
     metadata:
       labels: *c
     spec:
-      hostname: c
       containers:
         - name: role
           image: localhost/ensemble/overlay-worker:dev
@@ -58,7 +55,6 @@ spec:
     metadata:
       labels: *d
     spec:
-      hostname: d
       containers:
         - name: role
           image: localhost/ensemble/overlay-worker:dev
@@ -74,7 +70,6 @@ spec:
     metadata:
       labels: *e
     spec:
-      hostname: e
       containers:
         - name: role
           image: localhost/ensemble/overlay-team-leader:dev
@@ -90,7 +85,6 @@ spec:
     metadata:
       labels: *f
     spec:
-      hostname: f
       containers:
         - name: role
           image: localhost/ensemble/overlay-worker:dev

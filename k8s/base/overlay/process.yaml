@@ -1,4 +1,4 @@
-# A patch for every process. The graph is the built-in one, with the addresses of the pods.
+# A patch for every process. The graph is the built-in one, with the addresses of the Services.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -10,8 +10,7 @@ spec:
     type: Recreate
   template:
     spec:
-      subdomain: overlay-nodes
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 15
       containers:
         - name: role
           ports:
@@ -26,12 +25,12 @@ spec:
                   fieldPath: metadata.labels['ensemble/process']
             - name: OVERLAY_ADDRESSES
               value: >-
-                A=a.overlay-nodes:50051,
-                B=b.overlay-nodes:50051,
-                C=c.overlay-nodes:50051,
-                D=d.overlay-nodes:50051,
-                E=e.overlay-nodes:50051,
-                F=f.overlay-nodes:50051
+                A=overlay-a:50051,
+                B=overlay-b:50051,
+                C=overlay-c:50051,
+                D=overlay-d:50051,
+                E=overlay-e:50051,
+                F=overlay-f:50051
           startupProbe: &probe
             grpc:
               port: 50051
@@ -42,4 +41,4 @@ spec:
               cpu: 50m
               memory: 32Mi
             limits:
-              memory: 512Mi
+              memory: 1Gi

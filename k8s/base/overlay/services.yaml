@@ -1,4 +1,4 @@
-# Gives every process a DNS name, such as a.overlay-nodes, even before it is ready.
+# The console finds every process here.
 apiVersion: v1
 kind: Service
 metadata:
@@ -23,3 +23,35 @@ spec:
     - name: grpc
       port: 50051
       appProtocol: kubernetes.io/h2c
+---
+# A fixed address for each process. Its neighbours would find a new pod only after their DNS caches
+# have expired.
+apiVersion: v1
+kind: Service
+metadata: {name: overlay-a}
+spec: {selector: {ensemble/process: A}, ports: [{port: 50051}], publishNotReadyAddresses: true}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: overlay-b}
+spec: {selector: {ensemble/process: B}, ports: [{port: 50051}], publishNotReadyAddresses: true}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: overlay-c}
+spec: {selector: {ensemble/process: C}, ports: [{port: 50051}], publishNotReadyAddresses: true}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: overlay-d}
+spec: {selector: {ensemble/process: D}, ports: [{port: 50051}], publishNotReadyAddresses: true}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: overlay-e}
+spec: {selector: {ensemble/process: E}, ports: [{port: 50051}], publishNotReadyAddresses: true}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: overlay-f}
+spec: {selector: {ensemble/process: F}, ports: [{port: 50051}], publishNotReadyAddresses: true}

@@ -7,7 +7,7 @@ resources:
   - source.yaml
   - worker.yaml
   - master.yaml
-  - service.yaml
+  - services.yaml
   - network-policy.yaml
 patches:
   - path: process.yaml

@@ -20,4 +20,4 @@ spec:
                 fieldRef:
                   fieldPath: metadata.name
             - name: PIPELINE_REGISTRY
-              value: pipeline-registry-0.pipeline:50141
+              value: pipeline:50141

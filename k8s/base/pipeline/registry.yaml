@@ -5,7 +5,7 @@ metadata:
   name: pipeline-registry
 spec:
   replicas: 1
-  serviceName: pipeline
+  serviceName: pipeline-nodes
   selector:
     matchLabels: &registry
       app.kubernetes.io/component: registry

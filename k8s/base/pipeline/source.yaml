@@ -19,7 +19,7 @@ spec:
                 fieldRef:
                   fieldPath: metadata.name
             - name: PIPELINE_REGISTRY
-              value: pipeline-registry-0.pipeline:50141
+              value: pipeline:50141
             - name: PIPELINE_ADDRESS
               value: $(POD_IP):12346
             - name: PIPELINE_TLS_ADDRESS

@@ -19,6 +19,6 @@ spec:
                 fieldRef:
                   fieldPath: metadata.name
             - name: PIPELINE_REGISTRY
-              value: pipeline-registry-0.pipeline:50141
+              value: pipeline:50141
             - name: PIPELINE_ADDRESS
               value: $(POD_IP):12351

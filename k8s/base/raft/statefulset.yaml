@@ -18,7 +18,7 @@ spec:
   template:
     spec:
       # A leader first transfers its leadership, which takes a moment.
-      terminationGracePeriodSeconds: 15
+      terminationGracePeriodSeconds: 20
       containers:
         - name: role
           image: localhost/ensemble/raft-node:dev
@@ -35,12 +35,12 @@ spec:
                   fieldPath: metadata.name
             - name: RAFT_MEMBERS
               value: >-
-                0=raft-0.raft-nodes:50071,
-                1=raft-1.raft-nodes:50071,
-                2=raft-2.raft-nodes:50071
+                0=raft-0.raft-nodes.$(POD_NAMESPACE).svc:50071,
+                1=raft-1.raft-nodes.$(POD_NAMESPACE).svc:50071,
+                2=raft-2.raft-nodes.$(POD_NAMESPACE).svc:50071
             # The address of nodes that are not initial members.
             - name: RAFT_ADDRESS
-              value: $(RAFT_ID).raft-nodes:50071
+              value: $(RAFT_ID).raft-nodes.$(POD_NAMESPACE).svc:50071
             - name: RAFT_DIRECTORY
               value: /data
             # The quota. Keep the memory limit at four times this value, and the volume at eight.

@@ -6,7 +6,7 @@ metadata:
 spec:
   template:
     spec:
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 15
       containers:
         - name: role
           image: localhost/ensemble/text-server:dev
@@ -30,4 +30,4 @@ spec:
               cpu: 50m
               memory: 16Mi
             limits:
-              memory: 128Mi
+              memory: 1Gi

@@ -4,7 +4,7 @@ components:
   - ../../components/spans
 resources:
   - deployment.yaml
-  - service.yaml
+  - services.yaml
   - network-policy.yaml
 labels:
   - pairs:

@@ -17,7 +17,7 @@ spec:
   template:
     spec:
       # A stopping node waits up to 18 s for its removal from the ring.
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 35
       containers:
         - name: role
           image: localhost/ensemble/tokenring-node:dev
@@ -34,12 +34,12 @@ spec:
             # The initial members. Do not change them once the ring has run.
             - name: TOKENRING_MACHINES
               value: >-
-                tokenring-0=tokenring-0.tokenring-nodes:50091,
-                tokenring-1=tokenring-1.tokenring-nodes:50091,
-                tokenring-2=tokenring-2.tokenring-nodes:50091
+                tokenring-0=tokenring-0.tokenring-nodes.$(POD_NAMESPACE).svc:50091,
+                tokenring-1=tokenring-1.tokenring-nodes.$(POD_NAMESPACE).svc:50091,
+                tokenring-2=tokenring-2.tokenring-nodes.$(POD_NAMESPACE).svc:50091
             # The address of nodes that are not initial members.
             - name: TOKENRING_ADDRESS
-              value: $(TOKENRING_ID).tokenring-nodes:50091
+              value: $(TOKENRING_ID).tokenring-nodes.$(POD_NAMESPACE).svc:50091
             - name: TOKENRING_DIRECTORY
               value: /data
           startupProbe: &probe
@@ -53,7 +53,7 @@ spec:
               cpu: 50m
               memory: 16Mi
             limits:
-              memory: 128Mi
+              memory: 1Gi
           volumeMounts:
             - name: data
               mountPath: /data

@@ -8,7 +8,7 @@ spec:
   serviceName: transfer-nodes
   template:
     spec:
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 15
       containers:
         - name: role
           image: localhost/ensemble/transfer-server:dev
@@ -47,7 +47,7 @@ spec:
               memory: 32Mi
             # The limit includes the dirty pages of files that are not on disk yet.
             limits:
-              memory: 512Mi
+              memory: 1Gi
           volumeMounts:
             - name: data
               mountPath: /data

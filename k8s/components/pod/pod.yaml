@@ -38,6 +38,18 @@ spec:
         - name: role
           # scripts/images loads the images. scripts/manifests changes this for a registry.
           imagePullPolicy: Never
+          env:
+            # Nodes tell clients their addresses, which must also resolve in other namespaces.
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+          # A Service still sends new connections to a deleted pod for a moment. This time is part
+          # of terminationGracePeriodSeconds.
+          lifecycle:
+            preStop:
+              sleep:
+                seconds: 5
           startupProbe:
             periodSeconds: 1
             timeoutSeconds: 3

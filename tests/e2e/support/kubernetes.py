@@ -90,6 +90,10 @@ class Namespace:
         """Deletes the namespace with all that is in it."""
         self.kubectl("delete", "namespace", self.name, "--ignore-not-found")
 
+    def localize(self, names: str) -> str:
+        """Moves DNS names from the namespace `ensemble` into this one."""
+        return names.replace(".ensemble", f".{self.name}")
+
     def apply(self, system: str, *components: str) -> None:
         """Applies the overlay of a system."""
         text = manifests.kustomize(pathlib.Path("k8s/overlays", system), *components)

@@ -18,9 +18,9 @@ from kubernetes_validate import SchemaNotFoundError, ValidationError
 from support import topology
 
 # The oldest supported version of Kubernetes.
-OLDEST = (1, 29)
+OLDEST = (1, 30)
 # The address of a pod of a StatefulSet: set, ordinal, headless Service and port.
-POD = re.compile(r"([a-z][a-z-]*)-(\d+)\.([a-z-]+):(\d+)")
+POD = re.compile(r"([a-z][a-z-]*)-(\d+)\.([a-z-]+)\.\$\(POD_NAMESPACE\)\.svc:(\d+)")
 # The required security context of every container.
 HARDENED = {
     "allowPrivilegeEscalation": False,

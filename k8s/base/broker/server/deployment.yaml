@@ -9,7 +9,7 @@ spec:
     type: Recreate
   template:
     spec:
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 15
       containers:
         - name: role
           image: localhost/ensemble/broker:dev

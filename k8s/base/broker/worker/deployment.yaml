@@ -5,7 +5,7 @@ metadata:
 spec:
   template:
     spec:
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 15
       containers:
         - name: role
           image: localhost/ensemble/broker-worker:dev
@@ -33,4 +33,4 @@ spec:
               cpu: 50m
               memory: 16Mi
             limits:
-              memory: 128Mi
+              memory: 1Gi

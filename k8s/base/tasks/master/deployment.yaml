@@ -6,7 +6,7 @@ metadata:
 spec:
   template:
     spec:
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 15
       containers:
         - name: role
           image: localhost/ensemble/task-master:dev
@@ -71,4 +71,4 @@ spec:
               cpu: 100m
               memory: 32Mi
             limits:
-              memory: 256Mi
+              memory: 1Gi

@@ -2,7 +2,7 @@ components:
   - ../../../components/pod
 resources:
   - deployment.yaml
-  - service.yaml
+  - services.yaml
   - network-policy.yaml
 labels:
   - pairs:

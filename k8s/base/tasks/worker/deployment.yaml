@@ -10,7 +10,7 @@ spec:
       labels:
         ensemble/tasks-client: "true"
     spec:
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 65
       containers:
         - name: role
           image: localhost/ensemble/task-worker:dev

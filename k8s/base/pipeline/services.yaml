@@ -5,8 +5,6 @@ kind: Service
 metadata:
   name: pipeline
 spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/component: registry
   ports:
