@@ -99,9 +99,10 @@ impl Service {
         // With a registry, the registry decides who belongs to the ring.
         let seeds = node.registry.is_none().then(|| contacts.iter().map(transport_peer).collect());
         let identity = Identity { system, version: VERSION, cluster, me, seeds };
+        let hooks = handshake::LinkHooks { node: node.clone(), inbox: inbox.clone() };
         Self(Arc::new(Shared {
             callers: PendingRequests::new(inbox.clone(), Request::Cancel),
-            peers: Peers::with_hooks(chassis, identity, inbox.clone(), node.clone()),
+            peers: Peers::with_hooks(chassis, identity, inbox.clone(), hooks),
             lookup_spans: LookupSpans::new(&chassis.telemetry),
             metrics: Metrics::new(&chassis.telemetry.meter()),
             events: chassis.events.clone(),

@@ -337,7 +337,7 @@ pub(crate) struct LinkHooks {
 }
 
 #[tonic::async_trait]
-impl Hooks<Multicast> for LinkHooks {
+impl Hooks for LinkHooks {
     fn details(&self, _: NodeId) -> Bytes {
         self.initial_members.clone().into()
     }

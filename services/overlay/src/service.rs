@@ -211,7 +211,7 @@ impl Service {
 pub(crate) struct Neighbours(pub(crate) Vec<NodeId>);
 
 #[tonic::async_trait]
-impl Hooks<Overlay> for Neighbours {
+impl Hooks for Neighbours {
     async fn verify(&self, peer: &Peer) -> Result<(), Status> {
         if self.0.contains(&peer.id) {
             return Ok(());

@@ -8,7 +8,7 @@ use crate::{service, storage};
 static SCENARIO: Scenario = Scenario { simulation: &SIMULATION, setup: &["nodes=3"], tick_ms: 25 };
 
 /// The fuzz targets of this system.
-pub static FUZZ_TARGETS: &[FuzzTarget] = &[
+pub const FUZZ_TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "raft-peers",
         run: |input| SCENARIO.run::<SimulatedRaft>(input),

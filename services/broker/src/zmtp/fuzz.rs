@@ -9,7 +9,7 @@ use super::{Decoder, Received, encode, size, split_envelope};
 const LIMIT: usize = 512;
 
 /// The fuzz targets of the broker.
-pub static FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("zmtp", run)];
+pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("zmtp", run)];
 
 fn run(input: &[u8]) -> Option<()> {
     let whole = decode(input, usize::MAX);

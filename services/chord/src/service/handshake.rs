@@ -1,18 +1,25 @@
 //! The handshake of a link: verifies the id and address of a node that connects to this one.
 
+use chassis::Inbox;
 use chassis::peers::{self, Hooks};
 use chord_protocol::{Chord, Peer, Request};
+use protocol::Input;
 use tonic::{Code, Status};
 
 use super::LocalNode;
 use super::error::status_with_reason;
 use crate::wire;
 
+pub(super) struct LinkHooks {
+    pub(super) node: LocalNode,
+    pub(super) inbox: Inbox<Chord>,
+}
+
 #[tonic::async_trait]
-impl Hooks<Chord> for LocalNode {
+impl Hooks for LinkHooks {
     /// The id must be that of the address, or the registry must have assigned it.
     async fn verify(&self, peer: &peers::Peer) -> Result<(), Status> {
-        let Self { ring, registry, .. } = self;
+        let LocalNode { ring, registry, .. } = &self.node;
         let id = wire::id("id", peer.id.0, ring.id_space)?;
         let address = wire::address("address", &peer.address)?;
         let reject =
@@ -31,7 +38,8 @@ impl Hooks<Chord> for LocalNode {
         Ok(())
     }
 
-    fn on_wrong_node(&self, peer: &peers::Peer) -> Option<Request> {
-        Some(Request::WrongPeer(Peer { id: peer.id.into(), address: peer.address.as_str().into() }))
+    async fn on_wrong_node(&self, peer: &peers::Peer) {
+        let peer = Peer { id: peer.id.into(), address: peer.address.as_str().into() };
+        self.inbox.put(Input::Request(Request::WrongPeer(peer))).await;
     }
 }

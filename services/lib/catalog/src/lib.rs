@@ -52,8 +52,8 @@ pub static SIMULATIONS: &[&Simulation] = &[
     &transfer::SIMULATION,
 ];
 
-/// The targets of `scripts/fuzz`.
-pub static FUZZ_TARGETS: &[&[FuzzTarget]] = &[
+/// The targets of `scripts/fuzz`. They are constants, so that only their users compile them.
+pub const FUZZ_TARGETS: &[&[FuzzTarget]] = &[
     broker::FUZZ_TARGETS,
     chord::FUZZ_TARGETS,
     fuzzing::FUZZ_TARGETS,

@@ -5,13 +5,14 @@
 //! - A link opens with the first message and closes after a minute without messages. Whichever node
 //!   opens it, both use it.
 //! - Messages arrive in order and at most once while a link lasts. When it breaks or the other node
-//!   stops, the messages in flight are lost, and the protocol receives [`Input::Unreachable`].
+//!   stops, the messages in flight are lost, and the protocol receives
+//!   [`protocol::Input::Unreachable`].
 //! - An unreachable node is retried with exponential backoff, but only while there are messages
 //!   for it.
 //! - A node of another system, version, cluster or installation is rejected, and so is one whose id
 //!   or name belongs to another running node. Both nodes log it. [`Hooks`] can check more.
 //! - A node may restart at another address, once the old one no longer responds.
-//! - A rejection never stops a member: see [`Peers::rejected`].
+//! - A rejection never stops a member: see [`Links::rejected`].
 //! - There are at most 1,024 links. A new one replaces the least recently used one.
 //!
 //! # Messages
@@ -33,6 +34,7 @@
 //! - `link.rs`: the state of the link to one peer.
 //! - `queue.rs`: the bounded send queue of a link.
 //! - `reconnect.rs`: the backoff between connection attempts.
+//! - `typed.rs`: [`Peers`], which sends and delivers the messages of one protocol.
 
 pub mod codec;
 mod handshake;
@@ -42,6 +44,7 @@ mod queue;
 mod reconnect;
 #[cfg(test)]
 mod tests;
+mod typed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -54,9 +57,7 @@ use prost::bytes::Bytes;
 use proto::ensemble::peers::v1 as pb;
 use proto::ensemble::peers::v1::peer_service_client::PeerServiceClient;
 use proto::ensemble::peers::v1::peer_service_server::{PeerService, PeerServiceServer};
-use protocol::{Input, NodeId, Protocol};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use protocol::NodeId;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::{Stream, StreamExt as _};
@@ -67,9 +68,11 @@ use tracing::{debug, info, warn};
 
 use self::installation::Installation;
 use self::link::{AfterHandshake, PeerLink, StreamId};
+use self::typed::AnyInbox;
+pub use self::typed::Peers;
 use crate::client::channel::{Connector, reason};
 use crate::server::status::{invalid, status_with_reason};
-use crate::{Chassis, Inbox, Traffic};
+use crate::{Shutdown, Traffic};
 
 /// The longest message, in bytes. [`Peers::send`] drops longer ones.
 pub const MESSAGE_LIMIT: usize = 10 << 20;
@@ -128,7 +131,7 @@ pub struct Identity {
 
 /// Additional checks and callbacks of a system for its links. `()` has none.
 #[tonic::async_trait]
-pub trait Hooks<P: Protocol>: Send + Sync + 'static {
+pub trait Hooks: Send + Sync + 'static {
     /// Checks the identity of a node that opens a link.
     async fn verify(&self, _peer: &Peer) -> Result<(), Status> {
         Ok(())
@@ -151,19 +154,17 @@ pub trait Hooks<P: Protocol>: Send + Sync + 'static {
     /// Called when this process must stop. The links stay open until it returns.
     async fn before_close(&self) {}
 
-    /// Called when a node with another id listens at the address of this peer. Returns a request
-    /// that informs the protocol.
-    fn on_wrong_node(&self, _peer: &Peer) -> Option<P::Request> {
-        None
-    }
+    /// Called when a node with another id listens at the address of this peer.
+    async fn on_wrong_node(&self, _peer: &Peer) {}
 }
 
-impl<P: Protocol> Hooks<P> for () {}
+impl Hooks for () {}
 
-/// The links of a node. Clones share them.
-pub struct Peers<P: Protocol>(Arc<Shared<P>>);
+/// The links of a node, which [`Peers::new`] creates. Clones share them.
+#[derive(Clone)]
+pub struct Links(Arc<Shared>);
 
-struct Shared<P: Protocol> {
+struct Shared {
     identity: Identity,
     /// Identifies this process, so that others detect a restart.
     incarnation: u64,
@@ -175,18 +176,12 @@ struct Shared<P: Protocol> {
     logged_rejections: Mutex<BTreeSet<(u64, String)>>,
     connector: Connector,
     traffic: Traffic,
-    inbox: Inbox<P>,
-    hooks: Box<dyn Hooks<P>>,
+    inbox: Box<dyn AnyInbox>,
+    hooks: Box<dyn Hooks>,
     links: Mutex<BTreeMap<NodeId, PeerLink>>,
     streams: watch::Sender<Streams>,
     /// The reason why another node rejected this node's identity.
     rejected: watch::Sender<Option<String>>,
-}
-
-impl<P: Protocol> Clone for Peers<P> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
 }
 
 #[derive(Default)]
@@ -220,47 +215,17 @@ impl Drop for OpenStream<'_> {
     }
 }
 
-impl<P: Protocol> Peers<P>
-where
-    P::Message: Serialize + DeserializeOwned,
-{
-    /// Creates the links of a node, which deliver to this inbox. They close at shutdown.
-    pub fn new(chassis: &Chassis, identity: Identity, inbox: Inbox<P>) -> Self {
-        Self::with_hooks(chassis, identity, inbox, ())
-    }
-
-    /// Like [`Self::new`], with hooks.
-    pub fn with_hooks(
-        chassis: &Chassis,
-        identity: Identity,
-        inbox: Inbox<P>,
-        hooks: impl Hooks<P>,
-    ) -> Self {
-        let (connector, traffic) = (chassis.connector.clone(), chassis.traffic.clone());
-        if let Some((tls, (host, _))) = connector.tls().zip(identity.me.address.rsplit_once(':')) {
-            tls.require_name(host);
-        }
-        let peers = Self::from_parts(connector, traffic, identity, inbox, hooks);
-        let (mut shutdown, closing) = (chassis.shutdown.clone(), peers.clone());
-        tokio::spawn(async move {
-            tokio::select! {
-                () = shutdown.requested() => {
-                    closing.0.hooks.before_close().await;
-                    closing.close().await;
-                }
-                () = closing.close_idle_links() => (),
-            }
-        });
-        peers
-    }
-
-    fn from_parts(
+impl Links {
+    fn new(
         connector: Connector,
         traffic: Traffic,
         identity: Identity,
-        inbox: Inbox<P>,
-        hooks: impl Hooks<P>,
+        inbox: Box<dyn AnyInbox>,
+        hooks: Box<dyn Hooks>,
     ) -> Self {
+        if let Some((tls, (host, _))) = connector.tls().zip(identity.me.address.rsplit_once(':')) {
+            tls.require_name(host);
+        }
         Self(Arc::new(Shared {
             installation: Mutex::new(Installation::new(&identity)),
             identity,
@@ -271,11 +236,25 @@ where
             connector,
             traffic,
             inbox,
-            hooks: Box::new(hooks),
+            hooks,
             links: Mutex::default(),
             streams: watch::Sender::default(),
             rejected: watch::Sender::default(),
         }))
+    }
+
+    /// Starts the task that closes idle links, and all links at shutdown.
+    fn close_at_shutdown(&self, mut shutdown: Shutdown) {
+        let links = self.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = shutdown.requested() => {
+                    links.0.hooks.before_close().await;
+                    links.close().await;
+                }
+                () = links.close_idle_links() => (),
+            }
+        });
     }
 
     /// The gRPC service that accepts links.
@@ -322,10 +301,7 @@ where
         links.iter().find(|(_, link)| link.peer.name == name).map(|(id, _)| *id)
     }
 
-    /// Sends a message, and opens a link if there is none. Returns false if the message is lost
-    /// already: the node is unknown, its queue is full, or the message is too long.
-    pub fn send(&self, to: NodeId, message: &P::Message) -> bool {
-        let Some(message) = codec::encode(message) else { return false };
+    fn send_encoded(&self, to: NodeId, message: Bytes) -> bool {
         let mut links = self.links();
         let Some(link) = links.get_mut(&to) else { return false };
         let is_queued = link.push(message);
@@ -532,12 +508,10 @@ where
         if code == OTHER_IDENTITY && self.0.started.elapsed() < START_PERIOD {
             self.0.rejected.send_replace(Some(reason));
         }
-        if code == OTHER_NODE
-            && let Some(request) = self.0.hooks.on_wrong_node(peer)
-        {
-            self.0.inbox.put(Input::Request(request)).await;
+        if code == OTHER_NODE {
+            self.0.hooks.on_wrong_node(peer).await;
         }
-        self.0.inbox.put(Input::Unreachable(peer.id)).await;
+        self.0.inbox.put_unreachable(peer.id).await;
     }
 
     /// Delivers messages until the link closes or breaks.
@@ -571,12 +545,9 @@ where
                 self.merge_fingerprints(from, &fingerprints);
                 continue;
             }
-            match codec::decode(&message) {
-                Ok(message) => {
-                    if !self.0.inbox.put(Input::Message(from, message)).await {
-                        break Ok(());
-                    }
-                }
+            match self.0.inbox.put_message(from, &message).await {
+                Ok(true) => (),
+                Ok(false) => break Ok(()),
                 // The other node may run a newer version.
                 Err(error) => debug!(from = name, %error, "ignored an unknown message"),
             }
@@ -592,7 +563,7 @@ where
             Err(_) => (),
         }
         if is_current && (is_peer_stopping || has_broken) {
-            self.0.inbox.put(Input::Unreachable(from)).await;
+            self.0.inbox.put_unreachable(from).await;
         }
     }
 }
@@ -626,10 +597,7 @@ fn read_handshake(metadata: &MetadataMap) -> Option<pb::Handshake> {
 }
 
 #[tonic::async_trait]
-impl<P: Protocol> PeerService for Peers<P>
-where
-    P::Message: Serialize + DeserializeOwned,
-{
+impl PeerService for Links {
     type LinkStream = Pin<Box<dyn Stream<Item = Result<pb::LinkResponse, Status>> + Send>>;
 
     async fn link(
@@ -668,7 +636,7 @@ where
         let peers = self.clone();
         tokio::spawn(async move {
             if may_have_lost_messages {
-                peers.0.inbox.put(Input::Unreachable(from)).await;
+                peers.0.inbox.put_unreachable(from).await;
             }
             peers.read(from, stream, messages).await;
         });

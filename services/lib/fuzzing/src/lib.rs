@@ -41,7 +41,7 @@ pub fn parts(mut input: &[u8]) -> Vec<&[u8]> {
 }
 
 /// The targets that belong to no system.
-pub static FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("history", history)];
+pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("history", history)];
 
 /// Reads a history, and checks it against each model.
 fn history(input: &[u8]) -> Option<()> {

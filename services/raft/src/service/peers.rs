@@ -276,7 +276,7 @@ fn other_directory(node: NodeId) -> String {
 struct LinkChecks(Arc<Membership>);
 
 #[tonic::async_trait]
-impl Hooks<Raft> for LinkChecks {
+impl Hooks for LinkChecks {
     fn details(&self, to: NodeId) -> Bytes {
         let (node, state) = (&self.0.node, lock(&self.0.state));
         let details = Details {

@@ -221,7 +221,7 @@ fn split_input(job: &str) -> (String, String) {
 }
 
 /// The fuzz targets of the job runner.
-pub static FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("crontab", fuzz)];
+pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("crontab", fuzz)];
 
 /// Reads a crontab, and computes the times of its jobs around a change to summer time.
 fn fuzz(input: &[u8]) -> Option<()> {

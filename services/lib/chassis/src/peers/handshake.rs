@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use proto::ensemble::peers::v1 as pb;
 use proto::ensemble::peers::v1::peer_service_client::PeerServiceClient;
-use protocol::{NodeId, Protocol};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use protocol::NodeId;
 use tokio::time::timeout;
 use tonic::{Request, Status};
 use tracing::warn;
 
 use super::link::PeerLink;
 use super::{
-    Identity, OTHER_IDENTITY, OTHER_INSTALLATION, OTHER_NODE, Peer, Peers, attach_handshake,
+    Identity, Links, OTHER_IDENTITY, OTHER_INSTALLATION, OTHER_NODE, Peer, attach_handshake,
     read_handshake, rejection,
 };
 
@@ -22,10 +20,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 5_000 } el
 /// How many rejections are remembered, so that each is logged once.
 const LOGGED_REJECTIONS_LIMIT: usize = 64;
 
-impl<P: Protocol> Peers<P>
-where
-    P::Message: Serialize + DeserializeOwned,
-{
+impl Links {
     /// Checks that the other node belongs to this installation, and expects this node.
     pub(super) fn check_installation(&self, remote: &pb::Handshake) -> Result<(), Status> {
         let Identity { system, version, cluster, me, .. } = &self.0.identity;

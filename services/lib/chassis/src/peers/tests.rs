@@ -1,8 +1,9 @@
 use std::fmt::Debug;
 use std::marker::PhantomData;
 
-use protocol::Outbox;
-use serde::Deserialize;
+use protocol::{Input, Outbox, Protocol};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use testing::process::free_address;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -10,8 +11,8 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use super::*;
-use crate::InboxReceiver;
 use crate::driver::inbox::Item;
+use crate::{Inbox, InboxReceiver};
 
 /// A protocol that never runs: the tests read its inbox.
 #[derive(Debug)]
@@ -38,10 +39,10 @@ impl<M: Clone + Debug + Send + 'static> Protocol for Stub<M> {
 }
 
 /// Rejects node 9.
-struct TestHooks;
+struct TestHooks<P: Protocol>(Inbox<P>);
 
 #[tonic::async_trait]
-impl<M: Clone + Debug + Send + 'static> Hooks<Stub<M>> for TestHooks {
+impl<M: Clone + Debug + Send + 'static> Hooks for TestHooks<Stub<M>> {
     async fn verify(&self, peer: &Peer) -> Result<(), Status> {
         match peer.id.0 {
             9 => Err(rejection("NODE_9", "it is node 9".to_owned())),
@@ -49,8 +50,8 @@ impl<M: Clone + Debug + Send + 'static> Hooks<Stub<M>> for TestHooks {
         }
     }
 
-    fn on_wrong_node(&self, peer: &Peer) -> Option<u64> {
-        Some(peer.id.0)
+    async fn on_wrong_node(&self, peer: &Peer) {
+        self.0.put(Input::Request(peer.id.0)).await;
     }
 }
 
@@ -84,8 +85,9 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
         let (inbox, receiver) = Inbox::new();
         let listener = std::net::TcpListener::bind(&identity.me.address).unwrap();
         listener.set_nonblocking(true).unwrap();
+        let hooks = TestHooks(inbox.clone());
         let peers =
-            Peers::from_parts(Connector::new(None), Traffic::default(), identity, inbox, TestHooks);
+            Peers::from_parts(Connector::new(None), Traffic::default(), identity, inbox, hooks);
         let service = peers.service();
         runtime.spawn(async move {
             let listener = TcpListener::from_std(listener).unwrap();

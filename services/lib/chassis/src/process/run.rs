@@ -188,7 +188,7 @@ fn help(role: &Role, program: &str) -> String {
     }
     let _ = writeln!(
         text,
-        "OTEL_EXPORTER_OTLP_ENDPOINT, and the other standard OTEL_ variables\n    The collector that receives traces and metrics over gRPC: http://HOST:PORT, or\n    https://HOST:PORT for mutual TLS. OTEL_EXPORTER_OTLP_TRACES_ENDPOINT and\n    OTEL_EXPORTER_OTLP_METRICS_ENDPOINT set it for one of them. Default: no export.\n    Under load only some requests are traced, unless OTEL_TRACES_SAMPLER=always_on."
+        "OTEL_EXPORTER_OTLP_ENDPOINT, and the other standard OTEL_ variables\n    The collector that receives traces and metrics over gRPC: http://HOST:PORT, or\n    https://HOST:PORT for mutual TLS. OTEL_EXPORTER_OTLP_TRACES_ENDPOINT and\n    OTEL_EXPORTER_OTLP_METRICS_ENDPOINT set it for one of them. Default: no export.\n    Under load only some requests are traced, unless\n    OTEL_TRACES_SAMPLER=parentbased_always_on."
     );
     text
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -85,7 +85,11 @@ impl Span {
     /// Creates a span that suppresses traces of all calls in its scope. Use it for periodic
     /// background work.
     pub fn unsampled() -> Self {
-        Self::remote(TraceId::from(1), SpanId::from(1), TraceFlags::NOT_SAMPLED)
+        // Shared, because every call of a load needs one.
+        static UNSAMPLED: LazyLock<Span> = LazyLock::new(|| {
+            Span::remote(TraceId::from(1), SpanId::from(1), TraceFlags::NOT_SAMPLED)
+        });
+        UNSAMPLED.clone()
     }
 
     /// Returns the span of the current task.

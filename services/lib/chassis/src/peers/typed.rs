@@ -1,0 +1,90 @@
+//! The part of the links that knows the types of a protocol. The rest carries bytes, so that it is
+//! compiled once and not for each system.
+
+use std::marker::PhantomData;
+use std::ops::Deref;
+
+use protocol::{Input, NodeId, Protocol};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Hooks, Identity, Links, codec};
+use crate::client::channel::Connector;
+use crate::{Chassis, Inbox, Traffic};
+
+/// The [`Links`] of a node, for the messages of a protocol. Clones share them.
+pub struct Peers<P> {
+    links: Links,
+    protocol: PhantomData<fn(P)>,
+}
+
+impl<P> Clone for Peers<P> {
+    fn clone(&self) -> Self {
+        Self { links: self.links.clone(), protocol: PhantomData }
+    }
+}
+
+impl<P> Deref for Peers<P> {
+    type Target = Links;
+
+    fn deref(&self) -> &Links {
+        &self.links
+    }
+}
+
+impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
+    /// Creates the links of a node, which deliver to this inbox. They close at shutdown.
+    pub fn new(chassis: &Chassis, identity: Identity, inbox: Inbox<P>) -> Self {
+        Self::with_hooks(chassis, identity, inbox, ())
+    }
+
+    /// Like [`Self::new`], with hooks.
+    pub fn with_hooks(
+        chassis: &Chassis,
+        identity: Identity,
+        inbox: Inbox<P>,
+        hooks: impl Hooks,
+    ) -> Self {
+        let (connector, traffic) = (chassis.connector.clone(), chassis.traffic.clone());
+        let peers = Self::from_parts(connector, traffic, identity, inbox, hooks);
+        peers.close_at_shutdown(chassis.shutdown.clone());
+        peers
+    }
+
+    pub(super) fn from_parts(
+        connector: Connector,
+        traffic: Traffic,
+        identity: Identity,
+        inbox: Inbox<P>,
+        hooks: impl Hooks,
+    ) -> Self {
+        let links = Links::new(connector, traffic, identity, Box::new(inbox), Box::new(hooks));
+        Self { links, protocol: PhantomData }
+    }
+
+    /// Sends a message, and opens a link if there is none. Returns false if the message is lost
+    /// already: the node is unknown, its queue is full, or the message is too long.
+    pub fn send(&self, to: NodeId, message: &P::Message) -> bool {
+        codec::encode(message).is_some_and(|message| self.send_encoded(to, message))
+    }
+}
+
+/// The [`Inbox`] of any protocol.
+#[tonic::async_trait]
+pub(super) trait AnyInbox: Send + Sync {
+    /// Decodes and delivers a message. Returns false if the protocol has stopped.
+    async fn put_message(&self, from: NodeId, message: &[u8]) -> anyhow::Result<bool>;
+
+    async fn put_unreachable(&self, peer: NodeId);
+}
+
+#[tonic::async_trait]
+impl<P: Protocol<Message: DeserializeOwned>> AnyInbox for Inbox<P> {
+    async fn put_message(&self, from: NodeId, message: &[u8]) -> anyhow::Result<bool> {
+        Ok(self.put(Input::Message(from, codec::decode(message)?)).await)
+    }
+
+    async fn put_unreachable(&self, peer: NodeId) {
+        self.put(Input::Unreachable(peer)).await;
+    }
+}
