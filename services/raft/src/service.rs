@@ -42,12 +42,13 @@ use raft_protocol::store::StoreResponse;
 use raft_protocol::{
     ConfChange, Error, Index, Message, Notification, Raft, Record, Request, ServerEvent, Term, View,
 };
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use self::error::status_with_reason;
+use self::etcd::budget::ResponseBudget;
 pub(crate) use self::etcd::gateway::fuzz::run as fuzz_gateway;
 use self::etcd::watch::EventLog;
 use self::metrics::Metrics;
@@ -62,6 +63,8 @@ use crate::{client, wire};
 
 /// The size limit of a client's message. The store has a lower one, with etcd's error.
 const MESSAGE_LIMIT: usize = 4 << 20;
+/// The most reads of many keys that run at once.
+const SCANS_LIMIT: usize = 2;
 /// How long a stopping leader waits for another node to take over, and then for its requests.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -108,6 +111,8 @@ struct Shared {
     metrics: Metrics,
     command_spans: CommandSpans,
     unary_callers: UnaryCallers,
+    scans: Arc<Semaphore>,
+    response_budget: ResponseBudget,
     /// The response is `None` for a request that is not for the store.
     pending_requests: PendingRequests<Raft, Result<Option<StoreResponse>, Error>>,
     leadership: watch::Sender<Leadership>,
@@ -140,6 +145,8 @@ impl Service {
         Self(Arc::new(Shared {
             peers: membership.open_links(chassis, inbox.clone()),
             membership,
+            scans: Arc::new(Semaphore::new(SCANS_LIMIT)),
+            response_budget: ResponseBudget::new(node.quota_bytes),
             node,
             connector: chassis.connector.clone(),
             faults: chassis.faults.clone(),

@@ -1,12 +1,13 @@
 //! etcd's v3 API (`proto/compat/etcd.proto`), so that its clients work unchanged.
 
+pub(super) mod budget;
 pub(super) mod convert;
 pub(super) mod gateway;
 mod lease;
 mod maintenance;
 pub(super) mod watch;
 
-use chassis::{LargeResponse, Services};
+use chassis::Services;
 use pb::request_op::Request as WireRequest;
 use pb::response_op::Response as WireResponse;
 use proto::etcdserverpb as pb;
@@ -16,9 +17,10 @@ use proto::etcdserverpb::lease_server::LeaseServer;
 use proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use proto::etcdserverpb::watch_server::WatchServer;
 use protocol::NodeId;
-use raft_protocol::store::{Action, Revision};
+use raft_protocol::store::{Action, Revision, StoreError};
 use tonic::{Request, Response, Status};
 
+use self::budget::{EncodingCost, LARGE_BYTES};
 use super::store::{CallOptions, unpack};
 use super::{MESSAGE_LIMIT, Service, unexpected_response};
 
@@ -60,14 +62,23 @@ impl Service {
     ) -> Result<Response<T>, Status> {
         let options = CallOptions::of(request.metadata())?;
         let is_stale = convert::is_serializable(request.get_ref());
+        let cost = request.extensions().get().map_or(1, |EncodingCost(cost)| *cost);
         let operation = convert::decode(request.into_inner())?;
+        let is_read = operation.is_read_only();
         let service = self.clone();
-        let encode = move |revision, output| convert::encode(output, &service.header(revision));
-        let (response, is_large) = self.execute(operation, is_stale, options, encode).await?;
-        let response = response.and_then(expected).ok_or_else(unexpected_response)?;
-        let mut response = Response::new(response);
-        if is_large {
-            response.extensions_mut().insert(LargeResponse);
+        let encode = move |revision, output| {
+            let response = convert::encode(output, &service.header(revision))?;
+            Some((response.encoded_len() * cost, response))
+        };
+        let (response, scan) = self.execute(operation, is_stale, options, encode).await?;
+        let (bytes, response) = response.ok_or_else(unexpected_response)?;
+        let mut response = Response::new(expected(response).ok_or_else(unexpected_response)?);
+        if scan.is_some() || bytes >= LARGE_BYTES {
+            let reserved = self.0.response_budget.reserve(bytes).await;
+            // A write has taken effect, so its error must not invite a retry.
+            let discarded = || convert::store_error(StoreError::ResponseDiscarded);
+            let reserved = reserved.map_err(|error| if is_read { error } else { discarded() })?;
+            response.extensions_mut().insert(reserved);
         }
         Ok(response)
     }

@@ -11,6 +11,7 @@ use raft_protocol::store::{
     Action, Command, Operation, Output, Query, Revision, SessionId, SessionSequence, StoreResponse,
 };
 use raft_protocol::{ConfChange, Error, Request, Route};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Response, Status};
@@ -167,25 +168,27 @@ impl Service {
     }
 
     /// Executes an operation. A read that takes long runs on a copy of the store in another thread,
-    /// because it would delay heartbeats. The result says whether it did.
+    /// because it would delay heartbeats. It then returns its permit, which the caller keeps until
+    /// it has memory for the response.
     pub(super) async fn execute<T: Send + 'static>(
         &self,
         operation: Operation,
         is_stale: bool,
         options: CallOptions,
         convert: impl FnOnce(Revision, Output) -> T + Send + 'static,
-    ) -> Result<(T, bool), Status> {
+    ) -> Result<(T, Option<OwnedSemaphorePermit>), Status> {
         let finish = |response| unpack(response).map(|(revision, it)| convert(revision, it));
         if !operation.is_read_only() {
-            return Ok((finish(self.propose(operation.into(), options).await?)?, false));
+            return Ok((finish(self.propose(operation.into(), options).await?)?, None));
         }
         let routing = (!is_stale).then_some(options.routing);
         let response = self.query(Query::Operation(operation.clone()), routing).await?;
         let Ok(Output::Copy(store)) = response.outcome else {
-            return Ok((finish(response)?, false));
+            return Ok((finish(response)?, None));
         };
-        let read = tokio::task::spawn_blocking(move || finish(store.read(&operation)));
-        Ok((read.await.map_err(|_| shutting_down())??, true))
+        let permit = self.0.scans.clone().acquire_owned().await.ok();
+        let scan = move || Ok((finish(store.read(&operation))?, permit));
+        tokio::task::spawn_blocking(scan).await.map_err(|_| shutting_down())?
     }
 }
 

@@ -239,3 +239,29 @@ async fn member_survives_another_cluster_at_the_addresses_of_its_peers() {
     }
     until(&cluster.nodes[&member], async || cluster.is_ready(member).await.then_some(())).await;
 }
+
+#[tokio::test]
+async fn large_reads_take_turns_and_an_oversized_one_is_rejected() {
+    let cluster = Cluster::start(1, &[("RAFT_STORE_MIB", "64")]).await;
+    let client = cluster.client();
+    for key in 0..45 {
+        client.session().send(put(format!("k{key}"), vec![0; 1 << 20])).await.unwrap();
+    }
+    let all = etcd::RangeRequest { range_end: "l".into(), ..get("k") };
+    let mut keys = KvClient::new(cluster.channel(1).await).max_decoding_message_size(usize::MAX);
+    let twice = txn([all.clone(), all.clone()].map(Operation::RequestRange));
+    let error = keys.txn(twice).await.map(drop).unwrap_err();
+    assert!(error.message().contains("needs 90 MiB"), "{error}");
+
+    // This client receives the headers of its response, and never reads the rest.
+    let mut slow = tonic::client::Grpc::new(cluster.channel(1).await);
+    slow.ready().await.unwrap();
+    let codec = tonic_prost::ProstCodec::<_, etcd::RangeResponse>::default();
+    let path = "/etcdserverpb.KV/Range".parse().unwrap();
+    let unread = slow.server_streaming(Request::new(all.clone()), path, codec).await.unwrap();
+    let second = tokio::time::timeout(Duration::from_secs(3), keys.range(all.clone())).await;
+    assert!(second.is_err(), "two responses exceed the budget");
+    assert_eq!(keys.range(get("k0")).await.unwrap().get_ref().count, 1);
+    drop((unread, slow));
+    assert_eq!(keys.range(all).await.unwrap().get_ref().kvs.len(), 45);
+}

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Histogram;
 use prost::Message as _;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
@@ -29,8 +30,31 @@ const DEADLINE_MARGIN: Duration = Duration::from_millis(100);
 
 /// Marks a unary response, as an extension, that is encoded on another thread, because that would
 /// delay all other work of the process.
-#[derive(Clone, Copy, Debug)]
-pub struct LargeResponse;
+#[derive(Clone, Debug)]
+pub struct LargeResponse {
+    _memory: Arc<OwnedSemaphorePermit>,
+}
+
+impl LargeResponse {
+    /// Keeps a permit for the memory of the response until it is sent, or its client is gone.
+    pub fn new(memory: OwnedSemaphorePermit) -> Self {
+        Self { _memory: Arc::new(memory) }
+    }
+
+    /// Ties the permit to encoded bytes, which HTTP/2 buffers after it has dropped their body.
+    fn attach(&self, bytes: Bytes) -> Bytes {
+        struct Reserved {
+            bytes: Bytes,
+            _response: LargeResponse,
+        }
+        impl AsRef<[u8]> for Reserved {
+            fn as_ref(&self) -> &[u8] {
+                &self.bytes
+            }
+        }
+        Bytes::from_owner(Reserved { bytes, _response: self.clone() })
+    }
+}
 
 /// The state that all calls of a process share.
 pub(crate) struct Calls {
@@ -150,8 +174,8 @@ impl Call {
             }
         };
         let mut response = response.unwrap_or_else(|error| match error {});
-        if response.extensions().get::<LargeResponse>().is_some() {
-            response = encode_on_another_thread(response).await;
+        if let Some(large) = response.extensions_mut().remove() {
+            response = encode_on_another_thread(response, large).await;
         }
         self.record_response(response)
     }
@@ -217,8 +241,12 @@ impl Drop for Call {
     }
 }
 
-async fn encode_on_another_thread(response: Response<Body>) -> Response<Body> {
+async fn encode_on_another_thread(
+    response: Response<Body>,
+    large: LargeResponse,
+) -> Response<Body> {
     let ((head, body), runtime) = (response.into_parts(), tokio::runtime::Handle::current());
+    let body = body.map_frame(move |frame| frame.map_data(|bytes| large.attach(bytes)));
     match tokio::task::spawn_blocking(move || runtime.block_on(body.collect())).await {
         Ok(Ok(encoded)) => Response::from_parts(head, Body::new(encoded)),
         Ok(Err(_)) | Err(_) => Status::internal("the response cannot be encoded").into_http(),

@@ -244,7 +244,7 @@ pub(in crate::service) fn store_error(error: StoreError) -> Status {
         StoreError::ResponseDiscarded => status(
             Code::FailedPrecondition,
             "RESPONSE_DISCARDED",
-            "the response to this command of the session is no longer stored",
+            "the command was executed, but its response is no longer stored",
         ),
         StoreError::Restoring => status(
             Code::Unavailable,

@@ -35,6 +35,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Status};
 
 use super::VERSION;
+use super::budget::EncodingCost;
 use crate::service::Service;
 
 /// The current prefix of the paths, and those of etcd 3.3 and 3.2.
@@ -45,6 +46,8 @@ const BODY_LIMIT: usize = 4 << 20;
 const REQUESTS_LIMIT: usize = 10_000;
 /// A header with this prefix becomes gRPC metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
+/// The conversion copies a response twice, and Base64 makes it longer.
+const JSON_COST: EncodingCost = EncodingCost(3);
 const JSON: [(HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json")];
 
 /// The descriptors of etcd's API. Most nodes never need them.
@@ -125,17 +128,19 @@ where
             let method = method(name);
             let (metadata, mut requests) = read(request, &method, 1).await?;
             let message = requests.pop().unwrap_or_default();
-            let request = tonic::Request::from_parts(metadata, Extensions::new(), message);
+            let mut request = tonic::Request::from_parts(metadata, Extensions::new(), message);
+            request.extensions_mut().insert(JSON_COST);
             let (_, response, extensions) = call(service, request).await?.into_parts();
-            let convert = move || to_json(&response, method.output());
-            if extensions.get::<LargeResponse>().is_none() {
+            let is_large = extensions.get::<LargeResponse>().is_some();
+            let convert = move || (extensions, JSON, to_json(&response, method.output()));
+            if !is_large {
                 return Ok(convert());
             }
             let converted = tokio::task::spawn_blocking(convert).await;
             converted.map_err(|_| Status::internal("the response cannot be encoded"))
         };
         match response.await {
-            Ok(text) => (JSON, text).into_response(),
+            Ok(response) => response.into_response(),
             Err(status) => error_response(&status),
         }
     })
