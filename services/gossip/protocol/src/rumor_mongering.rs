@@ -81,7 +81,7 @@ impl Spread {
 
     /// How often it was sent.
     pub fn messages(&self) -> u32 {
-        self.reached.values().map(|receipt| receipt.sent).sum()
+        self.reached.values().map(|receipt| receipt.sent).fold(0, u32::saturating_add)
     }
 
     /// Microseconds until `count` members had it. `None` if fewer have reported.
@@ -233,7 +233,7 @@ impl RumorMongering {
     pub(crate) fn forward(&mut self, version: Version) -> Option<u32> {
         let hot = self.hot_rumors.get_mut(&version)?;
         hot.sent += 1;
-        Some(hot.round + hot.rounds + 1)
+        Some(hot.round.saturating_add(hot.rounds + 1))
     }
 
     /// Loses interest in rumors that were hot for enough rounds to reach all members. The last
