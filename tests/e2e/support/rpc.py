@@ -24,9 +24,9 @@ OPTIONS = [
 ]
 
 
-def channel(port: int) -> grpc.Channel:
+def channel(port: int, *options: tuple[str, int]) -> grpc.Channel:
     """A connection to a published port."""
-    return grpc.insecure_channel(f"127.0.0.1:{port}", options=OPTIONS)
+    return grpc.insecure_channel(f"127.0.0.1:{port}", options=[*OPTIONS, *options])
 
 
 def services(port: int) -> list[str]:
@@ -73,7 +73,8 @@ def schema(port: int) -> Schema:
 
 def call(types: Schema, port: int, path: str, timeout: float = TIMEOUT, **fields):
     """Calls a method over a new connection."""
-    with channel(port) as connection:
+    # grpcio has no limit for its own retries of a call that a stopping server does not accept.
+    with channel(port, ("grpc.enable_retries", 0)) as connection:
         stub, request = types.stub(connection, path)
         return stub(request(**fields), timeout=timeout)
 
