@@ -20,7 +20,7 @@ from support import topology
 # The oldest supported version of Kubernetes.
 OLDEST = (1, 30)
 # The address of a pod of a StatefulSet: set, ordinal, headless Service and port.
-POD = re.compile(r"([a-z][a-z-]*)-(\d+)\.([a-z-]+)\.\$\(POD_NAMESPACE\)\.svc:(\d+)")
+POD = re.compile(r"([a-z][a-z-]*)-(\d+)\.([a-z-]+)(?:\.\$\(POD_NAMESPACE\)\.svc)?:(\d+)")
 # The required security context of every container.
 HARDENED = {
     "allowPrivilegeEscalation": False,
