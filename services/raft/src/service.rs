@@ -38,7 +38,7 @@ use proto::ensemble::raft::v1::peer_service_server::PeerServiceServer;
 use proto::ensemble::raft::v1::raft_service_server::RaftServiceServer;
 use proto::ensemble::raft::v1::session_service_server::SessionServiceServer;
 use protocol::NodeId;
-use raft_protocol::store::StoreResponse;
+use raft_protocol::store::{Query, StoreResponse};
 use raft_protocol::{
     ConfChange, Error, Index, Message, Notification, Raft, Record, Request, ServerEvent, Term, View,
 };
@@ -281,19 +281,25 @@ impl Service {
         };
         let started = Instant::now();
         let mut retry_at = started;
+        // A heartbeat does not prove that the members in the log are current, because it may have
+        // been sent before this node was removed.
+        let mut is_current = false;
         loop {
             let Ok(view) = self.view().await else { return };
             let is_member = view.members.iter().any(|member| member.id == id);
-            if is_member && view.leader.is_some() {
+            if is_member && is_current || is_initial && Index(0) < view.last {
                 return;
+            }
+            is_current |= !is_member;
+            if is_member && view.leader.is_some() {
+                is_current = self.query(Query::Revision, Some(Routing::WITHOUT_WAIT)).await.is_ok();
+                sleep(POLL_INTERVAL).await;
+                continue;
             }
             // A member that was removed while it was down still finds itself in its log, but hears
             // from no leader.
             let must_join = (!is_member || started.elapsed() > LEADER_TIMEOUT)
                 && (!is_initial || self.0.membership.is_accepted_latecomer());
-            if is_initial && Index(0) < view.last {
-                return;
-            }
             if must_join && retry_at <= Instant::now() {
                 let request = pb::AddMemberRequest { id: id.0, address: address.clone(), learner };
                 match client.send(request).await {

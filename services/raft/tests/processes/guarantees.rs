@@ -7,6 +7,7 @@ use chassis::client::channel::Connector;
 use chassis::client::health::{self, Status};
 use chassis::client::inject::{Direction, Injection};
 use proto::ensemble::raft::v1 as pb;
+use proto::ensemble::raft::v1::peer_service_client::PeerServiceClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use raft::client::{Client, Error, Options};
 use rustix::process::Signal;
@@ -89,6 +90,10 @@ async fn new_member_catches_up_by_snapshot() {
     cluster.kill(3);
     cluster.remove(3).await;
     cluster.run(3);
+    // A heartbeat from before the removal may still be queued for it.
+    let (term, leader_id) = (cluster.status(3).await.term, joined.leader.unwrap_or(1));
+    let heartbeat = pb::AppendEntriesRequest { term, leader_id, ..<_>::default() };
+    let _ = PeerServiceClient::new(cluster.channel(3).await).append_entries(heartbeat).await;
     cluster.wait_for_voter(3).await;
 }
 
