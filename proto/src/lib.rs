@@ -2,6 +2,8 @@
 //!
 //! Generated types stop at a system's `service.rs` and `client.rs`; protocols never see them.
 
+mod codec;
+
 /// The wire formats of the course documents (`docs/origin.md`), with their names and numbers.
 #[allow(non_camel_case_types, clippy::all)]
 pub mod compat {

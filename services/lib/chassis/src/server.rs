@@ -36,6 +36,6 @@ mod listener;
 pub(crate) mod middleware;
 mod observe;
 mod rights;
-mod routes;
+pub(crate) mod routes;
 pub(crate) mod services;
 pub mod status;

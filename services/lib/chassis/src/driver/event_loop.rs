@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace as trace_line};
@@ -105,19 +106,18 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
         self.step(Input::Start);
         self.fire_timers();
         self.perform().await?;
+        // Postponing one timer is cheap. Registering a new one often costs a system call.
+        let mut wakeup = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let next = self.next_wakeup();
-            let wakeup = async {
-                match next {
-                    Some(at) => tokio::time::sleep_until(at).await,
-                    None => std::future::pending().await,
-                }
-            };
+            if let Some(at) = next {
+                wakeup.as_mut().reset(at);
+            }
             tokio::select! {
                 received = inbox.recv_many(&mut batch, BATCH_LIMIT) => {
                     anyhow::ensure!(received > 0, "all inbox senders were dropped");
                 }
-                () = wakeup => (),
+                () = &mut wakeup, if next.is_some() => (),
             }
             self.faults.wait_until_resumed().await;
             if self.timers.next().is_some_and(|at| at + OVERDUE_THRESHOLD <= Instant::now()) {

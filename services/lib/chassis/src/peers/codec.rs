@@ -1,7 +1,7 @@
 //! Encodes messages as MessagePack with the names of fields, which tolerates unknown and missing
 //! ones.
 
-use prost::bytes::{BufMut as _, Bytes, BytesMut};
+use prost::bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::warn;
@@ -27,10 +27,10 @@ pub(super) fn decode_fingerprints(message: &[u8]) -> Option<Vec<u64>> {
 
 /// Encodes a message for a peer. Returns `None` if it is too long.
 pub fn encode<M: Serialize>(message: &M) -> Option<Bytes> {
-    let mut buffer = BytesMut::with_capacity(INITIAL_CAPACITY).writer();
+    let mut buffer = Vec::with_capacity(INITIAL_CAPACITY);
     let mut serializer = rmp_serde::Serializer::new(&mut buffer).with_struct_map();
     message.serialize(&mut serializer).expect("messages have a length and can be encoded");
-    let bytes = buffer.into_inner().freeze();
+    let bytes = Bytes::from(buffer);
     if bytes.len() > MESSAGE_LIMIT {
         warn!(length = bytes.len(), limit = MESSAGE_LIMIT, "a message is too long and was dropped");
         return None;

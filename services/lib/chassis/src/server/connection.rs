@@ -15,6 +15,7 @@ use hyper_util::server::conn::auto;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio_rustls::TlsAcceptor;
+use tonic::body::Body;
 use tracing::{debug, warn};
 
 use crate::client::channel::Stream;
@@ -23,6 +24,7 @@ use crate::server::health;
 use crate::server::listener::{KEEP_ALIVE_INTERVAL, accept};
 use crate::server::middleware::Calls;
 use crate::server::rights::{Rights, common_name, denial};
+use crate::server::routes::Routes;
 use crate::telemetry::sampling::RequestRate;
 use crate::{Shutdown, Tls};
 
@@ -45,8 +47,8 @@ async fn begins_in_clear_text(stream: &TcpStream) -> bool {
 #[derive(Clone)]
 pub(super) struct Port {
     pub(super) tls: Option<Tls>,
-    pub(super) router: Router,
-    /// The part of `router` that clients without a certificate can use.
+    pub(super) routes: Arc<Routes>,
+    /// The part of `routes` that clients without a certificate can use.
     pub(super) pages: Option<Router>,
     pub(super) health: health::Page,
     pub(super) rights: Option<Rights>,
@@ -87,7 +89,7 @@ impl Port {
                     Ok(Ok(stream)) => {
                         let chain = stream.get_ref().1.peer_certificates();
                         if let (Some(pages), None) = (pages, chain) {
-                            self.router = pages;
+                            self.routes = Arc::new(Routes::new(pages));
                         }
                         let name = chain.and_then(|chain| common_name(chain.first()?));
                         client = Some(name.unwrap_or_default());
@@ -109,8 +111,8 @@ impl Port {
         let has_request = Arc::new(AtomicBool::new(false));
         let closing = Arc::new(Notify::new());
         let service = service_fn({
-            let (router, calls, has_request) =
-                (self.router, self.calls.clone(), has_request.clone());
+            let (routes, calls, has_request) =
+                (self.routes, self.calls.clone(), has_request.clone());
             let (closing, health) = (closing.clone(), self.health);
             let rights = self.rights.zip(client);
             let (has_pages, rate) = (self.pages.is_some(), RequestRate::default());
@@ -120,7 +122,7 @@ impl Port {
                     request.extensions_mut().insert(peer);
                 }
                 has_request.store(true, Ordering::Relaxed);
-                let (router, call) = (router.clone(), calls.begin(request.uri().path(), &rate));
+                let (routes, call) = (routes.clone(), calls.begin(request.uri().path(), &rate));
                 let closing = closing.clone();
                 let is_health = request.uri().path() == health::Page::PATH;
                 let health = is_health.then(|| health.respond(request.method()));
@@ -130,8 +132,8 @@ impl Port {
                 });
                 async move {
                     let mut response = match immediate {
-                        Some(response) => call.record_response(response),
-                        None => call.handle(router, request).await,
+                        Some(response) => call.record_response(response.map(Body::new)),
+                        None => call.handle(&routes, request).await,
                     };
                     let headers = response.headers_mut();
                     if headers.get(header::CONNECTION).is_some_and(|value| value == "close") {
@@ -178,6 +180,8 @@ fn http_builder() -> auto::Builder<TokioExecutor> {
     builder.http1().timer(TokioTimer::new()).header_read_timeout(FIRST_REQUEST_TIMEOUT);
     builder
         .http2()
+        // Both sides would pay for it in every call.
+        .auto_date_header(false)
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)

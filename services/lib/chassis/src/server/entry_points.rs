@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use proto::ensemble::faults::v1::fault_service_server::FaultServiceServer;
 use proto::ensemble::observe::v1::observe_service_server::ObserveServiceServer;
 use protocol::{NodeId, Protocol};
@@ -26,7 +27,7 @@ use crate::server::health::{self, report_readiness};
 use crate::server::listener::{listen, watch_address};
 use crate::server::middleware::Calls;
 use crate::server::observe::{Observer, ViewRequest};
-use crate::server::routes::router;
+use crate::server::routes::{Routes, metrics_router};
 use crate::server::services::with_reflection;
 use crate::{Chassis, Inbox, Services, Switch, Tls};
 
@@ -198,18 +199,19 @@ impl Chassis {
             reject_clear_text(*address, self.connector.is_secure())?;
         }
         let pages = services.pages.clone();
-        let router = router(services.routes, services.pages, &self.telemetry, refresh.clone());
-        let router = services.http.into_iter().fold(router, axum::Router::merge);
+        let metrics = metrics_router(&self.telemetry, refresh.clone());
+        let http = services.pages.into_iter().chain(services.http).fold(metrics, Router::merge);
+        let routes = Arc::new(Routes { http, ..services.routes });
         let listener = self.take_listener().await?;
         let (tls, shutdown) = (self.connector.tls().cloned(), self.shutdown.clone());
         let (is_json, rights) = (services.has_json_health, services.rights);
         let page =
             health::Page { ready: ready.clone().into(), shutdown: shutdown.clone(), is_json };
-        let port = Port { tls, router, pages, health: page, rights, calls, shutdown };
+        let port = Port { tls, routes, pages, health: page, rights, calls, shutdown };
         let second = match second {
-            Some((address, router)) => {
+            Some((address, routes)) => {
                 let listener = listen(address, &self.shutdown).await?;
-                Some((listener, Port { router, pages: None, ..port.clone() }))
+                Some((listener, Port { routes: Arc::new(routes), pages: None, ..port.clone() }))
             }
             None => None,
         };

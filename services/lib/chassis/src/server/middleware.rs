@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use axum::Router;
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -16,11 +15,12 @@ use opentelemetry::metrics::Histogram;
 use prost::Message as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
+use tonic::body::Body;
 use tonic::{Code, Status};
-use tower::ServiceExt as _;
 
 use crate::server::body_limits::{BufferedBytes, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
+use crate::server::routes::Routes;
 use crate::telemetry::sampling::{Caller, RequestRate};
 use crate::telemetry::{Span, Telemetry, names};
 
@@ -150,7 +150,7 @@ impl Calls {
 impl Call {
     pub(crate) async fn handle(
         mut self,
-        router: Router,
+        routes: &Routes,
         request: Request<Incoming>,
     ) -> Response<Body> {
         let deadline = time_left_in_headers(request.headers());
@@ -162,18 +162,17 @@ impl Call {
             true => Body::new(body),
             false => Body::new(LimitedBody::new(body, self.calls.buffered.clone())),
         });
-        let handling = self.span.scope(router.oneshot(request));
-        let response = match deadline {
+        let handling = self.span.scope(routes.handle(request));
+        let mut response = match deadline {
             None => handling.await,
             Some(left) => {
                 let expired =
                     || Status::deadline_exceeded("the deadline of the request has passed");
                 tokio::time::timeout(left + DEADLINE_MARGIN, handling)
                     .await
-                    .unwrap_or_else(|_| Ok(expired().into_http()))
+                    .unwrap_or_else(|_| expired().into_http())
             }
         };
-        let mut response = response.unwrap_or_else(|error| match error {});
         if let Some(large) = response.extensions_mut().remove() {
             response = encode_on_another_thread(response, large).await;
         }

@@ -1,24 +1,93 @@
 //! Routes HTTP requests to gRPC methods, to `/metrics` and to web pages.
 
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::pin::Pin;
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::middleware::{self, Next};
+use axum::Router;
+use axum::body::Bytes;
 use axum::response::IntoResponse as _;
-use axum::{Router, extract};
-use http::{HeaderValue, StatusCode, Version, header};
-use tonic::service::Routes;
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::server::NamedService;
+use tower::{BoxError, Service, ServiceExt as _};
 
 use crate::server::observe::ViewRequest;
 use crate::telemetry::Telemetry;
 
-/// Returns the router of the main port. `refresh` updates the metrics before they are read.
-pub(super) fn router(
-    routes: Routes,
-    pages: Option<Router>,
-    telemetry: &Arc<Telemetry>,
-    refresh: Option<ViewRequest>,
-) -> Router {
+type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
+
+/// A server that tonic has generated, with or without middleware.
+pub trait GrpcService: Send + Sync + 'static {
+    /// Returns `package.Service`.
+    fn name(&self) -> &'static str;
+
+    /// Handles one call.
+    fn handle(&self, request: Request<Body>) -> ResponseFuture;
+}
+
+impl<S, B> GrpcService for S
+where
+    S: Service<Request<Body>, Response = Response<B>, Error = Infallible, Future: Send>,
+    S: NamedService + Clone + Send + Sync + 'static,
+    B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    fn name(&self) -> &'static str {
+        S::NAME
+    }
+
+    fn handle(&self, request: Request<Body>) -> ResponseFuture {
+        let call = self.clone().oneshot(request);
+        Box::pin(async {
+            let Ok(response) = call.await;
+            response.map(Body::new)
+        })
+    }
+}
+
+/// Everything that one port serves.
+#[derive(Clone, Default)]
+pub(crate) struct Routes {
+    /// By name. They are not in `http`, because that router allocates a dozen times per request.
+    pub(super) grpc: BTreeMap<&'static str, Arc<dyn GrpcService>>,
+    pub(super) http: Router,
+}
+
+impl Routes {
+    pub(super) fn new(http: Router) -> Self {
+        Self { grpc: BTreeMap::new(), http }
+    }
+
+    pub(super) fn with(mut self, service: Arc<dyn GrpcService>) -> Self {
+        self.grpc.insert(service.name(), service);
+        self
+    }
+
+    /// Restricts gRPC methods to HTTP/2 and the content type of gRPC. This protects against
+    /// requests that another website sends from a browser: without TLS these use HTTP/1.
+    pub(super) fn handle(&self, request: Request<Body>) -> ResponseFuture {
+        let method = request.uri().path().strip_prefix('/').and_then(|it| it.split_once('/'));
+        match method.and_then(|(service, _)| self.grpc.get(service)) {
+            Some(service) if is_grpc_call(&request) => service.handle(request),
+            Some(_) => Box::pin(async {
+                let usage = "use HTTP/2 and content-type: application/grpc\n";
+                (StatusCode::UNSUPPORTED_MEDIA_TYPE, usage).into_response().map(Body::new)
+            }),
+            None => {
+                let page = self.http.clone().oneshot(request);
+                Box::pin(async {
+                    let Ok(response) = page.await;
+                    response.map(Body::new)
+                })
+            }
+        }
+    }
+}
+
+/// Returns a router with `/metrics`. `refresh` updates the metrics before they are read.
+pub(super) fn metrics_router(telemetry: &Arc<Telemetry>, refresh: Option<ViewRequest>) -> Router {
     let telemetry = telemetry.clone();
     let metrics = move || {
         let (telemetry, refresh) = (telemetry.clone(), refresh.clone());
@@ -35,29 +104,18 @@ pub(super) fn router(
             }
         }
     };
-    let routes = grpc_methods(routes).route("/metrics", axum::routing::get(metrics));
-    pages.into_iter().fold(routes, Router::merge)
+    empty_router().route("/metrics", axum::routing::get(metrics))
 }
 
-/// Restricts gRPC methods to HTTP/2 and the content type of gRPC. This protects against requests
-/// that another website sends from a browser: without TLS these use HTTP/1.
-pub(super) fn grpc_methods(routes: Routes) -> Router {
-    let calls = middleware::from_fn(async |request: extract::Request, next: Next| {
-        if !is_grpc_call(&request) {
-            let usage = "use HTTP/2 and content-type: application/grpc\n";
-            return (StatusCode::UNSUPPORTED_MEDIA_TYPE, usage).into_response();
-        }
-        next.run(request).await
-    });
-    // The fallback of tonic responds to every path with HTTP 200, which monitors take for success.
-    let unknown = async |request: extract::Request| match is_grpc_call(&request) {
-        true => tonic::Status::unimplemented("").into_http::<Body>(),
+/// Returns a router that rejects every request in the format of its client.
+pub(super) fn empty_router() -> Router {
+    Router::new().fallback(async |request: axum::extract::Request| match is_grpc_call(&request) {
+        true => Status::unimplemented("").into_http(),
         false => (StatusCode::NOT_FOUND, "no such page; try /health\n").into_response(),
-    };
-    routes.prepare().into_axum_router().route_layer(calls).fallback(unknown)
+    })
 }
 
-fn is_grpc_call(request: &extract::Request) -> bool {
+fn is_grpc_call<B>(request: &Request<B>) -> bool {
     let content_type = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     content_type.is_some_and(|content_type| content_type.starts_with(b"application/grpc"))
         && request.version() == Version::HTTP_2

@@ -1,21 +1,14 @@
 //! The gRPC services of a process.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use axum::Router;
-use axum::response::IntoResponse;
-use http::Request;
 use tokio::sync::watch;
-use tonic::body::Body;
-use tonic::server::NamedService;
-use tonic::service::Routes;
-use tower::Service;
 
 use crate::server::rights::Rights;
-use crate::server::routes::grpc_methods;
+use crate::server::routes::{GrpcService, Routes, empty_router};
 
 /// The services that a role offers.
 #[derive(Clone, Default)]
@@ -31,35 +24,23 @@ pub struct Services {
     pub(crate) has_json_health: bool,
     pub(crate) rights: Option<Rights>,
     /// A second address and its routes. With TLS, all of them need a certificate.
-    pub(crate) second_listener: Option<(SocketAddr, Router)>,
+    pub(crate) second_listener: Option<(SocketAddr, Routes)>,
 }
 
 impl Services {
     /// Adds a service. It is listed by reflection and has a health status of its own.
     #[must_use]
-    pub fn with<S>(mut self, service: S) -> Self
-    where
-        S: Service<Request<Body>, Error = Infallible> + NamedService,
-        S: Clone + Send + Sync + 'static,
-        S::Response: IntoResponse,
-        S::Future: Send + 'static,
-    {
-        self.routes = self.routes.add_service(service);
-        self.names.push(S::NAME);
+    pub fn with(mut self, service: impl GrpcService) -> Self {
+        self.names.push(service.name());
+        self.routes = self.routes.with(Arc::new(service));
         self
     }
 
     /// Adds a service whose health status is SERVING only while `ready` is true. The health of the
     /// process does not depend on it.
     #[must_use]
-    pub fn with_ready<S>(mut self, service: S, ready: watch::Receiver<bool>) -> Self
-    where
-        S: Service<Request<Body>, Error = Infallible> + NamedService,
-        S: Clone + Send + Sync + 'static,
-        S::Response: IntoResponse,
-        S::Future: Send + 'static,
-    {
-        self.ready.push((S::NAME, ready));
+    pub fn with_ready(mut self, service: impl GrpcService, ready: watch::Receiver<bool>) -> Self {
+        self.ready.push((service.name(), ready));
         self.with(service)
     }
 
@@ -106,30 +87,20 @@ impl Services {
 
     /// Serves this service, and no other, on a second address.
     #[must_use]
-    pub fn with_second_listener<S>(mut self, address: SocketAddr, service: S) -> Self
-    where
-        S: Service<Request<Body>, Error = Infallible> + NamedService,
-        S: Clone + Send + Sync + 'static,
-        S::Response: IntoResponse,
-        S::Future: Send + 'static,
-    {
-        self.second_listener = Some((address, grpc_methods(Routes::new(service))));
-        self
+    pub fn with_second_listener(self, address: SocketAddr, service: impl GrpcService) -> Self {
+        self.with_rest(address, empty_router(), service)
     }
 
     /// Serves a REST interface on a second address. The port also serves this service, so that
     /// its address is the only one that a client needs to know.
     #[must_use]
-    pub fn with_rest<S>(mut self, address: SocketAddr, rest: Router, service: S) -> Self
-    where
-        S: Service<Request<Body>, Error = Infallible> + NamedService,
-        S: Clone + Send + Sync + 'static,
-        S::Response: IntoResponse,
-        S::Future: Send + 'static,
-    {
-        let methods = axum::routing::any_service(grpc_methods(Routes::new(service)));
-        let routes = rest.route(&format!("/{}/{{method}}", S::NAME), methods);
-        self.second_listener = Some((address, routes));
+    pub fn with_rest(
+        mut self,
+        address: SocketAddr,
+        rest: Router,
+        service: impl GrpcService,
+    ) -> Self {
+        self.second_listener = Some((address, Routes::new(rest).with(Arc::new(service))));
         self
     }
 }
