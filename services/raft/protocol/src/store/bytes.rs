@@ -1,5 +1,6 @@
 //! Immutable bytes that the store, its history and the log share.
 
+use std::cmp::Ordering;
 use std::fmt::{self, Debug};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -9,34 +10,78 @@ use serde::{Deserialize, Serialize, Serializer};
 
 /// The number of bytes that `Debug` shows.
 const PRINTED_BYTES: usize = 32;
+/// The most bytes that fit beside their length into the space of three pointers.
+const INLINE_BYTES: usize = 22;
 
-/// A key or a value. A clone shares the memory.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Bytes(Arc<[u8]>);
+/// A key or a value. A clone of a long one shares the memory.
+#[derive(Clone)]
+pub struct Bytes(Storage);
+
+#[derive(Clone)]
+enum Storage {
+    /// The length and the bytes, so that a search among short keys follows no pointers.
+    Inline(u8, [u8; INLINE_BYTES]),
+    Shared(Arc<[u8]>),
+}
 
 impl Deref for Bytes {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
-        &self.0
+        match &self.0 {
+            Storage::Inline(length, bytes) => &bytes[..usize::from(*length)],
+            Storage::Shared(bytes) => bytes,
+        }
     }
 }
 
 impl AsRef<[u8]> for Bytes {
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        self
+    }
+}
+
+impl Default for Bytes {
+    fn default() -> Self {
+        "".into()
+    }
+}
+
+impl PartialEq for Bytes {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl Eq for Bytes {}
+
+impl PartialOrd for Bytes {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Bytes {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (**self).cmp(&**other)
     }
 }
 
 impl From<&[u8]> for Bytes {
     fn from(bytes: &[u8]) -> Self {
-        Self(bytes.into())
+        let mut inline = [0; INLINE_BYTES];
+        let Some(start) = inline.get_mut(..bytes.len()) else {
+            return Self(Storage::Shared(bytes.into()));
+        };
+        start.copy_from_slice(bytes);
+        Self(Storage::Inline(bytes.len() as u8, inline))
     }
 }
 
 impl From<Vec<u8>> for Bytes {
     fn from(bytes: Vec<u8>) -> Self {
-        Self(bytes.into())
+        bytes[..].into()
     }
 }
 
@@ -48,7 +93,10 @@ impl From<&str> for Bytes {
 
 impl From<Bytes> for Arc<[u8]> {
     fn from(bytes: Bytes) -> Self {
-        bytes.0
+        match bytes.0 {
+            Storage::Inline(..) => bytes[..].into(),
+            Storage::Shared(shared) => shared,
+        }
     }
 }
 

@@ -164,6 +164,10 @@ impl<K: Ord + Clone, V: Clone> Pages<K, V> {
     }
 
     fn page_of(&self, key: &K) -> usize {
+        // The history grows only at its end.
+        if self.pages.last().is_some_and(|page| page.from <= *key) {
+            return self.pages.len() - 1;
+        }
         self.pages.partition_point(|page| page.from <= *key).saturating_sub(1)
     }
 }

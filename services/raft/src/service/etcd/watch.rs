@@ -81,13 +81,15 @@ impl EventLog {
     }
 
     pub(in crate::service) fn append(&self, Changes { events, revision, compacted }: Changes) {
-        self.0.send_modify(|log| {
+        self.0.send_if_modified(|log| {
             if events.last().map_or(log.revision, |event| event.revision) < revision {
                 // A restore has changed the store without events.
                 log.first = compacted;
             }
             log.events.extend(events);
             (log.revision, log.compacted) = (revision, compacted);
+            // Notifying takes several locks, even without receivers.
+            self.0.receiver_count() > 0
         });
     }
 }
