@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::{Parser, ValueEnum};
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Goal, Section};
 use testing::bench::load::Tally;
 use testing::bench::process::{Process, free_addresses};
 use testing::bench::rounds::Rounds;
@@ -122,7 +122,6 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
     let title = format!("{clients} libzmq clients, {window} requests in flight each, 2 workers");
     let mut section = Section::new(title, "the proxy of libzmq");
     section.add(ours.compare_with(&peer, "replies").goal(Goal::RatioAtLeast(goal)));
-    let [cost, peer_cost] = [&ours, &peer].map(|rounds| rounds.cost_us()[0]);
-    section.add(Figure::new("CPU time per reply", "µs", cost).against(peer_cost));
+    section.add(ours.compare_cost(&peer, "CPU time per reply"));
     Ok(vec![section])
 }

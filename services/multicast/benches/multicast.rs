@@ -154,9 +154,7 @@ async fn rate(cli: &Cli, round: Duration, rounds: usize) -> anyhow::Result<Vec<S
         rates.push(Spread::of(delivered).median / round.as_secs_f64());
     }
     let mut section = Section::new("three senders, 64 bytes", PEER);
-    let ratio = Spread::of_ratios(&rates, &peer);
-    let delivered = Figure::new("delivered by each node", "per second", Spread::of(rates).median);
-    let delivered = delivered.against(Spread::of(peer).median).by_rounds(ratio);
+    let delivered = Figure::of_rounds("delivered by each node", "per second", &rates, &peer);
     section.add(delivered.goal(Goal::RatioAtLeast(0.7)));
     let memory = usage::largest_memory(&group.nodes)?.resident;
     section.add(Figure::new("memory of a node", "MiB", memory));
@@ -201,9 +199,7 @@ async fn failover(cli: &Cli, rounds: usize) -> anyhow::Result<Vec<Section>> {
             author.send(&["after".to_owned()]).await?;
             times.push(failed.elapsed().as_secs_f64() * 1e3);
         }
-        let ratio = Spread::of_ratios(&times, &peer);
-        let figure = Figure::new(name, "ms", Spread::of(times).median);
-        let figure = figure.against(Spread::of(peer.clone()).median).by_rounds(ratio);
+        let figure = Figure::of_rounds(name, "ms", &times, &peer);
         section.add(figure.goal(Goal::AtMost(500.0)));
     }
     section.note("Corosync's node is killed in both rows: over UDP, that is as silent as a freeze");

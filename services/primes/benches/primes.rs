@@ -5,7 +5,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Goal, Section};
 use testing::bench::load::Tally;
 use testing::bench::process::{Process, free_addresses};
 use testing::bench::rounds::Rounds;
@@ -98,8 +98,7 @@ async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
     let title = format!("{CLIENTS} clients in lock-step");
     let mut section = Section::new(title, "a bare tokio line server");
     section.add(ours.compare_with(&peer, "responses").goal(Goal::RatioAtLeast(0.95)));
-    let [cost, peer_cost] = [&ours, &peer].map(|rounds| rounds.cost_us()[0]);
-    section.add(Figure::new("CPU time per response", "µs", cost).against(peer_cost));
+    section.add(ours.compare_cost(&peer, "CPU time per response"));
     section.note(ours.note("the server waits for the clients"));
     Ok(vec![section])
 }

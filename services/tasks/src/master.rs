@@ -306,7 +306,7 @@ impl Writer {
     pub(crate) async fn run(mut self) -> Infallible {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut batch = Vec::new();
+        let (mut batch, mut last_size) = (Vec::new(), 0);
         loop {
             tokio::select! {
                 // The tick goes first, because jobs may arrive continuously.
@@ -316,12 +316,15 @@ impl Writer {
                 () = std::future::ready(()), if !batch.is_empty() => (),
                 Some(job) = self.jobs.recv() => batch.push(job),
             }
-            let limit = (self.jobs.len() / 2).clamp(SPLIT_LIMIT, BATCH_LIMIT);
+            // The callers of the last transaction are about to send their next requests.
+            let callers = batch.len() + self.jobs.len() + last_size;
+            let limit = callers.div_ceil(2).clamp(SPLIT_LIMIT, BATCH_LIMIT);
             while batch.len() < limit
                 && let Ok(job) = self.jobs.try_recv()
             {
                 batch.push(job);
             }
+            last_size = batch.len();
             self.commit(&mut batch).await;
         }
     }

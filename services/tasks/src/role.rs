@@ -193,7 +193,8 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     }
     let access = Arc::new(access);
     let (shutdown, network) = (chassis.shutdown.clone(), chassis.faults.network());
-    let service = Service { master: master.clone(), shutdown, network };
+    let service =
+        Service { master: master.clone(), shutdown, network, traffic: chassis.traffic.clone() };
     let rest = rest::routes(master.clone(), access.clone(), chassis.shutdown.clone());
     let services = service.services(access, rest_address, rest);
     tokio::select! {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use axum::middleware::from_fn_with_state;
 use chassis::server::status::status_with_reason;
-use chassis::{Flow, NetworkFaults, Services, Shutdown};
+use chassis::{Flow, NetworkFaults, Services, Shutdown, Traffic};
 use proto::compat::core::node_service_server::NodeServiceServer;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_server::{TaskService, TaskServiceServer};
@@ -42,6 +42,7 @@ pub(crate) struct Service {
     pub(crate) master: Master,
     pub(crate) shutdown: Shutdown,
     pub(crate) network: NetworkFaults,
+    pub(crate) traffic: Traffic,
 }
 
 type RpcResult<T> = Result<Response<T>, Status>;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use chassis::client::Backoff;
 use chassis::platform::shim::clock_ms;
-use chassis::{Chassis, Events, NetworkFaults, Shutdown};
+use chassis::{Chassis, Events, NetworkFaults, Shutdown, Traffic};
 use serde::Serialize;
 use tasks_protocol::{Lease, Semantics};
 use tokio::sync::{mpsc, watch};
@@ -110,6 +110,7 @@ pub(crate) struct Worker {
     pub(crate) is_ready: watch::Sender<bool>,
     events: Events,
     network: NetworkFaults,
+    traffic: Traffic,
     /// Identifies this worker while its lease lasts.
     session: String,
     session_file: Option<SessionFile>,
@@ -150,6 +151,7 @@ impl Worker {
             view: view.clone(),
             events: chassis.events.clone(),
             network: chassis.faults.network(),
+            traffic: chassis.traffic.clone(),
             session: chassis::secret(),
             session_file: None,
             ended_sessions: Vec::new(),
@@ -197,8 +199,8 @@ impl Worker {
                 }
             }
             let master = self.config.masters[next % self.config.masters.len()].clone();
-            let (token, network) = (&self.config.token, &self.network);
-            match connect(&connector, &master, token, network, CONNECT_DEADLINE).await {
+            let (token, network, traffic) = (&self.config.token, &self.network, &self.traffic);
+            match connect(&connector, &master, token, network, traffic, CONNECT_DEADLINE).await {
                 Ok(MasterConnection::Native(sender, messages)) => {
                     self.update_view(|view| view.master = Some(master.clone()));
                     self.is_ready.send_replace(true);

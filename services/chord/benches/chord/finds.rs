@@ -2,7 +2,7 @@
 //! alternate. Each request to the relay takes the path of a find in the round before, so that both
 //! pass the same nodes equally often.
 
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Goal, Section};
 use testing::bench::load::Tally;
 use testing::bench::rounds::Rounds;
 
@@ -44,21 +44,12 @@ fn section(clients: usize, native: &Rounds, peer: &Rounds) -> Section {
         format!("find a value of 64 bytes through a random node of six, clients: {clients}");
     let mut section = Section::new(title, "a bare tonic relay with the same paths");
     section.add(native.compare_with(peer, "finds").goal(GOAL));
-    let (sum, peer_sum) = (native.sum(), peer.sum());
-    let quantiles = PERCENTILES.map(|(_, quantile)| quantile);
-    let latencies = sum.latency_ms(quantiles).into_iter().zip(peer_sum.latency_ms(quantiles));
-    for ((name, _), (native, peer)) in PERCENTILES.iter().zip(latencies) {
-        section.add(Figure::new(format!("latency {name}"), "ms", native).against(peer));
+    for (name, share) in PERCENTILES {
+        section.add(native.compare_latency(peer, &format!("latency {name}"), share));
     }
-    let (nodes, peer_nodes) = (mean_nodes(&sum), mean_nodes(&peer_sum));
-    section.add(Figure::new("nodes on the path", "", nodes).against(peer_nodes));
-    let (cost, peer_cost) = (native.cost_us(), peer.cost_us());
-    for (index, label) in ["all nodes", "the client"].into_iter().enumerate() {
-        let figure = Figure::new(format!("CPU time per request, {label}"), "µs", cost[index]);
-        section.add(figure.against(peer_cost[index]));
-    }
-    let each = Figure::new("CPU time per request and node", "µs", cost[0] / nodes);
-    section.add(each.against(peer_cost[0] / peer_nodes));
+    section.add(native.compare_cost(peer, "CPU time of all nodes per request"));
+    let [nodes, relays] = [native, peer].map(|rounds| mean_nodes(&rounds.sum()));
+    section.note(format!("a path has {nodes:.2} of our nodes, and {relays:.2} relays"));
     section.note(format!("ours: {}", native.note(LIMIT)));
     section.note(format!("the relay: {}", peer.note(LIMIT)));
     section

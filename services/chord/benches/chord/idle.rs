@@ -21,7 +21,7 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     Clients::connect(&cluster, keys(schedule.keys)).await?.fill().await?;
     let with_keys = format!("{} keys", number(schedule.keys as f64));
     measure_usage(&mut section, &with_keys, &cluster, schedule).await?;
-    section.note("keys of 16 bytes, values of 64, each on four nodes");
+    section.note("keys of 16 bytes, values of 64, with the default number of replicas");
     Ok(vec![section])
 }
 

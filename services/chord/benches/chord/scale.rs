@@ -49,12 +49,12 @@ pub(super) async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
         scale.measure(size, &ring.processes, load).await?;
         scale.count_messages(&ring.addresses, (size as f64).log2() / 2.0 + 1.0, load).await?;
     }
-    let sizes = &[100, 1_000, 10_000][..if quick { 2 } else { 3 }];
-    Ok([scale.into_sections(), simulate(sizes)?].concat())
+    let sizes = &[100, 1_000, 10_000, 100_000][..if quick { 2 } else { 4 }];
+    Ok([scale.into_sections(), simulate(sizes).await?].concat())
 }
 
 /// Lets a ring grow by joins, and measures it at each size.
-fn simulate(sizes: &[usize]) -> anyhow::Result<Vec<Section>> {
+async fn simulate(sizes: &[usize]) -> anyhow::Result<Vec<Section>> {
     let mut random = StdRng::seed_from_u64(0);
     let ids: Vec<u64> = (0..sizes[sizes.len() - 1]).map(|_| random.random()).collect();
     let peer = |id: u64| Peer { id: Id(id), address: id.to_string().into() };
@@ -72,13 +72,24 @@ fn simulate(sizes: &[usize]) -> anyhow::Result<Vec<Section>> {
         eprintln!("  simulated nodes: {size} …");
         while started < size {
             let wave = &ids[started..size.min(2 * started)];
-            wave.iter().for_each(|id| ring.start(NodeId(*id)));
+            for id in wave {
+                ring.start(NodeId(*id));
+                // The simulator limits the number of steps at one instant.
+                ring.run_until(ring.now() + Duration::from_micros(1), |_, _| ());
+            }
             started += wave.len();
             let deadline = ring.now() + 60 * SECOND;
             while ring.nodes().filter(|(_, node)| node.ready().is_some()).count() < started {
                 ensure!(ring.now() < deadline, "{started} simulated nodes do not form a ring");
-                ring.run_until(ring.now() + SECOND / 2, |_, _| ());
+                ring.run_until(ring.now() + SECOND / 10, |_, _| ());
+                // Lets Ctrl-C take effect.
+                tokio::task::yield_now().await;
             }
+        }
+        // The paper predicts the hops with complete tables. A node fills two fingers per second.
+        for _ in 0..size.ilog2() {
+            ring.run_until(ring.now() + SECOND / 2, |_, _| ());
+            tokio::task::yield_now().await;
         }
         let (mean, predicted) =
             (mean_hops(&mut ring, &ids[..size], &mut random)?, (size as f64).log2() / 2.0);

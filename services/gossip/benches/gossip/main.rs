@@ -14,6 +14,9 @@ use clap::{Parser, ValueEnum};
 use gossip::client::{Client, MemberState};
 use gossip_protocol::{Config, Gossip, MemberId, Notification, Request};
 use protocol::{NodeId, RequestId};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 use simulator::Simulator;
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::load::{Tally, closed_loop};
@@ -29,6 +32,12 @@ const NODES: usize = 5;
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The wait before a measurement, because joining causes background work.
 const WARM_UP: Duration = Duration::from_secs(5);
+/// An author waits a second if its rumor misses a member, so a short round may get no response.
+const EXTRA_TIME: Duration = Duration::from_secs(3);
+/// The member lists of a larger simulated group do not fit into one process.
+const FULL_VIEW_LIMIT: u64 = 1_000;
+/// The random members that each one knows in such a group.
+const PARTIAL_VIEW: usize = 256;
 
 /// Measure the gossip system
 #[derive(Debug, Parser)]
@@ -195,12 +204,11 @@ async fn events(serf: &Path, count: usize) -> anyhow::Result<Section> {
         for number in 0..count {
             all.push(group.spread(number).await?);
         }
-        times.push(Spread::of(all));
+        times.push(all);
     }
     let what = format!("until all have it, median of {count}");
-    let figure = Figure::new(what, "ms", times[0].median).against(times[1].median);
+    let figure = Figure::of_rounds(what, "ms", &times[0], &times[1]);
     section.add(figure.goal(Goal::AtMost(20.0)));
-    section.note(format!("ours {:.1} to {:.1} ms", times[0].min, times[0].max));
     Ok(section)
 }
 
@@ -213,10 +221,7 @@ async fn crashes(serf: &Path, count: usize) -> anyhow::Result<Section> {
             ours.push(Group::native(&free_address_list(NODES)).await?.fail(failure).await? / 1e3);
             peer.push(Group::serf(serf).await?.fail(failure).await? / 1e3);
         }
-        let ratio = Spread::of_ratios(&ours, &peer);
-        let figure =
-            Figure::new(format!("{name}: median of {count}"), "s", Spread::of(ours).median);
-        let figure = figure.against(Spread::of(peer).median).by_rounds(ratio);
+        let figure = Figure::of_rounds(format!("{name}: median of {count}"), "s", &ours, &peer);
         section.add(figure.goal(Goal::AtMost(2.0)));
     }
     section.note("Serf has no setting for its suspicion timeout, which is longer than ours");
@@ -242,21 +247,29 @@ async fn publish(
 }
 
 async fn scale(quick: bool) -> anyhow::Result<Vec<Section>> {
-    // Each push has a response.
-    let mut scale = Scale::new("rumors", "members", "2 n ln n", quick);
+    // The pushes, and a report of each member to the author.
+    let mut scale = Scale::new("rumors", "members", "n ln n + n", quick);
     for size in [5, 20, 50, 100].into_iter().take(if quick { 2 } else { 4 }) {
         let addresses = free_address_list(size);
         let group = Group::native(&addresses).await?;
-        let load = async |clients, time| publish(&addresses, clients, time).await;
+        let load = async |clients, time| publish(&addresses, clients, time + EXTRA_TIME).await;
         scale.measure(size, &group.processes, load).await?;
-        scale.count_messages(&addresses, 2.0 * size as f64 * (size as f64).ln(), load).await?;
+        scale.count_messages(&addresses, size as f64 * ((size as f64).ln() + 1.0), load).await?;
     }
-    Ok([scale.into_sections(), rounds(if quick { 5 } else { 30 })?].concat())
+    Ok([scale.into_sections(), rounds(quick).await].concat())
 }
 
-/// Publishes a rumor in a simulated group in which a message takes as long as a round. Returns the
-/// rounds until the last member learned it, and the number of messages per member.
-fn simulate(nodes: u64, seed: u64) -> anyhow::Result<(f64, f64)> {
+/// What rumor mongering has achieved in a simulation, before anti-entropy.
+struct Outcome {
+    /// Until the last member that it reached.
+    rounds: f64,
+    pushes_per_member: f64,
+    /// The members that it did not reach, which the paper calls the residue.
+    missed: usize,
+}
+
+/// Publishes a rumor in a simulated group in which a message takes as long as a round.
+fn simulate(nodes: u64, seed: u64) -> Outcome {
     let member = |id| {
         let address = format!("node-{id}").into();
         MemberId { node: NodeId(id), address, started_ms: 1, rejoins: 0 }
@@ -265,12 +278,15 @@ fn simulate(nodes: u64, seed: u64) -> anyhow::Result<(f64, f64)> {
     let config = Config { round: Duration::from_millis(1), ..Config::default() };
     let mut group = Simulator::new(seed, (1..=nodes).map(NodeId), move |node, _, seed| {
         let me = members[node.0 as usize - 1].clone();
-        Gossip::new(config, me, BTreeMap::new(), seed).with_members(&members)
+        let count = if nodes <= FULL_VIEW_LIMIT { members.len() } else { PARTIAL_VIEW };
+        let view = members.choose_multiple(&mut StdRng::seed_from_u64(seed), count).cloned();
+        Gossip::new(config, me, BTreeMap::new(), seed).with_members(&view.collect::<Vec<_>>())
     });
     group.run_until(Duration::ZERO, |_, _| ());
     group.request(NodeId(1), Request::Publish(RequestId(1), None, "rumor".into()));
     let (mut last, mut messages) = (Duration::ZERO, 0);
-    group.run_until(Duration::from_secs(3), |_, step| {
+    // The author responds within a second. After that, SWIM would complete the partial views.
+    group.run_until(Duration::from_micros(1_000_500), |_, step| {
         for notification in step.notifications {
             if let Notification::Published(_, spread) = notification {
                 messages = spread.messages();
@@ -279,26 +295,46 @@ fn simulate(nodes: u64, seed: u64) -> anyhow::Result<(f64, f64)> {
             }
         }
     });
-    let all = group.nodes().all(|(_, gossip)| gossip.rumors().count() == 1);
-    ensure!(all, "a rumor did not reach everyone");
-    Ok((last.as_secs_f64() * 1e3, f64::from(messages) / nodes as f64))
+    Outcome {
+        rounds: last.as_secs_f64() * 1e3,
+        pushes_per_member: f64::from(messages) / nodes as f64,
+        missed: group.nodes().filter(|(_, gossip)| gossip.rumors().count() == 0).count(),
+    }
 }
 
-fn rounds(runs: u64) -> anyhow::Result<Vec<Section>> {
+async fn rounds(quick: bool) -> Vec<Section> {
     let mut traffic = Section::new("simulated pushes per member", "ln n");
-    let mut section = Section::new("simulated rounds to reach all", "log₂ n + ln n");
-    for nodes in [5, 50, 1_000] {
-        let all =
-            (0..runs).map(|seed| simulate(nodes, seed)).collect::<anyhow::Result<Vec<_>>>()?;
-        let expected = (nodes as f64).log2() + (nodes as f64).ln();
-        let spread = Spread::of(all.iter().map(|(rounds, _)| *rounds));
-        let figure = Figure::at_size(nodes as usize, "members", "rounds", spread.median);
-        section.add(figure.against(expected).goal(Goal::RatioAtMost(1.2)));
-        let messages = Spread::of(all.iter().map(|(_, messages)| *messages)).median;
-        let figure = Figure::at_size(nodes as usize, "members", "messages", messages);
-        traffic.add(figure.against((nodes as f64).ln()));
+    let mut section = Section::new("simulated rounds of a rumor", "log₂ n + ln n");
+    let sizes = [(5, 30), (50, 30), (1_000, 5), (10_000, 3)];
+    for (nodes, runs) in sizes.into_iter().take(if quick { 2 } else { 4 }) {
+        eprintln!("  simulated members: {nodes} …");
+        let mut all = Vec::new();
+        for seed in 0..runs {
+            all.push(simulate(nodes, seed));
+            // Lets Ctrl-C take effect.
+            tokio::task::yield_now().await;
+        }
+        let median = |unit, read: fn(&Outcome) -> f64| {
+            Figure::at_size(
+                nodes as usize,
+                "members",
+                unit,
+                Spread::of(all.iter().map(read)).median,
+            )
+        };
+        let (log2, ln) = ((nodes as f64).log2(), (nodes as f64).ln());
+        section
+            .add(median("rounds", |it| it.rounds).against(log2 + ln).goal(Goal::RatioAtMost(1.2)));
+        let missed: usize = all.iter().map(|it| it.missed).sum();
+        section.note(format!("{nodes} members: {runs} rumors left {missed} to anti-entropy"));
+        // The author stops counting pushes when as many have reported as it knows.
+        if nodes <= FULL_VIEW_LIMIT {
+            traffic.add(median("messages", |it| it.pushes_per_member).against(ln));
+        } else {
+            section.note(format!("each of {nodes} members knows {PARTIAL_VIEW} random ones"));
+        }
     }
-    Ok(vec![section, traffic])
+    vec![section, traffic]
 }
 
 fn main() -> ExitCode {

@@ -45,19 +45,17 @@ fn section(in_flight: usize, sides: &[Clients; 2]) -> Section {
     let is_goal = in_flight == GOAL_IN_FLIGHT;
     section.add(if is_goal { requests.goal(Goal::RatioAtLeast(1.0)) } else { requests });
     add_latencies(&mut section, overlay, peer);
-    let costs = [overlay, peer].map(|side| side.rounds.cost_us());
-    for (index, side_name) in ["the six", "the client"].into_iter().enumerate() {
-        let label = format!("CPU time per request, {side_name}");
-        section.add(Figure::new(label, "µs", costs[0][index]).against(costs[1][index]));
-    }
+    section.add(overlay.rounds.compare_cost(&peer.rounds, "CPU time of all six per request"));
     sides.iter().for_each(|side| section.note(side.note()));
     section
 }
 
 pub(super) fn add_latencies(section: &mut Section, overlay: &Clients, peer: &Clients) {
-    let latencies = [overlay, peer].map(|side| side.rounds.sum().latency_ms([0.5, 0.99, 0.999]));
-    for (index, name) in ["p50", "p99", "p99.9"].into_iter().enumerate() {
-        let figure = Figure::new(format!("latency {name}"), "ms", latencies[0][index]);
-        section.add(figure.against(latencies[1][index]));
+    for (name, share) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
+        section.add(overlay.rounds.compare_latency(
+            &peer.rounds,
+            &format!("latency {name}"),
+            share,
+        ));
     }
 }

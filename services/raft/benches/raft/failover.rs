@@ -29,11 +29,10 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
                 samples_ms.push(replace_leader(cluster, failure).await?);
             }
         }
-        let ratio = Spread::of_ratios(&samples_ms[0], &samples_ms[1]);
-        let spreads = samples_ms.map(Spread::of);
         let what = format!("{name}: median of {}", schedule.failovers);
-        let figure = Figure::new(what, "ms", spreads[0].median).against(spreads[1].median);
-        section.add(figure.by_rounds(ratio).goal(GOAL).stretch_goal(STRETCH_GOAL));
+        let figure = Figure::of_rounds(what, "ms", &samples_ms[0], &samples_ms[1]);
+        section.add(figure.goal(GOAL).stretch_goal(STRETCH_GOAL));
+        let spreads = samples_ms.map(Spread::of);
         for (kind, Spread { min, max, .. }) in [ours.kind, peer.kind].into_iter().zip(spreads) {
             section.note(format!("{name}, {}: {min:.0} to {max:.0} ms", kind.name()));
         }

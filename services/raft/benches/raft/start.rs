@@ -3,7 +3,6 @@
 //! There is no goal, because blank nodes wait on purpose for a cluster that may exist already.
 
 use testing::bench::figures::{Figure, Section};
-use testing::bench::spread::Spread;
 
 use super::Schedule;
 use super::cluster::{Cluster, Kind, Setup};
@@ -18,12 +17,8 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
             samples_ms.push(until_first_put.as_secs_f64() * 1e3);
         }
     }
-    let [ours, peer] = samples_ms.map(|(kind, samples_ms)| {
-        let Spread { median, min, max } = Spread::of(samples_ms);
-        section.note(format!("{}: {min:.0} to {max:.0} ms", kind.name()));
-        median
-    });
-    let figure = Figure::new(format!("median of {}", schedule.starts), "ms", ours).against(peer);
-    section.add(figure);
+    let [(_, ours), (_, peer)] = samples_ms;
+    section.add(Figure::of_rounds(format!("median of {}", schedule.starts), "ms", &ours, &peer));
+    section.note("our empty nodes wait on purpose for a cluster that may exist already");
     Ok(vec![section])
 }

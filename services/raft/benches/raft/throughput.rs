@@ -2,7 +2,7 @@
 //! nodes, or change the node with each request, or use the leader alone, which is better for etcd.
 //! Rounds take turns.
 
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Goal, Section};
 use testing::bench::rounds::Rounds;
 
 use super::Schedule;
@@ -114,10 +114,10 @@ fn section(title: String, sides: &[Side], (goal, stretch_goal): (f64, f64)) -> S
         let goals = (index == 0).then(|| [goal, stretch_goal].map(Goal::RatioAtLeast));
         compare(&mut section, name, pair, goals);
     }
-    let peer = rounds(Kind::Etcd, Target::Leader).rate();
-    let best = ours().map(|side| side.rounds.rate()).fold(0.0, f64::max);
-    let figure = Figure::new("our better rate over that of its leader", "per second", best);
-    section.add(figure.against(peer).stretch_goal(BEST_STRETCH_GOAL));
+    let best = ours().map(|side| &side.rounds).max_by(|a, b| a.rate().total_cmp(&b.rate()));
+    let (best, peer) = (best.expect("there are several"), rounds(Kind::Etcd, Target::Leader));
+    let figure = best.compare_with(peer, "our better rate over that of its leader");
+    section.add(figure.stretch_goal(BEST_STRETCH_GOAL));
     for Side { kind, target, rounds, .. } in sides {
         let note = rounds.note(OTHER_LIMIT);
         section.note(format!("{} to {target:?}: {note}", kind.name()));
@@ -138,16 +138,8 @@ pub(super) fn compare(
         Some([goal, stretch_goal]) => figure.goal(goal).stretch_goal(stretch_goal),
         None => figure,
     });
-    let quantiles = PERCENTILES.map(|(_, share)| share);
-    let latencies = pair.map(|rounds| rounds.sum().latency_ms(quantiles));
-    for (index, (share, _)) in PERCENTILES.iter().enumerate() {
-        let [ours, peer] = latencies.map(|all| all[index]);
-        section.add(Figure::new(format!("{name}: {share}"), "ms", ours).against(peer));
+    for (percentile, share) in PERCENTILES {
+        section.add(pair[0].compare_latency(pair[1], &format!("{name}: {percentile}"), share));
     }
-    let costs = pair.map(Rounds::cost_us);
-    for (index, who) in ["the nodes", "the client"].iter().enumerate() {
-        let [ours, peer] = costs.map(|all| all[index]);
-        let what = format!("{name}: CPU time per request, {who}");
-        section.add(Figure::new(what, "µs", ours).against(peer));
-    }
+    section.add(pair[0].compare_cost(pair[1], &format!("{name}: CPU time per request")));
 }

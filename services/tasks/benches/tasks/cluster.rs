@@ -9,7 +9,7 @@ use anyhow::ensure;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
 use tempfile::TempDir;
-use testing::bench::process::{POLL_INTERVAL, Process, free_addresses};
+use testing::bench::process::{POLL_INTERVAL, Process, free_address_list, free_addresses};
 use tonic::transport::{Channel, Endpoint};
 
 /// Longer than anything here takes.
@@ -22,6 +22,7 @@ pub(super) struct Cluster {
     pub(super) processes: Vec<Process>,
     /// The address of the master.
     pub(super) address: SocketAddr,
+    pub(super) worker_addresses: Vec<SocketAddr>,
     pub(super) client: TaskServiceClient<Channel>,
 }
 
@@ -54,8 +55,8 @@ impl Cluster {
         let mut master = Process::start("task-master", command)?;
         master.serving(address, POLL_INTERVAL).await?;
         let mut processes = vec![master];
-        for number in 1..=workers {
-            let [worker_address] = free_addresses::<1>();
+        let worker_addresses = free_address_list(workers);
+        for (number, &worker_address) in (1..).zip(&worker_addresses) {
             let mut command = Command::new(env!("CARGO_BIN_EXE_task-worker"));
             command
                 .env_clear()
@@ -70,7 +71,7 @@ impl Cluster {
         }
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
         let client = TaskServiceClient::new(endpoint.connect_lazy());
-        let cluster = Self { directory, processes, address, client };
+        let cluster = Self { directory, processes, address, worker_addresses, client };
         cluster.until_connected(workers).await?;
         Ok(cluster)
     }

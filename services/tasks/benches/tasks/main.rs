@@ -56,6 +56,9 @@ enum Part {
     Scale,
 }
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let Cli { options, python, redis } = Cli::parse();
     let (quick, peers) = (options.quick, Baselines { python, redis });

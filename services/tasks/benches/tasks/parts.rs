@@ -80,9 +80,7 @@ pub(super) async fn submissions(quick: bool) -> anyhow::Result<Section> {
         ours.push(submit(&cluster, duration).await?);
     }
     let mut section = Section::new("submissions", "one synced append of 256 bytes at a time");
-    let ratio = Spread::of_ratios(&ours, &disk);
-    let figure = Figure::new(format!("{CLIENTS} clients"), "per second", Spread::of(ours).median);
-    let figure = figure.against(Spread::of(disk).median).by_rounds(ratio);
+    let figure = Figure::of_rounds(format!("{CLIENTS} clients"), "per second", &ours, &disk);
     section.add(figure.goal(Goal::RatioAtLeast(2.0)).stretch_goal(Goal::RatioAtLeast(3.0)));
     Ok(section)
 }

@@ -18,6 +18,7 @@ use crate::postgres::Postgres;
 
 /// The workers while the number of masters grows.
 const WORKERS: usize = 6;
+const PREDICTION: &str = "assign, report, acknowledge";
 
 /// Runs clients that each submit a task to one of these masters, and follow it to its end.
 pub(super) async fn run_tasks(
@@ -49,11 +50,11 @@ pub(super) async fn run_tasks(
 }
 
 pub(super) async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
-    let mut by_workers = Scale::new("tasks", "workers", "", quick);
+    let mut by_workers = Scale::new("tasks", "workers", PREDICTION, quick);
     for workers in [2, 20, 200].into_iter().take(if quick { 2 } else { 3 }) {
         measure_size(&mut by_workers, workers, 1, workers).await?;
     }
-    let mut by_masters = Scale::new("tasks", "masters", "", quick);
+    let mut by_masters = Scale::new("tasks", "masters", PREDICTION, quick);
     for masters in 1..=3 {
         measure_size(&mut by_masters, masters, masters, WORKERS).await?;
     }
@@ -79,5 +80,8 @@ async fn measure_size(
     }
     let masters: Vec<_> = clusters.iter().map(|cluster| cluster.address).collect();
     let load = async |clients, duration| run_tasks(&masters, "none", clients, duration).await;
-    scale.measure(size, &processes, load).await
+    scale.measure(size, &processes, load).await?;
+    let workers = clusters.iter().flat_map(|cluster| &cluster.worker_addresses);
+    let nodes: Vec<_> = masters.iter().chain(workers).copied().collect();
+    scale.count_messages(&nodes, 3.0, load).await
 }

@@ -1,5 +1,8 @@
 //! The entry point of `task-master`. The code is in the library `tasks`.
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> std::process::ExitCode {
     chassis::run(&tasks::MASTER)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::client::channel::{Channel, Connector, reason};
-use chassis::{Flow, NetworkFaults};
+use chassis::{Flow, NetworkFaults, Traffic};
 use proto::compat::core as compat;
 use proto::compat::core::node_service_client::NodeServiceClient;
 use proto::ensemble::tasks::v1 as pb;
@@ -71,6 +71,7 @@ pub(crate) async fn connect(
     address: &str,
     token: &TokenSource,
     network: &NetworkFaults,
+    traffic: &Traffic,
     deadline: Duration,
 ) -> anyhow::Result<MasterConnection> {
     let channel = connector.connect(address, deadline).await?;
@@ -78,7 +79,11 @@ pub(crate) async fn connect(
     let token = token.as_deref();
     let (sender, outgoing) = mpsc::channel(OUTGOING_LIMIT);
     let outgoing = transmit_each(ReceiverStream::new(outgoing), network, Flow::Outgoing);
-    let outgoing = outgoing.map(write_message);
+    let sent = traffic.to("its master");
+    let outgoing = outgoing.map(move |message| {
+        sent.count();
+        write_message(message)
+    });
     let mut client = WorkerServiceClient::new(channel);
     client = client.max_decoding_message_size(MESSAGE_LIMIT);
     let request = authorized(Request::new(outgoing), token)?;

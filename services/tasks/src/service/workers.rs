@@ -131,7 +131,11 @@ impl WorkerService for Service {
                 connection.service.master.detach(session, number).await;
             }
         });
-        let outgoing = ReceiverStream::new(outgoing).map(write_message);
+        let sent = self.traffic.to("workers");
+        let outgoing = ReceiverStream::new(outgoing).map(move |message| {
+            sent.count();
+            write_message(message)
+        });
         Ok(Response::new(Box::pin(transmit_each(outgoing, &self.network, Flow::Outgoing))))
     }
 }

@@ -80,6 +80,9 @@ const QUICK: Schedule = Schedule {
 /// The deadline of a single lock.
 const DEADLINE: Duration = Duration::from_secs(10);
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let schedule = if cli.options.quick { QUICK } else { THOROUGH };
@@ -116,9 +119,7 @@ async fn locks(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
             }
         }
         let [(_, ours), (_, peer)] = &sides;
-        let ratio = Spread::of_ratios(&ours.rates(), &peer.rates());
-        let figure = Figure::new(format!("clients: {clients}"), "per second", ours.rate());
-        let figure = figure.against(peer.rate()).by_rounds(ratio);
+        let figure = ours.compare_with(peer, &format!("clients: {clients}"));
         section.add(figure.goal(Goal::RatioAtLeast(1.2)));
         for (servers, rounds) in &sides {
             let note = rounds.note("limited by round trips and the disk");

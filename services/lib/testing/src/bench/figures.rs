@@ -51,6 +51,18 @@ impl Figure {
         }
     }
 
+    /// Creates a figure from the medians of rounds in which we took turns with the peer.
+    pub fn of_rounds(
+        what: impl Into<String>,
+        unit: &'static str,
+        ours: &[f64],
+        peer: &[f64],
+    ) -> Self {
+        let median = |rounds: &[f64]| Spread::of(rounds.iter().copied()).median;
+        let ratio = peer.iter().all(|it| *it > 0.0).then(|| Spread::of_ratios(ours, peer));
+        Self::new(what, unit, median(ours)).against(median(peer)).by_rounds(ratio)
+    }
+
     /// Creates a point of a curve, such as that for 5 `nodes`.
     pub fn at_size(size: usize, dimension: &'static str, unit: &'static str, ours: f64) -> Self {
         Self {

@@ -20,6 +20,8 @@ pub struct Rounds {
     tallies: Vec<Tally>,
     /// CPU time of each server, then of this program, then of the whole machine.
     used: Vec<Duration>,
+    /// The CPU time of all servers per response, in each round.
+    server_costs_us: Vec<f64>,
 }
 
 impl Rounds {
@@ -27,7 +29,7 @@ impl Rounds {
     pub fn new(servers: &[Process]) -> Self {
         let servers: Vec<_> = servers.iter().map(|it| (it.name().to_owned(), it.pid())).collect();
         let used = vec![Duration::ZERO; servers.len() + 2];
-        Self { servers, tallies: Vec::new(), used }
+        Self { servers, tallies: Vec::new(), used, server_costs_us: Vec::new() }
     }
 
     /// Runs one more round.
@@ -36,11 +38,12 @@ impl Rounds {
         round: impl Future<Output = anyhow::Result<Tally>>,
     ) -> anyhow::Result<()> {
         let before = self.cpu_times()?;
-        self.tallies.push(round.await?);
-        let after = self.cpu_times()?;
-        for (used, (before, after)) in self.used.iter_mut().zip(before.into_iter().zip(after)) {
-            *used += after.saturating_sub(before);
-        }
+        let tally = round.await?;
+        let times = self.cpu_times()?.into_iter().zip(before);
+        let used: Vec<_> = times.map(|(after, before)| after.saturating_sub(before)).collect();
+        self.server_costs_us.push(self.per_response_us(&used, &tally)[0]);
+        self.used.iter_mut().zip(used).for_each(|(total, used)| *total += used);
+        self.tallies.push(tally);
         Ok(())
     }
 
@@ -71,8 +74,19 @@ impl Rounds {
 
     /// Responses per second, beside those of a peer whose rounds took turns with these.
     pub fn compare_with(&self, peer: &Self, what: &str) -> Figure {
-        let ratio = Spread::of_ratios(&self.rates(), &peer.rates());
-        Figure::new(what, "per second", self.rate()).against(peer.rate()).by_rounds(ratio)
+        Figure::of_rounds(what, "per second", &self.rates(), &peer.rates())
+    }
+
+    /// A quantile of the latency, such as 0.99, beside that of the peer.
+    pub fn compare_latency(&self, peer: &Self, what: &str, share: f64) -> Figure {
+        let [ours, peer]: [Vec<_>; 2] = [self, peer]
+            .map(|side| side.tallies.iter().map(|round| round.latency_ms([share])[0]).collect());
+        Figure::of_rounds(what, "ms", &ours, &peer)
+    }
+
+    /// The CPU time of all servers per response, beside that of the peer.
+    pub fn compare_cost(&self, peer: &Self, what: &str) -> Figure {
+        Figure::of_rounds(what, "µs", &self.server_costs_us, &peer.server_costs_us)
     }
 
     /// All rounds together.
@@ -84,8 +98,12 @@ impl Rounds {
 
     /// Microseconds of CPU time per response: of all servers, and of this program.
     pub fn cost_us(&self) -> [f64; 2] {
-        let completed = self.sum().completed as f64;
-        let (servers, others) = self.used.split_at(self.servers.len());
+        self.per_response_us(&self.used, &self.sum())
+    }
+
+    fn per_response_us(&self, used: &[Duration], tally: &Tally) -> [f64; 2] {
+        let completed = tally.completed as f64;
+        let (servers, others) = used.split_at(self.servers.len());
         [servers.iter().sum(), others[0]].map(|used: Duration| used.as_secs_f64() * 1e6 / completed)
     }
 

@@ -22,6 +22,8 @@ const CLIENTS: usize = 16;
 pub struct Scale {
     /// What grows, such as `nodes`.
     dimension: &'static str,
+    /// The size that was measured last.
+    size: usize,
     round: Duration,
     rate: Section,
     latency: Section,
@@ -40,6 +42,7 @@ impl Scale {
     ) -> Self {
         Self {
             dimension,
+            size: 0,
             round: Duration::from_millis(if quick { 300 } else { 2000 }),
             rate: Section::new(format!("{operation} by {CLIENTS} clients"), ""),
             latency: Section::new(format!("p99 of {operation}"), ""),
@@ -49,8 +52,8 @@ impl Scale {
         }
     }
 
-    fn figure(&self, size: usize, unit: &'static str, value: f64) -> Figure {
-        Figure::at_size(size, self.dimension, unit, value)
+    fn figure(&self, unit: &'static str, value: f64) -> Figure {
+        Figure::at_size(self.size, self.dimension, unit, value)
     }
 
     /// Measures a cluster, first idle and then under a load of so many clients for so long.
@@ -61,23 +64,24 @@ impl Scale {
         load: impl AsyncFn(usize, Duration) -> anyhow::Result<Tally>,
     ) -> anyhow::Result<()> {
         eprintln!("  {}: {size} …", self.dimension);
+        self.size = size;
         // The start of a cluster causes background work.
         tokio::time::sleep(self.round).await;
         let cpu = usage::cpu_percent(processes, self.round).await? / processes.len() as f64;
-        self.cpu.add(self.figure(size, "% of a core", cpu));
-        self.memory.add(self.figure(size, "MiB", usage::largest_memory(processes)?.resident));
+        self.cpu.add(self.figure("% of a core", cpu));
+        self.memory.add(self.figure("MiB", usage::largest_memory(processes)?.resident));
         load(CLIENTS, self.round).await?;
         let tally = load(CLIENTS, self.round).await?;
-        self.rate.add(self.figure(size, "per second", tally.rate()));
-        self.latency.add(self.figure(size, "ms", tally.latency_ms([0.99])[0]));
+        self.rate.add(self.figure("per second", tally.rate()));
+        self.latency.add(self.figure("ms", tally.latency_ms([0.99])[0]));
         if let Some(problems) = tally.problems() {
             self.rate.note(format!("{size} {}: {problems}", self.dimension));
         }
         Ok(())
     }
 
-    /// Counts the messages between these nodes for one operation, without those that idle nodes
-    /// send too. It uses one client, because concurrent operations share messages.
+    /// Counts the messages for one operation in the cluster that was measured last, without those
+    /// that idle nodes send too. It uses one client, because concurrent operations share messages.
     pub async fn count_messages(
         &mut self,
         nodes: &[SocketAddr],
@@ -93,7 +97,7 @@ impl Scale {
         let background =
             (idle.0 - after.0) * (after.1 - before.1).div_duration_f64(idle.1 - after.1);
         let messages = (after.0 - before.0 - background) / operations;
-        self.messages.add(self.figure(nodes.len(), "messages", messages).against(predicted));
+        self.messages.add(self.figure("messages", messages).against(predicted));
         Ok(())
     }
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
 
-use super::figures::{Figure, Goal, Section};
+use super::figures::{Goal, Section};
 use super::load::Tally;
-use super::process::{POLL_INTERVAL, Process, free_addresses};
+use super::process::{POLL_INTERVAL, Process, START_DEADLINE, free_addresses};
 use super::rounds::Rounds;
 
 const COMPOSE: &str = include_str!("../../../../../compose.yaml");
@@ -45,8 +45,10 @@ impl Up {
         let mut command = up.command();
         command.args(["up", system]).envs(variables.iter().copied());
         let supervisor = up.supervisor.insert(Process::start("ensemble up", command)?);
+        let deadline = Instant::now() + START_DEADLINE;
         while !supervisor.log().contains("are healthy") {
             supervisor.ensure_running()?;
+            ensure!(Instant::now() < deadline, "{system} is not healthy: {}", supervisor.log());
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(up)
@@ -102,9 +104,8 @@ pub async fn measure(
     let [(_, traced), (_, untraced)] = &sides;
     let mut section = Section::new("as `ensemble up` starts it", "the same without traces");
     section.add(traced.compare_with(untraced, what).goal(Goal::RatioAtLeast(0.9)));
-    let [[p99], [untraced_p99]] = [traced, untraced].map(|it| it.sum().latency_ms([0.99]));
-    if p99 > 0.0 {
-        section.add(Figure::new("p99", "ms", p99).against(untraced_p99));
+    if !traced.sum().latencies.is_empty() {
+        section.add(traced.compare_latency(untraced, "p99", 0.99));
     }
     traced.sum().problems().into_iter().for_each(|problems| section.note(problems));
     Ok(vec![section])
