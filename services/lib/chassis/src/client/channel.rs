@@ -20,7 +20,7 @@ use http::uri::Authority;
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
@@ -235,7 +235,7 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut error = io::Error::other("the name has no address");
     loop {
         if let Some(address) = addresses.next() {
-            attempts.spawn(TcpStream::connect(address));
+            attempts.spawn(connect_one(address));
         }
         tokio::select! {
             joined = attempts.join_next() => match joined {
@@ -248,6 +248,14 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
             () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if addresses.len() > 0 => (),
         }
     }
+}
+
+/// The kernel may give this connection the port of a service that starts later. `SO_REUSEADDR` lets
+/// that service listen at once. On Windows the option has another meaning.
+async fn connect_one(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.connect(address).await
 }
 
 fn boxed(stream: impl Stream + 'static) -> TokioIo<Box<dyn Stream>> {
@@ -268,8 +276,21 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn service_can_listen_on_the_port_of_an_outgoing_connection() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        // Connections of other programs may share a port, and block it.
+        for _ in 0..50 {
+            let stream = connect_any(vec![server.local_addr().unwrap()]).await.unwrap();
+            if std::net::TcpListener::bind(stream.local_addr().unwrap()).is_ok() {
+                return;
+            }
+        }
+        panic!("each connection has blocked its port");
+    }
+
+    #[tokio::test]
     async fn unresponsive_address_falls_back_to_the_next_one() {
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         // A listener ignores connections once its backlog is full.
         let (silent, mut backlog) = (socket.listen(1).unwrap(), Vec::new());
