@@ -91,7 +91,8 @@ impl Config {
             let is_self = traces.is_some_and(|receiver| is_own_address(forward, receiver));
             ensure!(
                 !is_self,
-                "CONSOLE_FORWARD={forward}: this is the console itself (CONSOLE_TRACES)"
+                "CONSOLE_FORWARD={forward}: this is the console itself (CONSOLE_TRACES); give \
+                 your collector another port, or set CONSOLE_TRACES_PORT for `ensemble up`"
             );
         }
         let forward = settings.forward;

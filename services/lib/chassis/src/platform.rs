@@ -39,3 +39,6 @@ pub enum StopSignal {
     /// Any other stop signal.
     Terminate,
 }
+
+/// Whether `SO_REUSEADDR` is safe to set. On Windows it lets a socket take over a port in use.
+pub(crate) const CAN_REUSE_ADDRESS: bool = cfg!(unix);

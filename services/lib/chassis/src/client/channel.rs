@@ -33,6 +33,7 @@ pub use self::address::{is_address, is_loopback, needs_tls};
 use self::error::root_cause;
 pub use self::error::{TransportError, describe, reason, transport_error};
 use crate::Tls;
+use crate::platform::CAN_REUSE_ADDRESS;
 use crate::telemetry::span;
 
 /// HTTP/2 flow control window of a stream, in bytes.
@@ -251,10 +252,10 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 }
 
 /// The kernel may give this connection the port of a service that starts later. `SO_REUSEADDR` lets
-/// that service listen at once. On Windows the option has another meaning.
+/// that service listen at once.
 async fn connect_one(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(cfg!(unix))?;
+    socket.set_reuseaddr(CAN_REUSE_ADDRESS)?;
     socket.connect(address).await
 }
 

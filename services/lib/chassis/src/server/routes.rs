@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Bytes;
 use axum::response::IntoResponse as _;
-use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
@@ -71,10 +71,12 @@ impl Routes {
         let method = request.uri().path().strip_prefix('/').and_then(|it| it.split_once('/'));
         match method.and_then(|(service, _)| self.grpc.get(service)) {
             Some(service) if is_grpc_call(&request) => service.handle(request),
-            Some(_) => Box::pin(async {
+            Some(_) => {
                 let usage = "use HTTP/2 and content-type: application/grpc\n";
-                (StatusCode::UNSUPPORTED_MEDIA_TYPE, usage).into_response().map(Body::new)
-            }),
+                let usage = if request.method() == Method::HEAD { "" } else { usage };
+                let response = (StatusCode::UNSUPPORTED_MEDIA_TYPE, usage).into_response();
+                Box::pin(std::future::ready(response.map(Body::new)))
+            }
             None => {
                 let page = self.http.clone().oneshot(request);
                 Box::pin(async {
@@ -119,4 +121,22 @@ fn is_grpc_call<B>(request: &Request<B>) -> bool {
     let content_type = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     content_type.is_some_and(|content_type| content_type.starts_with(b"application/grpc"))
         && request.version() == Version::HTTP_2
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::body::Body as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn rejection_of_head_has_no_body() {
+        let routes = Routes::default().with(Arc::new(tonic_health::server::health_reporter().1));
+        for (method, is_empty) in [(Method::GET, false), (Method::HEAD, true)] {
+            let request = Request::builder().method(method).uri("/grpc.health.v1.Health/Check");
+            let response = routes.handle(request.body(Body::empty()).unwrap()).await;
+            assert_eq!(response.status(), StatusCode::UNSUPPORTED_MEDIA_TYPE);
+            assert_eq!(response.body().is_end_stream(), is_empty);
+        }
+    }
 }
