@@ -256,7 +256,7 @@ async fn scale(quick: bool) -> anyhow::Result<Vec<Section>> {
         scale.measure(size, &group.processes, load).await?;
         scale.count_messages(&addresses, size as f64 * ((size as f64).ln() + 1.0), load).await?;
     }
-    Ok([scale.into_sections(), rounds(quick).await].concat())
+    Ok([scale.into_sections(), rounds(quick).await?].concat())
 }
 
 /// What rumor mongering has achieved in a simulation, before anti-entropy.
@@ -269,7 +269,7 @@ struct Outcome {
 }
 
 /// Publishes a rumor in a simulated group in which a message takes as long as a round.
-fn simulate(nodes: u64, seed: u64) -> Outcome {
+fn simulate(nodes: u64, seed: u64) -> anyhow::Result<Outcome> {
     let member = |id| {
         let address = format!("node-{id}").into();
         MemberId { node: NodeId(id), address, started_ms: 1, rejoins: 0 }
@@ -295,22 +295,25 @@ fn simulate(nodes: u64, seed: u64) -> Outcome {
             }
         }
     });
-    Outcome {
-        rounds: last.as_secs_f64() * 1e3,
-        pushes_per_member: f64::from(messages) / nodes as f64,
-        missed: group.nodes().filter(|(_, gossip)| gossip.rumors().count() == 0).count(),
+    let missed = group.nodes().filter(|(_, gossip)| gossip.rumors().count() == 0).count();
+    if nodes <= FULL_VIEW_LIMIT {
+        group.run_until(Duration::from_secs(3), |_, _| ());
+        let all = group.nodes().all(|(_, gossip)| gossip.rumors().count() == 1);
+        ensure!(all, "a rumor did not reach everyone");
     }
+    let pushes_per_member = f64::from(messages) / nodes as f64;
+    Ok(Outcome { rounds: last.as_secs_f64() * 1e3, pushes_per_member, missed })
 }
 
-async fn rounds(quick: bool) -> Vec<Section> {
+async fn rounds(quick: bool) -> anyhow::Result<Vec<Section>> {
     let mut traffic = Section::new("simulated pushes per member", "ln n");
     let mut section = Section::new("simulated rounds of a rumor", "log₂ n + ln n");
-    let sizes = [(5, 30), (50, 30), (1_000, 5), (10_000, 3)];
+    let sizes = [(5, 30), (50, 30), (1_000, 30), (10_000, 3)];
     for (nodes, runs) in sizes.into_iter().take(if quick { 2 } else { 4 }) {
         eprintln!("  simulated members: {nodes} …");
         let mut all = Vec::new();
         for seed in 0..runs {
-            all.push(simulate(nodes, seed));
+            all.push(simulate(nodes, seed)?);
             // Lets Ctrl-C take effect.
             tokio::task::yield_now().await;
         }
@@ -334,7 +337,7 @@ async fn rounds(quick: bool) -> Vec<Section> {
             section.note(format!("each of {nodes} members knows {PARTIAL_VIEW} random ones"));
         }
     }
-    vec![section, traffic]
+    Ok(vec![section, traffic])
 }
 
 fn main() -> ExitCode {
