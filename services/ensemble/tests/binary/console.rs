@@ -171,9 +171,10 @@ fn page_starts_a_system_and_lists_the_faults_of_the_terminal() {
     sandbox.succeed(&["kill", "overlay-e"]);
     sandbox.succeed(&["fault", "freeze", "overlay-f"]);
     console.wait_for_node("overlay/F", |node| node["process"] == "frozen");
-    let (_, history) = console.get("/history");
+    // An event enters the history with the next frame.
     for (node, text) in [("E", "is killed by a user"), ("F", "is frozen by a user")] {
-        assert!(history.contains(&format!(r#""overlay/{node}","text":"{text}""#)), "{text}");
+        let event = format!(r#""overlay/{node}","text":"{text}""#);
+        eventually(&event, || console.get("/history").1.contains(&event).then_some(()));
     }
     assert_eq!(control("resume", "overlay-f").0, 200);
     sandbox.wait_until_healthy();
