@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::Future;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace as trace_line};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::trace;
 
@@ -27,7 +28,7 @@ const YIELDS: usize = 3;
 const DELAYED_LIMIT: usize = 65_536;
 
 /// Performs the effects of a protocol for a role.
-pub trait EffectHandler<P: Protocol> {
+pub trait EffectHandler<P: Protocol>: Send + 'static {
     /// Inspects a message from a peer before the protocol does, and may change it. Returns false if
     /// the protocol must not receive it.
     fn receive(&mut self, _from: NodeId, _message: &mut P::Message) -> bool {
@@ -42,7 +43,10 @@ pub trait EffectHandler<P: Protocol> {
     /// # Errors
     ///
     /// An error stops the process, because a protocol must not continue without its records.
-    fn persist(&mut self, records: Vec<P::Record>) -> impl Future<Output = anyhow::Result<()>>;
+    fn persist(
+        &mut self,
+        records: Vec<P::Record>,
+    ) -> impl Future<Output = anyhow::Result<()>> + Send;
 
     /// Sends a message to a peer. Delivery is not guaranteed.
     fn send(&mut self, to: NodeId, message: P::Message);
@@ -61,7 +65,7 @@ pub async fn drive<P: Protocol, H: EffectHandler<P>>(
     faults: InjectedFaults,
 ) -> anyhow::Result<Infallible> {
     let started = Instant::now();
-    Driver {
+    let driver = Driver {
         node,
         protocol,
         handler,
@@ -75,9 +79,16 @@ pub async fn drive<P: Protocol, H: EffectHandler<P>>(
         first_persist: 0,
         sequence: 0,
         trace: tracing::enabled!(target: "protocol", tracing::Level::TRACE),
-    }
-    .run(receiver)
-    .await
+    };
+    run_as_task(Box::pin(driver.run(receiver))).await
+}
+
+/// Runs a driver until it ends or this future is dropped. In the main future of a process, each
+/// input would poll all the other futures there, and cost a system call.
+async fn run_as_task(
+    driver: Pin<Box<dyn Future<Output = anyhow::Result<Infallible>> + Send>>,
+) -> anyhow::Result<Infallible> {
+    JoinSet::from_iter([driver]).join_all().await.remove(0)
 }
 
 struct Driver<P: Protocol, H> {
@@ -380,6 +391,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn dropped_driver_stops_its_protocol() {
+        let (inbox, receiver) = Inbox::new();
+        let disk = Disk { sender: mpsc::channel(1).0, full: false };
+        let driver = drive(NodeId(1), Ledger::default(), disk, receiver, InjectedFaults::default());
+        tokio::select! {
+            Err(reason) = driver => panic!("{reason}"),
+            view = inbox.view() => assert_eq!(view, Some(())),
+        }
+        assert_eq!(inbox.view().await, None);
+    }
+
+    #[tokio::test]
     async fn failed_sync_stops_the_driver_without_notifications() {
         assert_eq!(run_batch((1..=3).map(Request::Persist), true).await, []);
     }
@@ -404,6 +427,7 @@ mod tests {
         let (inbox, receiver) = Inbox::new();
         assert!(inbox.put(Input::Request(Request::FlushLater)).await);
         tokio::spawn(async move {
+            inbox.view().await.expect("the driver has armed the timer");
             // Nothing else runs on this thread until the timer is late.
             let late = Instant::now() + Duration::from_millis(40);
             while Instant::now() < late {
