@@ -1,6 +1,7 @@
 //! Serves one connection: the TLS handshake, then HTTP/1 or HTTP/2 until it closes.
 
 use std::convert::Infallible;
+use std::future::ready;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +25,7 @@ use crate::server::health;
 use crate::server::listener::{KEEP_ALIVE_INTERVAL, accept};
 use crate::server::middleware::Calls;
 use crate::server::rights::{Rights, common_name, denial};
-use crate::server::routes::Routes;
+use crate::server::routes::{ResponseFuture, Routes};
 use crate::telemetry::sampling::RequestRate;
 use crate::{Shutdown, Tls};
 
@@ -122,7 +123,7 @@ impl Port {
                     request.extensions_mut().insert(peer);
                 }
                 has_request.store(true, Ordering::Relaxed);
-                let (routes, call) = (routes.clone(), calls.begin(request.uri().path(), &rate));
+                let call = calls.begin(request.uri().path(), &rate);
                 let closing = closing.clone();
                 let is_health = request.uri().path() == health::Page::PATH;
                 let health = is_health.then(|| health.respond(request.method()));
@@ -130,11 +131,14 @@ impl Port {
                     let (check, client) = rights.as_ref()?;
                     Some(denial(request.headers(), check(client, request.uri().path()).err()?))
                 });
+                let response: ResponseFuture = match immediate {
+                    Some(response) => {
+                        Box::pin(ready(call.record_response(response.map(Body::new))))
+                    }
+                    None => call.handle(&routes, request),
+                };
                 async move {
-                    let mut response = match immediate {
-                        Some(response) => call.record_response(response.map(Body::new)),
-                        None => call.handle(&routes, request).await,
-                    };
+                    let mut response = response.await;
                     let headers = response.headers_mut();
                     if headers.get(header::CONNECTION).is_some_and(|value| value == "close") {
                         // HTTP/2 has no such header, so the connection is closed instead.

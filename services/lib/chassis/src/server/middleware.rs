@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 
 use crate::server::body_limits::{BufferedBytes, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
-use crate::server::routes::Routes;
+use crate::server::routes::{ResponseFuture, Routes};
 use crate::telemetry::sampling::{Caller, RequestRate};
 use crate::telemetry::{Span, Telemetry, names};
 
@@ -148,11 +148,9 @@ impl Calls {
 }
 
 impl Call {
-    pub(crate) async fn handle(
-        mut self,
-        routes: &Routes,
-        request: Request<Incoming>,
-    ) -> Response<Body> {
+    /// The request is passed on before the future starts. That keeps the future small, which is
+    /// copied several times on the way into its task.
+    pub(crate) fn handle(mut self, routes: &Routes, request: Request<Incoming>) -> ResponseFuture {
         let deadline = time_left_in_headers(request.headers());
         if let Some(caller) = self.caller {
             let parent = Span::from_headers(request.headers());
@@ -163,20 +161,22 @@ impl Call {
             false => Body::new(LimitedBody::new(body, self.calls.buffered.clone())),
         });
         let handling = self.span.scope(routes.handle(request));
-        let mut response = match deadline {
-            None => handling.await,
-            Some(left) => {
-                let expired =
-                    || Status::deadline_exceeded("the deadline of the request has passed");
-                tokio::time::timeout(left + DEADLINE_MARGIN, handling)
-                    .await
-                    .unwrap_or_else(|_| expired().into_http())
+        Box::pin(async move {
+            let mut response = match deadline {
+                None => handling.await,
+                Some(left) => {
+                    let expired =
+                        || Status::deadline_exceeded("the deadline of the request has passed");
+                    tokio::time::timeout(left + DEADLINE_MARGIN, handling)
+                        .await
+                        .unwrap_or_else(|_| expired().into_http())
+                }
+            };
+            if let Some(large) = response.extensions_mut().remove() {
+                response = Box::pin(encode_on_another_thread(response, large)).await;
             }
-        };
-        if let Some(large) = response.extensions_mut().remove() {
-            response = encode_on_another_thread(response, large).await;
-        }
-        self.record_response(response)
+            self.record_response(response)
+        })
     }
 
     /// Records the gRPC status: at once if it is in the headers, otherwise with the trailers.

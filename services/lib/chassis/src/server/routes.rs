@@ -17,7 +17,7 @@ use tower::{BoxError, Service, ServiceExt as _};
 use crate::server::observe::ViewRequest;
 use crate::telemetry::Telemetry;
 
-type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
+pub(super) type ResponseFuture = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
 /// A server that tonic has generated, with or without middleware.
 pub trait GrpcService: Send + Sync + 'static {
