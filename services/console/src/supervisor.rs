@@ -7,10 +7,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use chassis::client::channel::connect_one;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 /// The setting of a console that names the file with the port and its secret.
 pub const VARIABLE: &str = "CONSOLE_SUPERVISOR";
@@ -116,7 +116,7 @@ pub async fn exchange<T: DeserializeOwned>(
     let exchange = async {
         let file = fs::read_to_string(file)?;
         let (address, secret) = file.split_once(' ').context("the control file is not complete")?;
-        let mut stream = TcpStream::connect(address.parse::<SocketAddr>()?).await?;
+        let mut stream = connect_one(address.parse::<SocketAddr>()?).await?;
         stream.write_all(&[secret.as_bytes(), &serde_json::to_vec(request)?].concat()).await?;
         stream.shutdown().await?;
         let mut response = Vec::new();

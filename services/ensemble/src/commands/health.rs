@@ -8,11 +8,11 @@ use std::slice;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use chassis::client::channel::connect_one;
 use chassis::client::channel::is_address;
 use chassis::client::health::{READINESS, Status, check};
 use command::{Cell, Colour, Table};
 use serde_json::json;
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -159,7 +159,7 @@ impl Services {
         let found: Vec<_> = found.collect();
         // `localhost` may be ::1 first, while the service listens on 127.0.0.1.
         for address in found.iter().filter(|_| found.len() > 1) {
-            if let Ok(Ok(_)) = timeout(CHECK_TIMEOUT, TcpStream::connect(address)).await {
+            if let Ok(Ok(_)) = timeout(CHECK_TIMEOUT, connect_one(*address)).await {
                 return Ok(*address);
             }
         }

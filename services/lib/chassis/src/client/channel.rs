@@ -251,9 +251,9 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     }
 }
 
-/// The kernel may give this connection the port of a service that starts later. `SO_REUSEADDR` lets
-/// that service listen at once.
-async fn connect_one(address: SocketAddr) -> io::Result<TcpStream> {
+/// Opens a TCP connection. The kernel may give it the port of a service that starts later, so
+/// `SO_REUSEADDR` lets that service listen at once.
+pub async fn connect_one(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(CAN_REUSE_ADDRESS)?;
     socket.connect(address).await
