@@ -20,6 +20,19 @@ use crate::wire::{self, Cipher, DATA_HEADER, SEAL_HEADER, SEAL_OVERHEAD, Side};
 
 /// The hash is computed in blocks of this length, between other work.
 const HASH_BLOCK: u64 = 128 << 10;
+/// The most blocks in a row. That is more than one call receives, so the hash keeps up and reads
+/// bytes that are still in the cache of the processor.
+const HASH_BLOCKS_LIMIT: usize = 10;
+
+/// A block that is being hashed. It is aligned, because the kernel then fills it faster.
+#[repr(align(64))]
+pub(crate) struct Block([u8; HASH_BLOCK as usize]);
+
+impl Default for Block {
+    fn default() -> Self {
+        Self([0; _])
+    }
+}
 
 /// The state that all transfers of an endpoint share.
 pub(crate) struct Shared {
@@ -27,8 +40,7 @@ pub(crate) struct Shared {
     /// Encrypts all datagrams.
     pub(crate) key: Option<String>,
     pub(crate) side: Side,
-    /// The buffer for the block that is being hashed.
-    pub(crate) block: Vec<u8>,
+    pub(crate) block: Box<Block>,
     /// Notifications for the owner of the endpoint, with the local id of their connection.
     pub(crate) notifications: Vec<(u64, Notification)>,
 }
@@ -317,12 +329,15 @@ impl Connection {
         for (timer, _) in due {
             self.step(now, Input::Timeout(timer), &[], shared);
         }
-        match self.hash(now, shared) {
-            Ok(true) => return now,
-            Ok(false) => (),
-            Err(error) => self.fail_on_error(now, Err(error), shared),
+        for _ in 0..HASH_BLOCKS_LIMIT {
+            match self.hash(now, shared) {
+                Ok(true) => continue,
+                Ok(false) => (),
+                Err(error) => self.fail_on_error(now, Err(error), shared),
+            }
+            return self.timers.values().min().copied().unwrap_or(Duration::MAX);
         }
-        self.timers.values().min().copied().unwrap_or(Duration::MAX)
+        now
     }
 
     /// Hashes the next block. Returns whether more of the file can be hashed.
@@ -338,9 +353,9 @@ impl Connection {
             if let Content::Source(source) = &self.content {
                 source.check()?;
             }
-            shared.block.resize(length as usize, 0);
-            self.content.read(&mut [IoSliceMut::new(&mut shared.block)], self.hashed)?;
-            self.hasher.update(&shared.block);
+            let block = &mut shared.block.0[..length as usize];
+            self.content.read(&mut [IoSliceMut::new(block)], self.hashed)?;
+            self.hasher.update(block);
             self.hashed += length;
             return Ok(true);
         }

@@ -71,7 +71,7 @@ impl Endpoint {
         let (socket, notifications) = (Socket::new(socket)?, Vec::new());
         let (stored_sender, stored_receiver) = mpsc::sync_channel(MAX_STORE_RESULTS);
         Ok(Self {
-            shared: Shared { socket, key, side, notifications, block: Vec::new() },
+            shared: Shared { socket, key, side, notifications, block: Box::default() },
             connections: BTreeMap::new(),
             incoming: Vec::new(),
             dropped: Vec::new(),
