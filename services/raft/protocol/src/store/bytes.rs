@@ -63,7 +63,17 @@ impl PartialOrd for Bytes {
 }
 
 impl Ord for Bytes {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
+        // Most short keys differ in their first 16 bytes, which need no call of `memcmp`. The
+        // padding does not change the order, because it is zero.
+        if let (Storage::Inline(_, one), Storage::Inline(_, another)) = (&self.0, &other.0) {
+            let prefix = |bytes: &[u8]| bytes.first_chunk().copied().map(u128::from_be_bytes);
+            let order = prefix(one).cmp(&prefix(another));
+            if order.is_ne() {
+                return order;
+            }
+        }
         (**self).cmp(&**other)
     }
 }
@@ -135,5 +145,24 @@ impl Visitor<'_> for BytesVisitor {
 
     fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Bytes, E> {
         Ok(bytes.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn order_is_that_of_slices() {
+        let mut keys = Vec::new();
+        for length in [0, 1, 14, 15, 16, 21, 22, 23] {
+            for end in [&[][..], &[0], &[0, 0], &[0, 255], &[1], &[255, 0]] {
+                keys.push([&vec![1; length], end].concat());
+            }
+        }
+        for (one, other) in keys.iter().flat_map(|one| keys.iter().map(move |other| (one, other))) {
+            let order = Bytes::from(&one[..]).cmp(&other[..].into());
+            assert_eq!(order, one.cmp(other), "{one:?} and {other:?}");
+        }
     }
 }
