@@ -67,7 +67,7 @@ impl<P: Protocol> Simulator<P> {
 
     /// The messages that are on their way, or wait at a paused node.
     pub fn messages(&self) -> impl Iterator<Item = &Envelope<P::Message>> {
-        let scheduled = self.events.values().filter_map(Event::envelope);
+        let scheduled = self.events.values().filter_map(|event| event.envelope());
         let incarnations = self.members.values().flat_map(|member| &member.incarnation);
         let waiting = incarnations.flat_map(|it| it.waiting.iter().flatten());
         scheduled.chain(waiting.filter_map(Arrival::envelope))

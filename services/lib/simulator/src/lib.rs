@@ -101,8 +101,8 @@ pub struct Simulator<P: Protocol> {
     /// Steps since the simulation time last advanced.
     steps_without_time: u32,
     serial: u64,
-    /// Future events by time and serial number.
-    events: BTreeMap<(Duration, u64), Event<P>>,
+    /// Future events by time and serial number. Boxed, because each change moves its neighbours.
+    events: BTreeMap<(Duration, u64), Box<Event<P>>>,
     members: BTreeMap<NodeId, Member<P>>,
     create: Box<Factory<P>>,
     profile: FaultProfile,
@@ -272,7 +272,7 @@ impl<P: Protocol> Simulator<P> {
             if at > until {
                 return None;
             }
-            let event = entry.remove();
+            let event = *entry.remove();
             self.advance_to(at);
             let step = match event {
                 Event::Arrive(node, arrival) => self.arrive(node, arrival),
@@ -508,7 +508,7 @@ impl<P: Protocol> Simulator<P> {
 
     fn schedule(&mut self, at: Duration, event: Event<P>) {
         let serial = self.next_serial();
-        self.events.insert((at.max(self.now), serial), event);
+        self.events.insert((at.max(self.now), serial), Box::new(event));
     }
 
     fn next_serial(&mut self) -> u64 {
