@@ -119,7 +119,7 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
         }
     }
     let [ours, peer] = sides.map(|side| side.rounds);
-    let title = format!("{clients} libzmq clients, {window} requests in flight each, 2 workers");
+    let title = format!("libzmq clients: {clients}, in flight for each: {window}, workers: 2");
     let mut section = Section::new(title, "the proxy of libzmq");
     section.add(ours.compare_with(&peer, "replies").goal(Goal::RatioAtLeast(goal)));
     section.add(ours.compare_cost(&peer, "CPU time per reply"));

@@ -2,4 +2,4 @@
 peer serf serf
 set -- --serf "$PWD/target/peers/serf" "$@"
 version=$(target/peers/serf version | sed -n 1p)
-set -- --peers "$version with -profile=local" "$@"
+set -- --peers "Serf $version with -profile=local" "$@"

@@ -29,7 +29,7 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
         {
             section.add(Figure::new(format!("{label}, latency {name}"), "ms", latency));
         }
-        let [cost, _] = rounds.cost_us();
+        let cost = rounds.cost_us();
         section.add(Figure::new(format!("{label}, CPU time per request, all nodes"), "µs", cost));
         let Spread { min, max, .. } = Spread::of(rounds.rates());
         let nodes = mean_nodes(&sum);

@@ -23,9 +23,10 @@ const WARM_UP: Duration = Duration::from_secs(1);
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut section = Section::new("start and idle", "a bare tonic server with health");
-    let [overlay, peer] = starts(schedule).await?.map(Spread::of);
+    let [overlay, peer] = starts(schedule).await?;
     let label = format!("leader: start to SERVING, median of {}", schedule.starts);
-    section.add(Figure::new(label, "ms", overlay.median).against(peer.median).goal(START_GOAL));
+    section.add(Figure::of_rounds(label, "ms", &overlay, &peer).goal(START_GOAL));
+    let [overlay, peer] = [overlay, peer].map(Spread::of);
     let range = |spread: Spread| format!("{:.1} to {:.1} ms", spread.min, spread.max);
     section.note(format!("the leader starts in {}, the peer in {}", range(overlay), range(peer)));
     let cluster = Cluster::start(start_overlay).await?;

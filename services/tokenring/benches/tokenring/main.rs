@@ -164,6 +164,10 @@ async fn scale(cli: &Cli) -> anyhow::Result<Vec<Section>> {
         // With one client, the token would stay at its node.
         scale.count_messages(&ring.addresses, 1.0, async |_, time| load(size, time).await).await?;
     }
+    scale.note_on_messages(
+        "the prediction is for a token that never rests (Le Lann). Ours is requested, and a \
+         request follows it; Suzuki and Kasami need n messages for that",
+    );
     Ok(scale.into_sections())
 }
 

@@ -210,11 +210,7 @@ impl Testbed {
             }
         }
         let [native, sealed, peer] = &rates;
-        let median = |rates: &[f64]| Spread::of(rates.iter().copied()).median;
-        let figure = |label: String, native: &[f64]| {
-            let figure = Figure::new(label, "MB/s", median(native)).against(median(peer));
-            figure.by_rounds(Spread::of_ratios(native, peer))
-        };
+        let figure = |label: String, native: &[f64]| Figure::of_rounds(label, "MB/s", native, peer);
         let plain = figure(label.to_owned(), native);
         let plain = plain.goal(Goal::RatioAtLeast(1.2)).stretch_goal(Goal::RatioAtLeast(1.5));
         Ok([plain, figure(format!("{label}, with a key"), sealed)])
@@ -237,10 +233,15 @@ async fn send_files(up: &Up, duration: Duration) -> anyhow::Result<Tally> {
 
 async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
     let rounds = if quick { 1 } else { 5 };
-    let mut section = Section::new(format!("{part:?}"), PEER);
-    let network = match part {
+    let mut section = match part {
+        Part::Clean => Section::new("a file over a reliable link", PEER),
+        Part::Lossy => Section::new("a file over a lossy link", PEER),
+        Part::Bottleneck => Section::new("a file over a slow link", PEER),
+        Part::Two => Section::new("two transfers at once", ""),
         Part::Up => return up::measure("transfer", "files of 8 MiB", quick, send_files).await,
-        Part::Bottleneck => None,
+    };
+    let network = match part {
+        Part::Bottleneck | Part::Up => None,
         Part::Clean | Part::Lossy | Part::Two => match Network::new() {
             Ok(network) => Some(network),
             Err(reason) => {

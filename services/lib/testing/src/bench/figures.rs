@@ -51,7 +51,7 @@ impl Figure {
         }
     }
 
-    /// Creates a figure from the medians of rounds in which we took turns with the peer.
+    /// Creates a figure from the medians of our rounds and the peer's.
     pub fn of_rounds(
         what: impl Into<String>,
         unit: &'static str,
@@ -61,6 +61,17 @@ impl Figure {
         let median = |rounds: &[f64]| Spread::of(rounds.iter().copied()).median;
         let ratio = peer.iter().all(|it| *it > 0.0).then(|| Spread::of_ratios(ours, peer));
         Self::new(what, unit, median(ours)).against(median(peer)).by_rounds(ratio)
+    }
+
+    /// Like [`Self::of_rounds`], for one field of our results and the peer's.
+    pub fn of_results<T>(
+        what: impl Into<String>,
+        unit: &'static str,
+        sides: [&[T]; 2],
+        field: impl Fn(&T) -> f64,
+    ) -> Self {
+        let [ours, peer] = sides.map(|rounds| rounds.iter().map(&field).collect::<Vec<_>>());
+        Self::of_rounds(what, unit, &ours, &peer)
     }
 
     /// Creates a point of a curve, such as that for 5 `nodes`.

@@ -41,7 +41,7 @@ impl Rounds {
         let tally = round.await?;
         let times = self.cpu_times()?.into_iter().zip(before);
         let used: Vec<_> = times.map(|(after, before)| after.saturating_sub(before)).collect();
-        self.server_costs_us.push(self.per_response_us(&used, &tally)[0]);
+        self.server_costs_us.push(self.per_response_us(&used, &tally));
         self.used.iter_mut().zip(used).for_each(|(total, used)| *total += used);
         self.tallies.push(tally);
         Ok(())
@@ -79,9 +79,8 @@ impl Rounds {
 
     /// A quantile of the latency, such as 0.99, beside that of the peer.
     pub fn compare_latency(&self, peer: &Self, what: &str, share: f64) -> Figure {
-        let [ours, peer]: [Vec<_>; 2] = [self, peer]
-            .map(|side| side.tallies.iter().map(|round| round.latency_ms([share])[0]).collect());
-        Figure::of_rounds(what, "ms", &ours, &peer)
+        let latency = |round: &Tally| round.latency_ms([share])[0];
+        Figure::of_results(what, "ms", [&self.tallies, &peer.tallies], latency)
     }
 
     /// The CPU time of all servers per response, beside that of the peer.
@@ -96,15 +95,14 @@ impl Rounds {
         sum
     }
 
-    /// Microseconds of CPU time per response: of all servers, and of this program.
-    pub fn cost_us(&self) -> [f64; 2] {
+    /// Microseconds of CPU time of all servers per response.
+    pub fn cost_us(&self) -> f64 {
         self.per_response_us(&self.used, &self.sum())
     }
 
-    fn per_response_us(&self, used: &[Duration], tally: &Tally) -> [f64; 2] {
-        let completed = tally.completed as f64;
-        let (servers, others) = used.split_at(self.servers.len());
-        [servers.iter().sum(), others[0]].map(|used: Duration| used.as_secs_f64() * 1e6 / completed)
+    fn per_response_us(&self, used: &[Duration], tally: &Tally) -> f64 {
+        let used: Duration = used[..self.servers.len()].iter().sum();
+        used.as_secs_f64() * 1e6 / tally.completed as f64
     }
 
     /// A sentence about the cores that were used, what limits the rate, and what went wrong.

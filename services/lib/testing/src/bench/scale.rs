@@ -101,6 +101,11 @@ impl Scale {
         Ok(())
     }
 
+    /// Explains a difference between the messages and their prediction.
+    pub fn note_on_messages(&mut self, note: &str) {
+        self.messages.note(note.to_owned());
+    }
+
     /// A section for each kind of figure.
     pub fn into_sections(self) -> Vec<Section> {
         let all = [self.rate, self.latency, self.messages, self.cpu, self.memory];
