@@ -22,7 +22,7 @@ const VALUE_BYTES: [usize; 2] = [64, 1000];
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 const RANGE_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The figures of one round.
+/// The figures of one cluster.
 struct Results {
     ranges: Tally,
     puts: Tally,
@@ -40,20 +40,16 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
             format!("ranges over {keys} keys of {bytes} bytes, and a put every {WRITE_INTERVAL:?}");
         let mut section = Section::new(title, "etcd");
         let figure = |what: &str, unit, read: fn(&Results) -> f64| {
-            Figure::of_results(what, unit, [&ours, &peer], read)
+            Figure::new(what, unit, read(&ours)).against(read(&peer))
         };
-        let elections = |rounds: &[Results]| rounds.iter().map(|it| it.elections).sum::<f64>();
-        let total = Figure::new("elections", "", elections(&ours)).against(elections(&peer));
-        section.add(total.goal(Goal::AtMost(0.0)));
+        section.add(figure("elections", "", |it| it.elections).goal(Goal::AtMost(0.0)));
         section.add(figure("put: p50", "ms", |it| it.puts.latency_ms([0.5])[0]));
         let p99 = figure("put: p99", "ms", |it| it.puts.latency_ms([0.99])[0]);
         section.add(p99.stretch_goal(Goal::AtMost(20.0)));
-        section.add(figure("put: slowest of a round", "ms", |it| it.puts.latency_ms([1.0])[0]));
+        section.add(figure("put: slowest", "ms", |it| it.puts.latency_ms([1.0])[0]));
         section.add(figure("range: p50", "ms", |it| it.ranges.latency_ms([0.5])[0]));
-        for (kind, rounds) in [(Kind::Ours, ours), (Kind::Etcd, peer)] {
-            for problems in
-                rounds.iter().flat_map(|it| [&it.ranges, &it.puts]).filter_map(Tally::problems)
-            {
+        for (kind, Results { ranges, puts, .. }) in [(Kind::Ours, ours), (Kind::Etcd, peer)] {
+            for problems in [ranges.problems(), puts.problems()].into_iter().flatten() {
                 section.note(format!("{}: {problems}", kind.name()));
             }
         }
@@ -67,21 +63,13 @@ async fn read_beside_writer(
     kind: Kind,
     value_bytes: usize,
     schedule: Schedule,
-) -> anyhow::Result<Vec<Results>> {
+) -> anyhow::Result<Results> {
     let (mut cluster, _) = Cluster::start(setup, kind).await?;
     cluster.clients(&ALL_NODES).fill(schedule.keys, value(value_bytes)).await?;
     tokio::time::sleep(schedule.warm_up).await;
-    let mut rounds = Vec::new();
-    for _ in 0..schedule.rounds {
-        rounds.push(round(&mut cluster, schedule).await?);
-    }
-    Ok(rounds)
-}
-
-async fn round(cluster: &mut Cluster<'_>, schedule: Schedule) -> anyhow::Result<Results> {
     let leader = cluster.agreed_leader().await?;
     let (address, term) = (cluster.addresses[leader], cluster.term().await?);
-    let duration = schedule.round;
+    let duration = schedule.round * schedule.rounds as u32;
     // The reader has its own thread, because decoding a response would delay the writer.
     let reader = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
