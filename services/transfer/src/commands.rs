@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use chassis::client::channel::is_address;
 use clap::Parser;
 use command::bytes::escape;
-use command::{Certs, Check, Commands, Failure, Run, Secret, Session, Table, Usage};
+use command::{Certs, Check, Commands, Failure, INTERRUPTED, Run, Secret, Session, Table, Usage};
 use serde_json::json;
 use tokio::sync::mpsc;
 use transfer_protocol::View;
@@ -17,13 +16,14 @@ use transfer_protocol::View;
 use crate::PANEL;
 use crate::client::{Addresses, Client, GetOptions, Kind, OnProgress, Summary};
 use crate::role::check_key;
-use crate::source::spool;
 
 /// The commands of the file transfer.
 pub static COMMANDS: Commands = Commands::of::<Transfer>();
 
 /// The width of the progress bar, in characters.
 const BAR_WIDTH: usize = 24;
+/// How long an interrupted transfer gets to notify the server. Its thread may wait for a pipe.
+const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Generated data always gets this name, so that repeated transfers do not fill the disk.
 const GENERATED_NAME: &str = "ensemble-generated.bin";
 
@@ -172,10 +172,7 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
         }
         let (client, sent) = (client.clone(), name.clone());
         let work = move |on_progress: OnProgress<'_>| match is_stdin {
-            true => {
-                let file = spool(std::io::stdin()).context("standard input")?;
-                client.put(file, &sent, false, on_progress)
-            }
+            true => client.put_stream(std::io::stdin(), &sent, on_progress),
             false => client.put_path(&path, &sent, resume, on_progress),
         };
         skipped.extend(run_with_progress(session, "sent", &name, work).await?);
@@ -318,18 +315,32 @@ async fn run_with_progress(
             !progress.is_closed()
         })
     });
-    while let Some(view) = views.recv().await {
-        session.status(progress_line(name, &view, started.elapsed())).await;
+    let show_progress = async move {
+        while let Some(view) = views.recv().await {
+            session.status(progress_line(name, &view, started.elapsed())).await;
+        }
+    };
+    tokio::select! {
+        () = show_progress => (),
+        () = session.ctrl_c() => {
+            let _ = tokio::time::timeout(INTERRUPT_TIMEOUT, working).await;
+            return Err(Failure::silent(INTERRUPTED));
+        }
     }
-    let Summary { files, bytes, skipped, is_unverified } = working.await??;
+    let Summary { files, bytes, resumed_bytes, skipped, is_unverified } = working.await??;
     if is_unverified {
         session.progress("sent to a legacy server, without a hash, mode or time").await;
     }
     let seconds = started.elapsed().as_secs_f64();
-    let rate = size((bytes as f64 / seconds) as u64);
+    let rate = size(((bytes - resumed_bytes) as f64 / seconds) as u64);
     let count = if files == 1 { String::new() } else { format!("{files} files, ") };
-    let text = format!("{verb} {name}: {count}{} in {seconds:.1} s, {rate}/s", size(bytes));
-    let json = json!({ "name": name, "files": files, "size": bytes, "seconds": seconds });
+    let mut text = format!("{verb} {name}: {count}{} in {seconds:.1} s, {rate}/s", size(bytes));
+    if resumed_bytes > 0 {
+        text += &format!(" (resumed after {})", size(resumed_bytes));
+    }
+    let json = json!({
+        "name": name, "files": files, "size": bytes, "resumed": resumed_bytes, "seconds": seconds
+    });
     session.respond(text, json).await;
     Ok(skipped)
 }
@@ -337,7 +348,7 @@ async fn run_with_progress(
 /// A progress bar with the rate and the time left.
 fn progress_line(name: &str, view: &View, elapsed: Duration) -> String {
     let share = view.done as f64 / view.size.max(1) as f64;
-    let rate = view.done as f64 / elapsed.as_secs_f64();
+    let rate = view.done.saturating_sub(view.resumed_from) as f64 / elapsed.as_secs_f64();
     let seconds_left = (view.size - view.done) as f64 / rate.max(1.0);
     let filled = (share * BAR_WIDTH as f64) as usize;
     let bar = format!("{}{}", "━".repeat(filled), "─".repeat(BAR_WIDTH - filled));

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice, IoSliceMut};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use chassis::platform::FileExt as _;
@@ -84,10 +85,8 @@ pub(crate) struct Connection {
     pub(crate) is_address_validated: bool,
     /// Whether it has succeeded, and is kept for a peer that has missed the last message.
     pub(crate) is_done: bool,
-    /// Whether it has replaced an older transfer of the same file.
-    pub(crate) has_taken_over: bool,
-    /// The bytes of an upload that the server had from an earlier transfer.
-    pub(crate) resumed_from: u64,
+    /// The clients whose transfers of the same file it has replaced, the latest first.
+    pub(crate) replaced_clients: Vec<SocketAddr>,
     progress: Option<LastProgress>,
     pub(crate) cipher: Option<Cipher>,
     timers: BTreeMap<Timer, Duration>,
@@ -117,8 +116,7 @@ impl Connection {
             content,
             is_address_validated: false,
             is_done: false,
-            has_taken_over: false,
-            resumed_from: 0,
+            replaced_clients: Vec::new(),
             progress: None,
             cipher: None,
             timers: BTreeMap::new(),

@@ -87,8 +87,6 @@ struct TransferView {
     peer: String,
     /// Whether the server receives the file.
     is_upload: bool,
-    /// The bytes of an upload that the server had from an earlier transfer.
-    resumed_from: u64,
     /// Whether it is a directory listing instead of a file.
     is_list: bool,
     /// `running`, `done`, or why it failed.
@@ -305,7 +303,8 @@ impl Server {
         match failure {
             None if view.is_upload => {
                 self.view.stored += 1;
-                let resumed = if view.resumed_from > 0 { ", after resuming it" } else { "" };
+                let resumed =
+                    if view.progress.resumed_from > 0 { ", after resuming it" } else { "" };
                 self.events.publish(&format!("stored {name} from {peer}{resumed}"));
             }
             None => {
@@ -348,7 +347,6 @@ impl Server {
             name: self.label(&connection.name),
             peer: connection.peer.address.to_string(),
             is_upload: !matches!(connection.content, Content::Source(_) | Content::List(..)),
-            resumed_from: connection.resumed_from,
             is_list: matches!(connection.content, Content::List(..)),
             state: "running".to_owned(),
             progress: connection.transfer.view(),

@@ -7,14 +7,17 @@ use std::io::Write as _;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use command::Output;
 use tempfile::TempDir;
-use testing::commands::Shell;
+use testing::commands::{Shell, frontend};
 use testing::process::{Process, free_address};
 use testing::wait::until;
+use tokio_stream::StreamExt as _;
 use transfer::client::{Addresses, Client, GetOptions, View};
 
 /// Longer than anything here takes, even on a busy machine.
@@ -127,8 +130,8 @@ fn a_transfer_survives_a_crash_of_its_server() {
         assert!(crashes == 0 || view.done == 0 || view.done + 200_000 > before, "{view:?}");
         true
     };
-    client.put(file(&content), "a", false, &mut on_progress).expect("sent");
-    assert_eq!(crashes, 1);
+    let summary = client.put(file(&content), "a", false, &mut on_progress).expect("sent");
+    assert_eq!((crashes, summary.resumed_bytes), (1, 0));
     assert!(server.stored("a").is_some_and(|stored| stored == content));
 }
 
@@ -157,6 +160,61 @@ fn an_interrupted_client_resumes() {
     .expect("received");
     assert!(started.elapsed() > Duration::from_millis(500), "8 MB faster than the limit");
     assert!(fs::read(directory.path().join("a")).expect("there") == content);
+}
+
+#[test]
+fn every_immediate_retry_of_a_killed_client_resumes() {
+    let server = Server::start(&[]);
+    let (content, mut arrived) = (content(4_000_000), 0);
+    let source = file(&content);
+    let source = || source.try_clone().expect("open");
+    let slow = Client { rate_limit: Some(1_000_000), ..server.client() };
+    for _ in 0..3 {
+        // Unwinding ends the client without a message to the server.
+        let kill = &mut |view: &View| {
+            view.done < arrived + 400_000 || resume_unwind(Box::new(view.clone()))
+        };
+        let killed = catch_unwind(AssertUnwindSafe(|| slow.put(source(), "a", true, kill)));
+        let view = killed.expect_err("killed").downcast::<View>().expect("its last view");
+        assert!(view.resumed_from >= arrived / 2, "{view:?} after {arrived} bytes");
+        arrived = view.done;
+    }
+    let summary = server.client().put(source(), "a", true, &mut |_| true).expect("sent");
+    assert!((arrived / 2..summary.bytes).contains(&summary.resumed_bytes), "{summary:?}");
+    assert!(server.stored("a").is_some_and(|stored| stored == content));
+}
+
+#[test]
+fn clients_that_resume_one_file_at_once_all_finish() {
+    let server = Server::start(&[]);
+    let (content, started) = (content(3_000_000), Instant::now());
+    let source = file(&content);
+    let client = Client { rate_limit: Some(5_000_000), ..server.client() };
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                let source = source.try_clone().expect("open");
+                client.put(source, "a", true, &mut |_| started.elapsed() < DEADLINE).expect("sent")
+            });
+        }
+    });
+    assert!(server.stored("a").is_some_and(|stored| stored == content));
+}
+
+#[tokio::test]
+async fn ctrl_c_ends_a_command_after_it_has_notified_the_server() {
+    let server = Server::start(&[]);
+    server.client().list("").expect("it serves");
+    let frontend = frontend(&[server.variables["TRANSFER_SIDE_ADDRESS"].clone()], DEADLINE);
+    let words = ["transfer", "generate", "--limit", "10k"];
+    let arguments = transfer::COMMANDS.definition().get_matches_from(words);
+    let mut running = transfer::COMMANDS.start(&arguments, frontend).expect("arguments");
+    while fs::read_dir(server.path("")).expect("readable").count() == 0 {
+        running.next().await.expect("progress");
+    }
+    assert!(running.interrupt(), "the process would exit before the server is notified");
+    assert!(running.any(|it| matches!(it, Output::Failure(failure) if failure.code == 130)).await);
+    server.until_logged("the client was interrupted").await;
 }
 
 #[test]
@@ -213,6 +271,17 @@ fn a_pipe_is_sent_whole() {
     let pipe = File::from(OwnedFd::from(reader));
     server.client().put(pipe, "a", false, &mut |_| true).expect("sent");
     assert!(server.stored("a").is_some_and(|stored| stored == content(200_000)));
+}
+
+#[test]
+fn an_interrupted_pipe_does_not_replace_the_file() {
+    let server = Server::start(&[]);
+    server.client().put(file(b"whole"), "a", false, &mut |_| true).expect("sent");
+    let (reader, mut writer) = std::io::pipe().expect("a pipe");
+    thread::spawn(move || writer.write_all(b"fragment"));
+    let pipe = File::from(OwnedFd::from(reader));
+    server.client().put(pipe, "a", false, &mut |_| false).expect_err("interrupted");
+    assert_eq!(server.stored("a").expect("kept"), b"whole");
 }
 
 /// Rewrites the first and the last byte once the first has arrived, and restores the time.

@@ -246,7 +246,7 @@ async fn test(
         eprintln!("\nensemble: healing all faults and checking the history; Ctrl-C exits at once");
         tokio::spawn(async move {
             signals.next().await;
-            std::process::exit(130);
+            std::process::exit(command::INTERRUPTED.into());
         });
     };
     let on_progress = |progress| display.show(progress);

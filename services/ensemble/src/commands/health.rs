@@ -8,8 +8,7 @@ use std::slice;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use chassis::client::channel::connect_one;
-use chassis::client::channel::is_address;
+use chassis::client::channel::{connect_one, is_address};
 use chassis::client::health::{READINESS, Status, check};
 use command::{Cell, Colour, Table};
 use serde_json::json;

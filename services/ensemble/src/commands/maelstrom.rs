@@ -24,8 +24,6 @@ use crate::supervisor::stop_signals;
 const NAME: &str = "maelstrom";
 /// The directory with the logs and the messages, beside the report.
 const LOGS: &str = "maelstrom-logs";
-/// The exit code after Ctrl-C.
-const INTERRUPTED: u8 = 130;
 
 /// The state that the page of `--watch` shows, and the commands that it sends.
 type Viewers = (Live, mpsc::Receiver<live::Command>);
@@ -125,7 +123,7 @@ impl Test {
             let live = if self.watch { Some(self.serve().await?) } else { None };
             let viewer = live.as_ref().map(|(live, _)| live.clone());
             let Some(test_run) = self.run_once(seed, &output, live, &mut signals).await? else {
-                return Ok(ExitCode::from(INTERRUPTED));
+                return Ok(ExitCode::from(command::INTERRUPTED));
             };
             self.report(seed, &test_run, &output, context)?;
             verdict = test_run.verdict();

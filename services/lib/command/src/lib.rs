@@ -27,7 +27,7 @@ pub use self::check::{Check, INCONCLUSIVE, VIOLATED, report};
 pub use self::execution::Execution;
 pub use self::leader::Leader;
 pub use self::load::{Load, LoadClient};
-pub use self::output::{Failure, Output, OutputStream, Response};
+pub use self::output::{Failure, INTERRUPTED, Output, OutputStream, Response};
 pub use self::panel::Panel;
 pub use self::program::{Program, exit_result};
 pub use self::session::{Cache, File, Frontend, Node, Secret, Session, has_role, is_of_system};

@@ -64,6 +64,9 @@ impl Interrupt {
     }
 }
 
+/// The exit code after Ctrl-C, as in shells.
+pub const INTERRUPTED: u8 = 130;
+
 /// Why a command failed. `?` converts any error into one.
 #[derive(Debug, Serialize)]
 pub struct Failure {

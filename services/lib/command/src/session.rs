@@ -169,6 +169,11 @@ impl Session {
         Self { frontend, output, interrupt }
     }
 
+    /// Waits for the first Ctrl-C. Unless this is awaited, it aborts the command at once.
+    pub async fn ctrl_c(&self) {
+        self.interrupt.requested().await;
+    }
+
     /// Waits for the first Ctrl-C, or for SIGTERM. Unless this is awaited, either one aborts the
     /// command at once.
     pub async fn interrupted(&self) {
@@ -178,7 +183,7 @@ impl Session {
             Some(())
         };
         tokio::select! {
-            () = self.interrupt.requested() => (),
+            () = self.ctrl_c() => (),
             Some(()) = terminated => (),
         }
     }

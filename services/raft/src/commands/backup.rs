@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chassis::client::channel::reason;
 use clap::Subcommand;
-use command::{Failure, Session};
+use command::{Failure, INTERRUPTED, Session};
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::restore_request::{Begin, Finish, Step};
@@ -191,7 +191,9 @@ async fn restore(
     restore.commands.set_deadline(session.deadline().max(STEP_DEADLINE));
     let revision = tokio::select! {
         loaded = restore.load(&mut progress, path, &mut reader, summary) => loaded,
-        () = session.interrupted() => Err(Failure::new("restore: it was interrupted").code(130)),
+        () = session.interrupted() => {
+            Err(Failure::new("restore: it was interrupted").code(INTERRUPTED))
+        }
     };
     let revision = revision.map_err(incomplete)?;
     let _ = restore.commands.close().await;

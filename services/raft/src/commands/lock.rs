@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chassis::platform::shim::Cause;
-use command::{Failure, Session, Usage, exit_result};
+use command::{Failure, INTERRUPTED, Session, Usage, exit_result};
 use proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request as Operation;
@@ -31,8 +31,6 @@ use super::txn::{compare, operations};
 use super::{CONDITION_FAILED, failure, revision_of, send_in_session};
 use crate::client::{Client, Error, prefix_end};
 
-/// The exit code of shells after Ctrl-C.
-const INTERRUPTED: u8 = 130;
 const KEY_DELETED: &str = "its key was deleted";
 const LEASE_ENDED: &str = "its lease has ended";
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use command::{Failure, OutputStream, Session};
+use command::{Failure, INTERRUPTED, OutputStream, Session};
 use tokio::time::timeout;
 
 use crate::client::{Client, compat};
@@ -147,7 +147,7 @@ fn exit_status(task: &Task) -> Result<(), Failure> {
     match state {
         State::Succeeded if reason == SENT => Err(Failure::silent(1)),
         State::Succeeded => Ok(()),
-        State::Cancelled => Err(Failure::new(format!("task {id}: {reason}")).code(130)),
+        State::Cancelled => Err(Failure::new(format!("task {id}: {reason}")).code(INTERRUPTED)),
         State::Queued | State::Running | State::Failed | State::Lost => Err(match &**reason {
             "" => Failure::silent(code),
             _ => Failure::new(format!("task {id}: {reason}")).code(code),

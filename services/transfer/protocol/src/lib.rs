@@ -154,6 +154,8 @@ pub struct View {
     pub size: u64,
     /// Bytes that have arrived.
     pub done: u64,
+    /// The part of `done` that the receiver had from an earlier transfer.
+    pub resumed_from: u64,
     /// The estimated bandwidth, or the rate limit if it is lower, in bytes per second.
     pub rate: u64,
     /// The congestion window, in bytes.
@@ -231,6 +233,8 @@ pub struct Transfer {
     /// The current idle timeout.
     idle_timeout: Duration,
     last_received_at: Duration,
+    /// The lowest offset at which it has started. It starts again after a restart of the server.
+    start: Option<u64>,
 }
 
 impl Transfer {
@@ -251,6 +255,7 @@ impl Transfer {
             phase,
             idle_timeout: handshake_timeout,
             last_received_at: Duration::ZERO,
+            start: None,
         }
     }
 
@@ -274,7 +279,7 @@ impl Transfer {
             }
             Action::Get { .. } => Phase::Found(server_hello.clone()),
         };
-        let id = server_hello.connection_id;
+        let (id, start) = (server_hello.connection_id, Some(server_hello.from));
         let role = Role::Server { initial_id, server_hello, overhead: client_hello.overhead };
         Self {
             peer,
@@ -283,6 +288,7 @@ impl Transfer {
             phase,
             idle_timeout: HANDSHAKE_TIMEOUT,
             last_received_at: Duration::ZERO,
+            start,
         }
     }
 
@@ -297,7 +303,15 @@ impl Transfer {
         let receiver = compat::Receiver::new(seqno, size, delimiter, rate_limit);
         let phase = Phase::CompatReceiving(receiver);
         let (role, idle_timeout) = (Role::Compat(start), compat::IDLE_TIMEOUT);
-        Some(Self { peer, id: 0, role, phase, idle_timeout, last_received_at: Duration::ZERO })
+        Some(Self {
+            peer,
+            id: 0,
+            role,
+            phase,
+            idle_timeout,
+            last_received_at: Duration::ZERO,
+            start: None,
+        })
     }
 
     /// Whether this transfer uses the stop-and-wait protocol, which has no hash and no attributes.
@@ -330,14 +344,15 @@ impl Transfer {
 
     /// The state that observers see.
     pub fn view(&self) -> View {
-        match &self.phase {
+        let view = match &self.phase {
             Phase::Sending(sender) => sender.view(),
             Phase::Receiving(receiver) => receiver.view(),
             Phase::CompatSending(sender) => sender.view(),
             Phase::CompatReceiving(receiver) => receiver.view(),
             Phase::Stored(view) => view.clone(),
             Phase::Handshake(_) | Phase::Found(_) => View::default(),
-        }
+        };
+        View { resumed_from: self.start.unwrap_or(0).min(view.done), ..view }
     }
 
     /// Returns the offset up to which the driver can hash its file, if the transfer needs a hash.
@@ -512,6 +527,7 @@ impl Transfer {
                     client_hello.rate_limit.into_iter().chain(server_hello.rate_limit).min();
                 let mut sender = Sender::new(now, server_hello.from..size, mtu, rate_limit);
                 sender.transmit(now, output);
+                self.start_at(server_hello.from);
                 Phase::Sending(sender.into())
             }
             Action::Get { .. } => {
@@ -521,6 +537,10 @@ impl Transfer {
         };
     }
 
+    fn start_at(&mut self, offset: u64) {
+        self.start = Some(self.start.map_or(offset, |start| start.min(offset)));
+    }
+
     fn on_request(&mut self, request: Request, output: &mut Output<'_>) {
         match (&mut self.phase, request) {
             (Phase::Found(server_hello), Request::Resume(progress)) => {
@@ -528,6 +548,7 @@ impl Transfer {
                 output.send(Message::SendFrom(receiver.from));
                 output.out.arm(Timer::Retransmit, SEND_FROM_INTERVAL);
                 self.phase = Phase::Receiving(receiver);
+                self.start_at(progress);
             }
             (Phase::Sending(sender), Request::Hashed(hash)) => {
                 sender.hash = Some(hash);

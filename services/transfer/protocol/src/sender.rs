@@ -284,6 +284,7 @@ impl Sender {
         View {
             size: self.size,
             done: self.sent_end.saturating_sub(self.in_flight),
+            resumed_from: 0,
             rate: self.bbr.bandwidth().min(self.rate_limit) as u64,
             cwnd: self.bbr.cwnd() as u64,
             in_flight: self.in_flight,

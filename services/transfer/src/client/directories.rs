@@ -6,13 +6,13 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use command::bytes::escape;
 use transfer_protocol::{Action, Attributes, ServerHello, View};
 
-use super::{Client, OnProgress, Summary, read_list, receive_list};
+use super::{Client, OnProgress, Summary, check, read_list, receive_list};
 use crate::content::Content;
-use crate::files::{Kind, RootDirectory, attributes, check_name, list, open_regular};
+use crate::files::{Kind, RootDirectory, attributes, list, open_regular};
 use crate::partial::{Overwrite, Partial, ResumeLimit, Target, trim};
 
 /// The limit on the interrupted transfers that are kept in a user's directory.
@@ -66,7 +66,13 @@ impl Client {
         let (size, mut sent) = (total.bytes, 0);
         for step in steps {
             let on_progress = &mut |view: &View| {
-                on_progress(&View { size, done: size.min(sent + view.done), ..view.clone() })
+                let resumed_from = total.resumed_bytes + view.resumed_from;
+                on_progress(&View {
+                    size,
+                    done: size.min(sent + view.done),
+                    resumed_from,
+                    ..view.clone()
+                })
             };
             ensure!(on_progress(&View::default()), "interrupted");
             match step {
@@ -74,6 +80,7 @@ impl Client {
                     let file = open_regular(&path).with_context(|| path.display().to_string())?;
                     let summary = self.put(file, &name, resume, on_progress)?;
                     total.is_unverified |= summary.is_unverified;
+                    total.resumed_bytes += summary.resumed_bytes;
                     sent += summary.bytes;
                 }
                 Step::Directory(attributes, name) => {
@@ -108,10 +115,6 @@ impl Client {
         let _ = trim(&download.root, RESUME_LIMIT);
         received.map(|()| download.summary)
     }
-}
-
-fn check(name: &str) -> anyhow::Result<()> {
-    check_name(name).map_err(|reason| anyhow!("`{}`: {reason}", escape(name.as_bytes())))
 }
 
 /// Adds the steps that send a directory, and counts its files.
@@ -159,7 +162,8 @@ impl Download<'_> {
         let before = summary.bytes;
         let on_progress = &mut |view: &View| {
             let (size, done) = (before.saturating_add(view.size), before + view.done);
-            on_progress(&View { size, done, ..view.clone() })
+            let resumed_from = summary.resumed_bytes + view.resumed_from;
+            on_progress(&View { size, done, resumed_from, ..view.clone() })
         };
         ensure!(on_progress(&View::default()), "interrupted");
         let connection = client.run(
@@ -171,6 +175,7 @@ impl Download<'_> {
         let target = found.context("the server sent no file")?;
         if !target.attributes.is_some_and(|attributes| attributes.is_directory) {
             (summary.files, summary.bytes) = (summary.files + 1, before + target.size);
+            summary.resumed_bytes += connection.transfer.view().resumed_from;
             return Ok(());
         }
         let entries = read_list(&connection.content)?;

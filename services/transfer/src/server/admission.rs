@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
@@ -104,12 +104,15 @@ impl Server {
         match &client_hello.action {
             &Action::Put { ref name, size, attributes, resume } => {
                 let mut partial = self.new_partial(name, size, Some(attributes))?;
-                let has_taken_over = resume && self.take_over(incoming, &partial.target);
-                let from = if resume { partial.resume() } else { 0 };
+                let (replaced, from) = match resume {
+                    true => {
+                        (self.take_over(incoming.peer.address, &partial.target), partial.resume())
+                    }
+                    false => (Vec::new(), 0),
+                };
                 self.check_room(size - from)?;
                 let content = Content::Partial(partial);
-                let connection = self.accept(incoming, content, size, attributes, from)?;
-                (connection.has_taken_over, connection.resumed_from) = (has_taken_over, from);
+                self.accept(incoming, content, size, attributes, from)?.replaced_clients = replaced;
                 if from > 0 {
                     let (name, percent) = (self.label(name), 100.0 * from as f64 / size as f64);
                     self.warn(&format!("resumes {name}: {percent:.0} % of it is already on disk"));
@@ -240,22 +243,26 @@ impl Server {
     }
 
     /// Removes older transfers of the file that a client resumes, because that client has probably
-    /// abandoned them. Two running clients take the file from each other only once.
-    fn take_over(&mut self, incoming: &Incoming, target: &Target) -> bool {
-        let now = self.endpoint.now();
-        let older = self.endpoint.connections.iter_mut().filter_map(|(local_id, connection)| {
-            let is_same = matches!(&connection.content, Content::Partial(other)
-                if other.target.name == target.name
-                    && other.target.attributes == target.attributes);
-            let is_protected = connection.has_taken_over
-                && connection.is_address_validated
-                && connection.peer.address != incoming.peer.address
-                && now < connection.progress_at(now) + Duration::from_secs(1);
-            (is_same && !is_protected).then_some(*local_id)
-        });
-        let older = older.collect::<Vec<_>>();
-        older.iter().for_each(|local_id| self.remove(*local_id));
-        !older.is_empty()
+    /// abandoned them, and returns their clients. One that is still running repeats its handshake
+    /// from the same address. It then removes nothing, so that no two clients take turns forever.
+    fn take_over(&mut self, client: SocketAddr, target: &Target) -> Vec<SocketAddr> {
+        let (mut older, mut replaced) = (Vec::new(), Vec::new());
+        for (local_id, connection) in &self.endpoint.connections {
+            if matches!(&connection.content, Content::Partial(other)
+                if other.target.name == target.name && other.target.attributes == target.attributes)
+            {
+                if connection.replaced_clients.contains(&client) {
+                    return Vec::new();
+                }
+                older.push(*local_id);
+                replaced.insert(0, connection.peer.address);
+                replaced.extend(&connection.replaced_clients);
+            }
+        }
+        older.into_iter().for_each(|local_id| self.remove(local_id));
+        replaced.retain(|address| *address != client);
+        replaced.truncate(self.limits.sessions);
+        replaced
     }
 
     /// Reads one directory at a time. Other clients retransmit their `ClientHello`.

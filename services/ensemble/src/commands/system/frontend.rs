@@ -15,8 +15,8 @@ use chassis::client::channel::{Connector, is_address};
 use chassis::platform::StopSignals;
 use clap::{ArgMatches, Args};
 use command::{
-    Cache, Certs, Commands, Frontend, Node, Output, OutputStream, Program, Response, Usage,
-    has_role, is_of_system,
+    Cache, Certs, Commands, Frontend, INTERRUPTED, Node, Output, OutputStream, Program, Response,
+    Usage, has_role, is_of_system,
 };
 use tokio_stream::StreamExt as _;
 
@@ -30,8 +30,6 @@ use crate::terminal::palette::Palette;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// The maximum size of a file argument in bytes. Exceeds every system's own limit.
 const FILE_LIMIT: u64 = 64 << 20;
-/// The exit code of shells after Ctrl-C.
-pub(super) const INTERRUPTED: u8 = 130;
 const COMMON_OPTIONS: &str = "Shared options (a command rejects those that it does not use)";
 
 // Not a doc comment, which clap would show as the help of each system.

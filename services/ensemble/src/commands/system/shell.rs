@@ -4,9 +4,9 @@ use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use command::Commands;
+use command::{Commands, INTERRUPTED};
 
-use super::frontend::{INTERRUPTED, Options, Terminal};
+use super::frontend::{Options, Terminal};
 use super::words::split_line;
 use crate::terminal::line_reader::LineReader;
 
