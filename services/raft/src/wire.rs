@@ -31,6 +31,8 @@ use self::entry::{
 /// The maximum depth of nested MessagePack values. It protects the stack, and is enough for
 /// transactions of [`store::DEPTH_LIMIT`] levels.
 const NESTING_LIMIT: usize = 96;
+/// Most encoded commands fit into a buffer of this size.
+const COMMAND_BYTES: usize = 256;
 /// The limit of indexes, terms and times. No cluster reaches it, and the sum of two does not
 /// overflow.
 const NUMBER_LIMIT: u64 = 1 << 63;
@@ -56,7 +58,9 @@ fn time(field: &str, number: u64) -> Parsed<Time> {
 }
 
 fn pack(value: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(value).expect("commands and chunks can be written").into()
+    let mut bytes = Vec::with_capacity(COMMAND_BYTES);
+    rmp_serde::encode::write_named(&mut bytes, value).expect("commands and chunks can be written");
+    bytes.into()
 }
 
 fn unpack<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Parsed<T> {

@@ -14,6 +14,8 @@ const PAGE_LIMIT: usize = 128;
 const PAGE_MIN: usize = PAGE_LIMIT / 4;
 /// The growth of a page's capacity. Doubling it would waste a quarter of the memory.
 const PAGE_GROWTH: usize = 16;
+/// The entries that a search skips at once.
+const JUMP: usize = PAGE_LIMIT.isqrt();
 
 pub(super) struct Pages<K, V> {
     pages: Arc<Vec<Page<K, V>>>,
@@ -160,7 +162,7 @@ impl<K: Ord + Clone, V: Clone> Pages<K, V> {
     fn first_beyond(&self, key: &K, is_beyond: impl Fn(&K) -> bool) -> (usize, usize) {
         let number = self.page_of(key);
         let entries = self.pages.get(number).map_or(&[][..], |page| &page.entries);
-        (number, entries.partition_point(|(candidate, _)| !is_beyond(candidate)))
+        (number, count_while(entries, |candidate| !is_beyond(candidate)))
     }
 
     fn page_of(&self, key: &K) -> usize {
@@ -174,7 +176,17 @@ impl<K: Ord + Clone, V: Clone> Pages<K, V> {
 
 /// The position of a key on a page, or where to insert it.
 fn position_of<K: Ord, V>(entries: &[(K, V)], key: &K) -> Result<usize, usize> {
-    entries.binary_search_by(|(candidate, _)| candidate.cmp(key))
+    let position = count_while(entries, |candidate| candidate < key);
+    let is_found = entries.get(position).is_some_and(|(found, _)| found == key);
+    if is_found { Ok(position) } else { Err(position) }
+}
+
+/// Like `partition_point`, but as a jump search. A page is seldom in the processor's cache, and a
+/// binary search would wait for one cache miss after another.
+fn count_while<K, V>(entries: &[(K, V)], is_before: impl Fn(&K) -> bool) -> usize {
+    let (blocks, _) = entries.as_chunks::<JUMP>();
+    let start = JUMP * blocks.iter().take_while(|[.., (last, _)]| is_before(last)).count();
+    start + entries[start..].iter().take_while(|(key, _)| is_before(key)).count()
 }
 
 fn insert_at<T>(entries: &mut Vec<T>, position: usize, entry: T) {
