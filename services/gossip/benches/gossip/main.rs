@@ -23,6 +23,7 @@ use testing::bench::load::{Tally, closed_loop};
 use testing::bench::process::{
     Failure, POLL_INTERVAL, Process, command, free_address_list, free_addresses,
 };
+use testing::bench::rounds::alternate;
 use testing::bench::scale::Scale;
 use testing::bench::spread::Spread;
 use testing::bench::up::{self, Up};
@@ -183,16 +184,17 @@ impl Group {
 
 async fn idle(serf: &Path, duration: Duration) -> anyhow::Result<Section> {
     let mut section = Section::new("idle: five members", "Serf, local profile");
-    let (mut cpu, mut memory) = (Vec::new(), Vec::new());
-    for group in [Group::native(&free_address_list(NODES)).await?, Group::serf(serf).await?] {
-        tokio::time::sleep(WARM_UP).await;
-        cpu.push(usage::cpu_percent(&group.processes, duration).await?);
-        memory.push(usage::largest_memory(&group.processes)?.resident);
-    }
-    let figure = Figure::new("CPU time of all five", "% of a core", cpu[0]);
-    section.add(figure.against(cpu[1]).goal(Goal::AtMost(0.5)));
-    let figure = Figure::new("memory of the largest", "MiB", memory[0]);
-    section.add(figure.against(memory[1]).goal(Goal::AtMost(10.0)));
+    let groups = [Group::native(&free_address_list(NODES)).await?, Group::serf(serf).await?];
+    tokio::time::sleep(WARM_UP).await;
+    let run = async |group: &Group| {
+        let cpu = usage::cpu_percent(&group.processes, duration).await?;
+        Ok((cpu, usage::largest_memory(&group.processes)?.resident))
+    };
+    let [ours, peer] = alternate(groups.each_ref(), 3, run).await?;
+    let cpu = Figure::of_results("CPU time of all five", "% of a core", [&ours, &peer], |it| it.0);
+    section.add(cpu.goal(Goal::AtMost(0.5)));
+    let memory = Figure::of_results("memory of the largest", "MiB", [&ours, &peer], |it| it.1);
+    section.add(memory.goal(Goal::AtMost(10.0)));
     Ok(section)
 }
 

@@ -29,19 +29,30 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     let [overlay, peer] = [overlay, peer].map(Spread::of);
     let range = |spread: Spread| format!("{:.1} to {:.1} ms", spread.min, spread.max);
     section.note(format!("the leader starts in {}, the peer in {}", range(overlay), range(peer)));
+    let [overlay, peer] = memory(schedule).await?;
+    let memory = Figure::of_rounds("largest process: resident", "MiB", &overlay, &peer);
+    section.add(memory.goal(MEMORY_GOAL));
     let cluster = Cluster::start(start_overlay).await?;
-    let [address] = free_addresses();
-    let mut peer = PeerServer::Health { address }.start()?;
-    peer.serving(address, Duration::ZERO).await?;
     tokio::time::sleep(WARM_UP).await;
     let cpu_percent = usage::cpu_percent(&cluster.processes, schedule.idle).await?;
-    let memory = usage::largest_memory(&cluster.processes)?.resident;
-    let peer = usage::memory(peer.pid())?.resident;
-    let memory = Figure::new("largest process: resident", "MiB", memory);
-    section.add(memory.against(peer).goal(MEMORY_GOAL));
     let label = format!("six idle processes over {} s", schedule.idle.as_secs());
     section.add(Figure::new(label, "% of a core", cpu_percent).goal(CPU_GOAL));
     Ok(vec![section])
+}
+
+/// Returns the memory of the largest idle process and of the peer in each round, in MiB.
+async fn memory(schedule: Schedule) -> anyhow::Result<[Vec<f64>; 2]> {
+    let (mut overlay, mut peer) = (Vec::new(), Vec::new());
+    for _ in 0..schedule.rounds {
+        let cluster = Cluster::start(start_overlay).await?;
+        let [address] = free_addresses();
+        let mut server = PeerServer::Health { address }.start()?;
+        server.serving(address, Duration::ZERO).await?;
+        tokio::time::sleep(WARM_UP).await;
+        overlay.push(usage::largest_memory(&cluster.processes)?.resident);
+        peer.push(usage::memory(server.pid())?.resident);
+    }
+    Ok([overlay, peer])
 }
 
 /// Starts the leader and the peer in turn. Returns the times of each, in milliseconds.

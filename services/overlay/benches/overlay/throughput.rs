@@ -16,7 +16,7 @@ const GOAL_IN_FLIGHT: usize = 64;
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let (overlay, peer) =
         (Cluster::start(start_overlay).await?, Cluster::start(start_relay).await?);
-    let mut sections = Vec::new();
+    let (mut sections, mut ours_mib, mut peer_mib) = (Vec::new(), Vec::new(), Vec::new());
     for in_flight in IN_FLIGHT {
         let mut sides = [
             Clients::start("ours", &overlay, in_flight, schedule).await?,
@@ -28,11 +28,11 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
             }
         }
         sections.push(section(in_flight, &sides));
+        ours_mib.push(largest_memory(&overlay.processes)?.resident);
+        peer_mib.push(largest_memory(&peer.processes)?.resident);
     }
-    let mut memory = Section::new("memory after that load", "the relay");
-    let (overlay, peer) = (largest_memory(&overlay.processes)?, largest_memory(&peer.processes)?);
-    let largest = Figure::new("largest process: resident", "MiB", overlay.resident);
-    memory.add(largest.against(peer.resident));
+    let mut memory = Section::new("memory after each of those loads", "the relay");
+    memory.add(Figure::of_rounds("largest process: resident", "MiB", &ours_mib, &peer_mib));
     sections.push(memory);
     Ok(sections)
 }

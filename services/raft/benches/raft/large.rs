@@ -7,6 +7,8 @@ use anyhow::ensure;
 use proto::etcdserverpb::RangeRequest;
 use testing::bench::figures::{Figure, Goal, Section, number};
 use testing::bench::process::Process;
+use testing::bench::rounds::alternate;
+use testing::bench::spread::Spread;
 use testing::bench::usage::{largest_memory, peak_memory};
 
 use super::Schedule;
@@ -26,41 +28,61 @@ struct Results {
     resident_mib: f64,
     peak_mib: f64,
     restart_seconds: f64,
+    join: Option<Join>,
+}
+
+/// The figures of a new member that catches up.
+struct Join {
+    seconds: f64,
+    elections: f64,
 }
 
 /// Measures one cluster after the other. Only ours gets a new member, because etcd's call for that
 /// is not part of the API that both serve.
 pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let keys = schedule.large_keys;
-    let (mut cluster, _) = Cluster::start(setup, Kind::Ours).await?;
-    let ours = fill_and_restart(&mut cluster, schedule).await?;
-    eprintln!("  ours: a new member …");
-    let term = cluster.term().await?;
-    cluster.put_acknowledged(&ALL_NODES, key(keys + 1)).await?;
-    let started = Instant::now();
-    let (mut process, address) = cluster.start_new_member()?;
-    wait_for_key(&mut process, address, keys + 1).await?;
-    let join_seconds = started.elapsed().as_secs_f64();
-    let join_elections = (cluster.term().await? - term) as f64;
-    drop((process, cluster));
-    let peer = fill_and_restart(&mut Cluster::start(setup, Kind::Etcd).await?.0, schedule).await?;
+    let run = async |kind| {
+        let (mut cluster, _) = Cluster::start(setup, kind).await?;
+        let mut results = fill_and_restart(&mut cluster, schedule).await?;
+        if kind == Kind::Ours {
+            results.join = Some(add_member(&mut cluster, keys + 1).await?);
+        }
+        Ok(results)
+    };
+    let [ours, peer] = alternate([Kind::Ours, Kind::Etcd], schedule.runs, run).await?;
 
     let data_mib = (keys * (key(0).len() + VALUE_BYTES) as u64) as f64 / f64::from(1 << 20);
     let title = format!("{} keys of 1 kB, {} MiB", number(keys as f64), number(data_mib));
     let mut section = Section::new(title, "etcd");
     let figure = |what: &str, unit, read: &dyn Fn(&Results) -> f64| {
-        Figure::new(what, unit, read(&ours)).against(read(&peer))
+        Figure::of_results(what, unit, [&ours, &peer], read)
     };
     section.add(figure("writing them", "s", &|it| it.fill_seconds));
-    section.add(figure("elections meanwhile", "", &|it| it.fill_elections));
+    section.add(Figure::of_totals("elections meanwhile", [&ours, &peer], |it| it.fill_elections));
     let resident = figure("resident memory", "× the data", &|it| it.resident_mib / data_mib);
     section.add(resident.goal(Goal::AtMost(2.0)).stretch_goal(Goal::AtMost(1.3)));
     section.add(figure("peak memory", "× the data", &|it| it.peak_mib / data_mib));
     let restart = figure("a killed follower is up to date", "s", &|it| it.restart_seconds);
     section.add(restart.goal(Goal::AtMost(10.0)));
-    section.add(Figure::new("a new member is up to date", "s", join_seconds));
-    section.add(Figure::new("elections meanwhile", "", join_elections).goal(Goal::AtMost(0.0)));
+    let joins = || ours.iter().filter_map(|it| it.join.as_ref());
+    let seconds = Spread::of(joins().map(|it| it.seconds)).median;
+    section.add(Figure::new("a new member is up to date", "s", seconds));
+    let elections: f64 = joins().map(|it| it.elections).sum();
+    let elections = Figure::new("elections meanwhile, in all runs", "", elections);
+    section.add(elections.goal(Goal::AtMost(0.0)));
     Ok(vec![section])
+}
+
+/// Puts the key of this number, and starts a new member, which must receive it.
+async fn add_member(cluster: &mut Cluster<'_>, number: u64) -> anyhow::Result<Join> {
+    eprintln!("  ours: a new member …");
+    let term = cluster.term().await?;
+    cluster.put_acknowledged(&ALL_NODES, key(number)).await?;
+    let started = Instant::now();
+    let (mut process, address) = cluster.start_new_member()?;
+    wait_for_key(&mut process, address, number).await?;
+    let seconds = started.elapsed().as_secs_f64();
+    Ok(Join { seconds, elections: (cluster.term().await? - term) as f64 })
 }
 
 async fn fill_and_restart(
@@ -87,7 +109,14 @@ async fn fill_and_restart(
     cluster.restart(follower)?;
     wait_for_key(&mut cluster.processes[follower], cluster.addresses[follower], keys).await?;
     let restart_seconds = started.elapsed().as_secs_f64();
-    Ok(Results { fill_seconds, fill_elections, resident_mib, peak_mib, restart_seconds })
+    Ok(Results {
+        fill_seconds,
+        fill_elections,
+        resident_mib,
+        peak_mib,
+        restart_seconds,
+        join: None,
+    })
 }
 
 /// Waits until a node finds the key of this number in its own copy of the store.

@@ -72,6 +72,8 @@ struct Schedule {
     rounds: usize,
     round: Duration,
     warm_up: Duration,
+    /// How often a measurement is repeated that needs a new cluster each time.
+    runs: usize,
     failovers: usize,
     /// How often three empty nodes are started.
     starts: usize,
@@ -88,6 +90,7 @@ impl Schedule {
         rounds: 5,
         round: Duration::from_secs(3),
         warm_up: Duration::from_secs(1),
+        runs: 3,
         failovers: 20,
         starts: 10,
         idle: Duration::from_secs(5),
@@ -98,6 +101,7 @@ impl Schedule {
         rounds: 3,
         round: Duration::from_millis(500),
         warm_up: Duration::from_millis(200),
+        runs: 1,
         failovers: 3,
         starts: 2,
         idle: Duration::from_secs(1),

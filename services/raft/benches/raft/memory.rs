@@ -1,6 +1,7 @@
 //! The memory of the node that uses most: idle, and with keys.
 
 use testing::bench::figures::{Figure, Goal, Section, number};
+use testing::bench::rounds::alternate;
 use testing::bench::usage::{Memory, largest_memory};
 
 use super::Schedule;
@@ -15,18 +16,20 @@ const FULL_GOALS: [f64; 2] = [60.0, 40.0];
 /// Measures one cluster after the other.
 pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut section = Section::new("memory of the node that uses most", "etcd");
-    let ours = idle_and_full(setup, Kind::Ours, schedule).await?;
-    let peer = idle_and_full(setup, Kind::Etcd, schedule).await?;
+    let run = async |kind| idle_and_full(setup, kind, schedule).await;
+    let [ours, peer] = alternate([Kind::Ours, Kind::Etcd], schedule.runs, run).await?;
     let full = format!("with {} keys of 64 bytes", number(schedule.keys as f64));
     for (index, (when, [goal, stretch_goal])) in
         [("idle", IDLE_GOALS), (&full, FULL_GOALS)].into_iter().enumerate()
     {
-        let (ours, peer) = (ours[index], peer[index]);
-        let figure = Figure::new(format!("{when}: resident"), "MiB", ours.resident);
-        let figure = figure.against(peer.resident);
-        section.add(figure.goal(Goal::AtMost(goal)).stretch_goal(Goal::AtMost(stretch_goal)));
-        let figure = Figure::new(format!("{when}: PSS"), "MiB", ours.proportional);
-        section.add(figure.against(peer.proportional));
+        let figure = |what, read: fn(Memory) -> f64| {
+            Figure::of_results(format!("{when}: {what}"), "MiB", [&ours, &peer], |it| {
+                read(it[index])
+            })
+        };
+        let resident = figure("resident", |it| it.resident);
+        section.add(resident.goal(Goal::AtMost(goal)).stretch_goal(Goal::AtMost(stretch_goal)));
+        section.add(figure("PSS", |it| it.proportional));
     }
     Ok(vec![section])
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use testing::bench::figures::{Figure, Goal, Section, number};
 use testing::bench::load::Tally;
+use testing::bench::rounds::alternate;
 use tokio::task::JoinSet;
 
 use super::Schedule;
@@ -33,23 +34,27 @@ struct Results {
 pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut sections = Vec::new();
     for bytes in VALUE_BYTES {
-        let ours = read_beside_writer(setup, Kind::Ours, bytes, schedule).await?;
-        let peer = read_beside_writer(setup, Kind::Etcd, bytes, schedule).await?;
+        let run = async |kind| read_beside_writer(setup, kind, bytes, schedule).await;
+        let [ours, peer] = alternate([Kind::Ours, Kind::Etcd], schedule.runs, run).await?;
         let keys = number(schedule.keys as f64);
         let title =
             format!("ranges over {keys} keys of {bytes} bytes, and a put every {WRITE_INTERVAL:?}");
         let mut section = Section::new(title, "etcd");
         let figure = |what: &str, unit, read: fn(&Results) -> f64| {
-            Figure::new(what, unit, read(&ours)).against(read(&peer))
+            Figure::of_results(what, unit, [&ours, &peer], read)
         };
-        section.add(figure("elections", "", |it| it.elections).goal(Goal::AtMost(0.0)));
+        let elections = Figure::of_totals("elections", [&ours, &peer], |it| it.elections);
+        section.add(elections.goal(Goal::AtMost(0.0)));
         section.add(figure("put: p50", "ms", |it| it.puts.latency_ms([0.5])[0]));
         let p99 = figure("put: p99", "ms", |it| it.puts.latency_ms([0.99])[0]);
         section.add(p99.stretch_goal(Goal::AtMost(20.0)));
-        section.add(figure("put: slowest", "ms", |it| it.puts.latency_ms([1.0])[0]));
+        section.add(figure("put: slowest of a run", "ms", |it| it.puts.latency_ms([1.0])[0]));
         section.add(figure("range: p50", "ms", |it| it.ranges.latency_ms([0.5])[0]));
-        for (kind, Results { ranges, puts, .. }) in [(Kind::Ours, ours), (Kind::Etcd, peer)] {
-            for problems in [ranges.problems(), puts.problems()].into_iter().flatten() {
+        for (kind, runs) in [(Kind::Ours, ours), (Kind::Etcd, peer)] {
+            let slowest = runs.iter().map(|it| it.puts.latency_ms([1.0])[0]).fold(0.0, f64::max);
+            section.note(format!("{}: the slowest put of all took {slowest:.0} ms", kind.name()));
+            let tallies = runs.iter().flat_map(|it| [&it.ranges, &it.puts]);
+            for problems in tallies.filter_map(Tally::problems) {
                 section.note(format!("{}: {problems}", kind.name()));
             }
         }

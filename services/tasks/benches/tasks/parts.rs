@@ -8,6 +8,7 @@ use proto::ensemble::tasks::v1 as pb;
 use sqlx::Connection as _;
 use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::load::closed_loop;
+use testing::bench::rounds::alternate;
 use testing::bench::spread::Spread;
 use testing::bench::usage;
 use tokio::task::JoinSet;
@@ -151,8 +152,7 @@ async fn fill(directory: &std::path::Path, count: u64) -> anyhow::Result<()> {
 pub(super) async fn large(quick: bool) -> anyhow::Result<Section> {
     let (tasks, calls) = if quick { (10_000, 20) } else { (1_000_000, 200) };
     let duration = Duration::from_millis(if quick { 300 } else { 2_000 });
-    let mut results = Vec::new();
-    for is_large in [false, true] {
+    let run = async |is_large| {
         let mut cluster = Cluster::start(Cluster::directory()?, 0).await?;
         if is_large {
             cluster.processes.clear();
@@ -171,19 +171,18 @@ pub(super) async fn large(quick: bool) -> anyhow::Result<Section> {
             latencies.push(started.elapsed().as_secs_f64() * 1e3);
         }
         let submitted = submit(&cluster, duration).await?;
-        results.push((Spread::of(latencies).median, submitted, leased));
-    }
-    let [(list, submitted, leased), (large_list, large_submitted, large_leased)] = results[..]
-    else {
-        unreachable!("two databases were measured");
+        Ok([Spread::of(latencies).median, submitted, leased])
     };
+    let [empty, large] = alternate([false, true], if quick { 1 } else { 3 }, run).await?;
     let mut section =
         Section::new(format!("{tasks} finished tasks"), "the same with an empty database");
-    let figure = Figure::new("list, median", "ms", large_list).against(list);
-    section.add(figure.goal(Goal::RatioAtMost(1.5)));
-    let figure = Figure::new("submissions", "per second", large_submitted).against(submitted);
-    section.add(figure.goal(Goal::RatioAtLeast(0.67)));
-    let figure = Figure::new("tasks run", "per second", large_leased).against(leased);
-    section.add(figure.goal(Goal::RatioAtLeast(0.67)));
+    let figures = [
+        ("list, median", "ms", Goal::RatioAtMost(1.5)),
+        ("submissions", "per second", Goal::RatioAtLeast(0.67)),
+        ("tasks run", "per second", Goal::RatioAtLeast(0.67)),
+    ];
+    for (index, (what, unit, goal)) in figures.into_iter().enumerate() {
+        section.add(Figure::of_results(what, unit, [&large, &empty], |it| it[index]).goal(goal));
+    }
     Ok(section)
 }

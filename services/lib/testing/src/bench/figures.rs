@@ -74,6 +74,12 @@ impl Figure {
         Self::of_rounds(what, unit, &ours, &peer)
     }
 
+    /// Counts rare events in all runs, without a ratio. A median would hide them.
+    pub fn of_totals<T>(what: &str, sides: [&[T]; 2], count: impl Fn(&T) -> f64) -> Self {
+        let [ours, peer] = sides.map(|runs| runs.iter().map(&count).sum::<f64>());
+        Self { peer: Some(peer), ..Self::new(format!("{what}, in all runs"), "", ours) }
+    }
+
     /// Creates a point of a curve, such as that for 5 `nodes`.
     pub fn at_size(size: usize, dimension: &'static str, unit: &'static str, ours: f64) -> Self {
         Self {

@@ -13,6 +13,21 @@ use super::usage;
 /// A core counts as saturated at this utilisation or above, because the kernel uses the rest.
 const SATURATED: f64 = 0.9;
 
+/// Repeats a whole measurement, for two sides in turn. Returns the results of each side.
+pub async fn alternate<S: Copy, T>(
+    sides: [S; 2],
+    runs: usize,
+    measure: impl AsyncFn(S) -> anyhow::Result<T>,
+) -> anyhow::Result<[Vec<T>; 2]> {
+    let mut results = [Vec::new(), Vec::new()];
+    for _ in 0..runs {
+        for (side, results) in sides.into_iter().zip(&mut results) {
+            results.push(measure(side).await?);
+        }
+    }
+    Ok(results)
+}
+
 /// The rounds of one load.
 #[derive(Debug)]
 pub struct Rounds {
