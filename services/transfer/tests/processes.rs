@@ -184,14 +184,14 @@ fn every_immediate_retry_of_a_killed_client_resumes() {
     assert!(server.stored("a").is_some_and(|stored| stored == content));
 }
 
-#[test]
-fn clients_that_resume_one_file_at_once_all_finish() {
+#[tokio::test]
+async fn clients_that_resume_one_file_at_once_do_not_take_turns() {
     let server = Server::start(&[]);
     let (content, started) = (content(3_000_000), Instant::now());
     let source = file(&content);
     let client = Client { rate_limit: Some(5_000_000), ..server.client() };
     thread::scope(|scope| {
-        for _ in 0..4 {
+        for _ in 0..2 {
             scope.spawn(|| {
                 let source = source.try_clone().expect("open");
                 client.put(source, "a", true, &mut |_| started.elapsed() < DEADLINE).expect("sent")
@@ -199,6 +199,9 @@ fn clients_that_resume_one_file_at_once_all_finish() {
         }
     });
     assert!(server.stored("a").is_some_and(|stored| stored == content));
+    server.until_logged("stored a").await;
+    let log = server.process.log();
+    assert!(log.matches("resumes a").count() <= 2, "{log}");
 }
 
 #[tokio::test]
