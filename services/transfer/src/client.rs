@@ -112,7 +112,7 @@ impl Client {
     ) -> anyhow::Result<Summary> {
         check(name)?;
         let file = spool(stream).with_context(|| name.to_owned())?;
-        #[expect(clippy::disallowed_methods, reason = "the absence of a signal is no event")]
+        #[expect(clippy::disallowed_methods, reason = "waits for a signal that may never come")]
         std::thread::sleep(END_OF_STREAM_DELAY);
         ensure!(on_progress(&View::default()), "interrupted");
         self.put_regular(file, name, false, on_progress)

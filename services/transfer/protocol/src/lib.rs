@@ -527,7 +527,7 @@ impl Transfer {
                     client_hello.rate_limit.into_iter().chain(server_hello.rate_limit).min();
                 let mut sender = Sender::new(now, server_hello.from..size, mtu, rate_limit);
                 sender.transmit(now, output);
-                self.start_at(server_hello.from);
+                self.record_start(server_hello.from);
                 Phase::Sending(sender.into())
             }
             Action::Get { .. } => {
@@ -537,7 +537,7 @@ impl Transfer {
         };
     }
 
-    fn start_at(&mut self, offset: u64) {
+    fn record_start(&mut self, offset: u64) {
         self.start = Some(self.start.map_or(offset, |start| start.min(offset)));
     }
 
@@ -548,7 +548,7 @@ impl Transfer {
                 output.send(Message::SendFrom(receiver.from));
                 output.out.arm(Timer::Retransmit, SEND_FROM_INTERVAL);
                 self.phase = Phase::Receiving(receiver);
-                self.start_at(progress);
+                self.record_start(progress);
             }
             (Phase::Sending(sender), Request::Hashed(hash)) => {
                 sender.hash = Some(hash);

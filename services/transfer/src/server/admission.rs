@@ -243,15 +243,20 @@ impl Server {
     }
 
     /// Removes older transfers of the file that a client resumes, because that client has probably
-    /// abandoned them, and returns their clients. One that is still running repeats its handshake
-    /// from the same address. It then removes nothing, so that no two clients take turns forever.
+    /// abandoned them, and returns their clients. A replaced client that still runs repeats its
+    /// handshake from the same address. It removes nothing while its replacement makes progress, so
+    /// that two clients do not take turns forever.
     fn take_over(&mut self, client: SocketAddr, target: &Target) -> Vec<SocketAddr> {
+        let now = self.endpoint.now();
         let (mut older, mut replaced) = (Vec::new(), Vec::new());
-        for (local_id, connection) in &self.endpoint.connections {
+        for (local_id, connection) in &mut self.endpoint.connections {
             if matches!(&connection.content, Content::Partial(other)
                 if other.target.name == target.name && other.target.attributes == target.attributes)
             {
-                if connection.replaced_clients.contains(&client) {
+                if connection.replaced_clients.contains(&client)
+                    && connection.is_address_validated
+                    && now < connection.progress_at(now) + Duration::from_secs(1)
+                {
                     return Vec::new();
                 }
                 older.push(*local_id);
