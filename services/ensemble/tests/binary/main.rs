@@ -17,6 +17,7 @@ mod raft_lock;
 mod raft_recovery;
 mod sandbox;
 mod services;
+mod shim;
 mod simulate;
 mod tasks;
 mod tokenring;

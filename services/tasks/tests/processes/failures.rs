@@ -372,3 +372,34 @@ fn shim_starts_no_command_whose_lease_has_ended() {
     assert!(exit.failure.is_some(), "the command has started: {exit:?}");
     shim.wait().unwrap();
 }
+
+/// Runs a script that kills its shim, and returns the output of all its processes.
+#[cfg(target_os = "linux")]
+fn output_after_killed_shim(script: &str) -> String {
+    let (mut socket, shim_end) = UnixStream::pair().unwrap();
+    let arguments = ["/bin/sh", "-c", script].map(String::from).into();
+    let lease_end = chassis::platform::shim::clock_ms() + 600_000;
+    let launch = Launch { arguments, lease_end, ..Launch::default() };
+    writeln!(socket, "{}", serde_json::json!(ShimRequest::Run(launch))).unwrap();
+    let mut shim = Command::new(env!("CARGO_BIN_EXE_task-worker"));
+    let output = shim.arg("shim").stdin(OwnedFd::from(shim_end)).output().unwrap();
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The command runs before its shim continues in only a few percent of the rounds.
+#[cfg(target_os = "linux")]
+#[test]
+fn command_ends_when_its_shim_is_killed_at_its_start() {
+    let script = "echo started; kill -s KILL $PPID; sleep 60; echo survived";
+    for _ in 0..100 {
+        assert_eq!(output_after_killed_shim(script), "started\n");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn child_in_another_process_group_ends_when_its_shim_is_killed() {
+    let child = "echo started; kill -s KILL $PPID; sleep 60; echo survived";
+    let script = format!(r#"timeout 600 sh -c "{child}" & wait"#);
+    assert_eq!(output_after_killed_shim(&script), "started\n");
+}

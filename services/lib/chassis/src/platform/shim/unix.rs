@@ -321,6 +321,15 @@ impl Current {
         self.watchdog.lock().expect("not poisoned")
     }
 
+    /// Prepares the watchdog for a command, and replaces it if it has died.
+    fn armed_watchdog(&self) -> MutexGuard<'_, Option<Watchdog>> {
+        let arm = |mut watchdog: Watchdog| watchdog.arm().is_ok().then_some(watchdog);
+        let start = || Watchdog::start(self.terminal.is_none().then(getpid)).ok();
+        let mut watchdog = self.watchdog();
+        *watchdog = watchdog.take().and_then(arm).or_else(|| start().and_then(arm));
+        watchdog
+    }
+
     /// Executes requests until the parent closes the socket, and then stops the command.
     fn control(&self, requests: UnixStream, commands: &SyncSender<Started>) {
         let mut requests = BufReader::new(requests);
@@ -374,19 +383,21 @@ impl Current {
             ShimRequest::Run(launch) => {
                 let time_limit_end = launch.time_limit_ms.map(|limit| clock_ms() + limit);
                 let mut state = self.state();
-                let mut watchdog = self.watchdog();
-                *watchdog = watchdog.take().or_else(|| Watchdog::start().ok());
+                let mut watchdog = self.armed_watchdog();
                 // The parent may have been paused since it checked the lease.
                 let stopped = (launch.lease_end <= clock_ms()).then_some(Cause::Lease);
                 let child = match (stopped, &self.terminal) {
                     (Some(_), _) => Err(ErrorKind::TimedOut.into()),
-                    (None, Some(terminal)) => terminal.start(&launch),
+                    (None, Some(terminal)) => terminal.start(),
                     (None, None) => start(&launch),
                 };
                 let group = child.as_ref().ok().map(Pid::from_child);
                 watchdog.take_if(|watchdog| watchdog.watch(group).is_err());
                 drop(watchdog);
                 let Launch { lease_end, grace_ms, .. } = launch;
+                if let Some(terminal) = self.terminal.as_ref().filter(|_| clock_ms() < lease_end) {
+                    terminal.open_gate();
+                }
                 *state = State { group, grace_ms, time_limit_end, stopped, ..State::default() };
                 state.set_lease(lease_end, self.terminal.is_none());
                 drop(state);
@@ -414,9 +425,10 @@ impl Current {
     /// Waits for one command after the other.
     fn serve(&self, mut results: UnixStream, commands: &Receiver<Started>) -> io::Result<()> {
         for (launch, child) in commands {
-            let finished = child.and_then(|child| self.finish(child));
+            let mut finished = child.and_then(|child| self.finish(child));
             let State { stopped, .. } = std::mem::take(&mut *self.state());
-            if self.terminal.is_some() {
+            if let Some(terminal) = &self.terminal {
+                finished = terminal.start_error().map_or(finished, Err);
                 // The caller kills this process next, and would be left with a zombie.
                 *self.watchdog() = None;
             }

@@ -22,7 +22,7 @@ pub struct ProcessGroup {
 impl ProcessGroup {
     /// Starts a command that the signals of the terminal do not reach.
     pub fn spawn(mut command: Command) -> io::Result<(Child, Self)> {
-        let mut watchdog = Watchdog::start().ok();
+        let mut watchdog = Watchdog::start(None).ok();
         command.process_group(0);
         let child = tokio::process::Command::from(command).spawn()?;
         let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));

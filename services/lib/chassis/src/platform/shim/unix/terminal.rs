@@ -4,18 +4,22 @@
 //! from it. So the shim lends the terminal to the command: at once if the standard input and output
 //! are the terminal, and otherwise when the command is stopped for using it. It undoes Ctrl-Z,
 //! because the caller would go on waiting for a command that its shell cannot resume.
+//!
+//! The process of the command begins as a gate: the same program, which waits until the watchdog
+//! knows its process group, and then executes the command. It exits if the shim dies before that.
 
 use std::env;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, ErrorKind, IoSlice, IoSliceMut, IsTerminal as _, Write as _};
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut, IsTerminal as _, Read as _, Write as _};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::net::Shutdown;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitCode};
 
-use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
@@ -27,7 +31,10 @@ use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 
 use super::super::{CommandExit, Launch, ShimRequest, TERMINAL_ARGUMENT, json_line};
-use super::{Current, adopt_orphans, clock_ms, kill_orphans, own_program, serve};
+use super::{Current, adopt_orphans, kill_orphans, own_program, serve};
+
+/// The first argument of a gate. The command follows it.
+const GATE_ARGUMENT: &str = "terminal-gate";
 
 /// A command under a shim, as its caller uses it. Dropping it kills the command.
 #[derive(Debug)]
@@ -39,7 +46,7 @@ pub struct TerminalShim {
 
 impl TerminalShim {
     /// Starts a command with these additional variables. It may run until `lease_end`, a time of
-    /// [`clock_ms`], and has `grace_ms` between SIGTERM and SIGKILL.
+    /// [`super::clock_ms`], and has `grace_ms` between SIGTERM and SIGKILL.
     pub fn start(
         words: &[OsString],
         variables: &[(&str, String)],
@@ -47,7 +54,7 @@ impl TerminalShim {
         grace_ms: u64,
     ) -> io::Result<Self> {
         let (mut requests, shim_end) = UnixStream::pair()?;
-        send_stdin(&requests)?;
+        send_stdin(&requests, io::stdin())?;
         let arguments = words.iter().take(1).map(|name| name.display().to_string()).collect();
         let launch = Launch { arguments, lease_end, grace_ms, ..Launch::default() };
         requests.write_all(&json_line(&ShimRequest::Run(launch))?)?;
@@ -85,9 +92,8 @@ impl TerminalShim {
     }
 }
 
-/// The standard input of the shim is the socket, so that of the command is sent through it.
-fn send_stdin(socket: &UnixStream) -> io::Result<()> {
-    let stdin = io::stdin();
+/// The standard input of a shim or a gate is a socket, so that of the command is sent through it.
+fn send_stdin(socket: &UnixStream, stdin: impl AsFd) -> io::Result<()> {
     let (files, mut space) =
         ([stdin.as_fd()], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -108,16 +114,37 @@ fn receive_stdin() -> io::Result<OwnedFd> {
     Ok(stdin)
 }
 
-/// The `main` of the shim, if this process was started by [`TerminalShim::start`].
+/// The `main` of the shim and of its gate, if [`TerminalShim::start`] has led to this process.
 pub fn run_if_terminal_shim() -> Option<ExitCode> {
-    env::args_os().nth(1).filter(|argument| argument == TERMINAL_ARGUMENT)?;
-    let run = || {
-        let (stdin, caller) = (receive_stdin()?, getpgid(getppid())?);
-        let terminal = Terminal { stdin, caller, device: File::open("/dev/tty").ok() };
-        serve(Current { terminal: Some(terminal), ..Current::default() })
+    let is_success = match env::args_os().nth(1)?.to_str()? {
+        // Only the caller could read the reason, and it is gone or sees the socket close.
+        TERMINAL_ARGUMENT => run_shim().is_ok(),
+        GATE_ARGUMENT => run_gate().is_ok(),
+        _ => return None,
     };
-    // Only the caller could read the reason, and it is gone or sees the socket close.
-    Some(run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS))
+    Some(if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn run_shim() -> io::Result<()> {
+    let (stdin, caller) = (receive_stdin()?, getpgid(getppid())?);
+    let (gate, gate_end) = UnixStream::pair()?;
+    gate.set_nonblocking(true)?;
+    let device = File::open("/dev/tty").ok();
+    let terminal = Terminal { stdin, caller, device, gate, gate_end: gate_end.into() };
+    serve(Current { terminal: Some(terminal), ..Current::default() })
+}
+
+/// Waits for the standard input of the command, and becomes the command. If that fails, it sends
+/// the error number to the shim.
+fn run_gate() -> io::Result<()> {
+    let mut shim = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let mut words = env::args_os().skip(2);
+    let error = match receive_stdin() {
+        Ok(stdin) => Command::new(words.next().unwrap_or_default()).args(words).stdin(stdin).exec(),
+        Err(error) => error,
+    };
+    shim.write_all(&error.raw_os_error().unwrap_or(Errno::IO.raw_os_error()).to_ne_bytes())?;
+    Err(error)
 }
 
 /// What the command shares with the caller.
@@ -127,21 +154,37 @@ pub(super) struct Terminal {
     caller: Pid,
     /// The controlling terminal, if there is one.
     device: Option<File>,
+    /// A socket to the gate. It never blocks, because the gate may be paused.
+    gate: UnixStream,
+    /// The other end of that socket.
+    gate_end: OwnedFd,
 }
 
 impl Terminal {
-    /// Starts the command that the arguments of this process name.
-    pub(super) fn start(&self, launch: &Launch) -> io::Result<Child> {
-        if launch.lease_end <= clock_ms() {
-            return Err(io::Error::other("its lease has ended"));
-        }
-        let mut words = env::args_os().skip(2);
-        let mut command = Command::new(words.next().ok_or(ErrorKind::NotFound)?);
-        let child = command.args(words).stdin(self.stdin.try_clone()?).process_group(0).spawn()?;
+    /// Starts the gate for the command that the arguments of this process name.
+    pub(super) fn start(&self) -> io::Result<Child> {
+        let mut command = Command::new(own_program()?);
+        command.arg(GATE_ARGUMENT).args(env::args_os().skip(2));
+        let child = command.stdin(self.gate_end.try_clone()?).process_group(0).spawn()?;
         if self.stdin.is_terminal() && io::stdout().is_terminal() {
             self.hand_over(self.caller, Pid::from_child(&child));
         }
         Ok(child)
+    }
+
+    /// Lets the gate execute the command.
+    pub(super) fn open_gate(&self) {
+        if send_stdin(&self.gate, &self.stdin).is_err() {
+            // The gate then reports an error and exits.
+            let _ = self.gate.shutdown(Shutdown::Write);
+        }
+    }
+
+    /// Returns why a gate that has exited could not execute the command, if it could not.
+    pub(super) fn start_error(&self) -> Option<io::Error> {
+        let mut number = [0; 4];
+        (&self.gate).read_exact(&mut number).ok()?;
+        Some(io::Error::from_raw_os_error(i32::from_ne_bytes(number)))
     }
 
     /// Resumes a command that the terminal has stopped, once it can be in the foreground.
