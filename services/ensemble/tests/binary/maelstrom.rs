@@ -215,8 +215,8 @@ fn no_process_outlives_a_signal() {
         send(host, signal);
         assert_eq!(sandbox.wait_for_exit(), code);
         let pids = pids(&sandbox);
-        if signal == Signal::KILL {
-            // Nothing is left that could find a process outside the group.
+        if signal == Signal::KILL && !fs::exists("/proc/self").unwrap() {
+            // Without /proc, the watchdog cannot find a process outside the group.
             let _ = kill_process(Pid::from_raw(pids[1].cast_signed()).unwrap(), Signal::KILL);
         }
         eventually("all processes end", || pids.iter().all(|pid| !is_alive(*pid)).then_some(()));

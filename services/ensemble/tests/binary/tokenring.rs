@@ -199,6 +199,30 @@ fn children_end_with_the_command_and_a_command_that_cannot_start_frees_the_lock(
     assert!(ring.lock(0, &["--try", "--", "true"]).status().expect("started").success());
 }
 
+#[test]
+fn role_starts_with_the_variables_of_a_lock() {
+    let (ring, address) = (Ring::start(), format!("127.0.0.1:{}", free_ports(1)[0]));
+    let words = ["--", env!("CARGO_BIN_EXE_ensemble"), "role", "tokenring-node", "inner"];
+    let machines = format!("inner={address}");
+    let mut wrapper = Process::start(ring.lock(0, &words).env("TOKENRING_MACHINES", machines));
+    eventually("the role listens", || {
+        assert_eq!(wrapper.0.try_wait().expect("a child process"), None);
+        std::net::TcpStream::connect(&address).ok()
+    });
+}
+
+/// Only GNU's `env` has this option.
+#[cfg(target_os = "linux")]
+#[test]
+fn exit_code_is_kept_when_the_caller_ignores_sigchld() {
+    let ring = Ring::start();
+    let lock = ring.lock(0, &["--", "sh", "-c", "exit 7"]);
+    let mut command = Command::new("/usr/bin/env");
+    command.arg("--ignore-signal=CHLD").arg(lock.get_program()).args(lock.get_args());
+    command.env_clear().env("PATH", PATH).current_dir(ring.sandbox.path());
+    assert_eq!(command.output().expect("started").status.code(), Some(7));
+}
+
 /// `script` of util-linux provides the terminal.
 #[cfg(target_os = "linux")]
 #[test]

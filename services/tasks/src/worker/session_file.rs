@@ -10,8 +10,8 @@ use std::time::Duration;
 use chassis::platform::{FileExt as _, OpenOptionsExt as _, is_own, no_follow, shim};
 use tokio::time::{Instant, sleep};
 
-/// After a worker was killed, its commands are dead within this time.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// After a worker was killed, its commands and their watchdogs have ended within this time.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// An upper bound for the length of a session id.
 const SESSION_LIMIT: u64 = 64;

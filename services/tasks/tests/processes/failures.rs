@@ -151,7 +151,7 @@ async fn command_ends_when_its_worker_and_its_shim_are_killed() {
     rustix::process::kill_process(task.pid("shim"), Signal::KILL).unwrap();
     cluster.workers[0] = None;
     until("the command is killed", || !is_running(task.pid("pid"))).await;
-    // Ends the child that has left the process group.
+    // On macOS, only this ends the child that has left the process group.
     fs::write(task.directory.join("go"), "").unwrap();
     let name = format!("ensemble-task-worker-{}", cluster.worker_addresses[0]).replace(':', "-");
     let session = fs::File::open(task.directory.join(name)).unwrap();
@@ -398,8 +398,10 @@ fn command_ends_when_its_shim_is_killed_at_its_start() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn child_in_another_process_group_ends_when_its_shim_is_killed() {
+fn child_outside_the_process_group_ends_when_its_shim_is_killed() {
     let child = "echo started; kill -s KILL $PPID; sleep 60; echo survived";
-    let script = format!(r#"timeout 600 sh -c "{child}" & wait"#);
-    assert_eq!(output_after_killed_shim(&script), "started\n");
+    for launcher in ["env -i timeout 600", "setsid"] {
+        let script = format!(r#"{launcher} sh -c "{child}" & wait"#);
+        assert_eq!(output_after_killed_shim(&script), "started\n", "{launcher}");
+    }
 }

@@ -177,6 +177,10 @@ impl Environment {
             values.insert(full_name(variable), variable.default.into());
         }
         for (name, value) in self.iter().filter(|(name, _)| name.starts_with(S::PREFIX)) {
+            // These are not settings. A role inherits them if it runs under a lock or as a task.
+            if matches!(name, "ENSEMBLE_FENCE" | "ENSEMBLE_WATCHDOG") {
+                continue;
+            }
             if !S::VARIABLES.iter().any(|variable| full_name(variable) == name) {
                 let known: Vec<_> = S::VARIABLES.iter().map(full_name).collect();
                 bail!("{name}: unknown variable; use one of {}", known.join(", "));

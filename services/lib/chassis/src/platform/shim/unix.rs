@@ -27,6 +27,7 @@ use rustix::process::{
 use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
+use tokio::signal::unix::{SignalKind, signal};
 
 pub use self::group::{ProcessGroup, RUNS_SCRIPTS, kill_descendants};
 use self::terminal::Terminal;
@@ -65,6 +66,7 @@ impl Shim {
 
     /// Starts a shim.
     pub fn start() -> io::Result<Self> {
+        keep_exit_codes()?;
         let (parent_end, shim_end) = UnixStream::pair()?;
         parent_end.set_nonblocking(true)?;
         let (results, requests) = tokio::net::UnixStream::from_std(parent_end)?.into_split();
@@ -130,6 +132,12 @@ impl Shim {
         });
         killing.await.expect("it does not panic");
     }
+}
+
+/// Installs a permanent handler for SIGCHLD. If the signal is ignored, which children inherit, the
+/// kernel discards exit codes.
+fn keep_exit_codes() -> io::Result<()> {
+    signal(SignalKind::child()).map(drop)
 }
 
 fn own_program() -> io::Result<PathBuf> {
@@ -323,10 +331,9 @@ impl Current {
 
     /// Prepares the watchdog for a command, and replaces it if it has died.
     fn armed_watchdog(&self) -> MutexGuard<'_, Option<Watchdog>> {
-        let arm = |mut watchdog: Watchdog| watchdog.arm().is_ok().then_some(watchdog);
-        let start = || Watchdog::start(self.terminal.is_none().then(getpid)).ok();
+        let start = || Watchdog::start(self.terminal.is_none().then(getpid)).ok()?.arm();
         let mut watchdog = self.watchdog();
-        *watchdog = watchdog.take().and_then(arm).or_else(|| start().and_then(arm));
+        *watchdog = watchdog.take().and_then(Watchdog::arm).or_else(start);
         watchdog
     }
 
@@ -380,15 +387,16 @@ impl Current {
 
     fn execute(&self, request: ShimRequest, commands: &SyncSender<Started>) {
         match request {
-            ShimRequest::Run(launch) => {
+            ShimRequest::Run(mut launch) => {
                 let time_limit_end = launch.time_limit_ms.map(|limit| clock_ms() + limit);
                 let mut state = self.state();
                 let mut watchdog = self.armed_watchdog();
+                launch.environment.extend(watchdog.as_ref().map(Watchdog::marker));
                 // The parent may have been paused since it checked the lease.
                 let stopped = (launch.lease_end <= clock_ms()).then_some(Cause::Lease);
                 let child = match (stopped, &self.terminal) {
                     (Some(_), _) => Err(ErrorKind::TimedOut.into()),
-                    (None, Some(terminal)) => terminal.start(),
+                    (None, Some(terminal)) => terminal.start(&launch),
                     (None, None) => start(&launch),
                 };
                 let group = child.as_ref().ok().map(Pid::from_child);

@@ -22,8 +22,8 @@ pub struct ProcessGroup {
 impl ProcessGroup {
     /// Starts a command that the signals of the terminal do not reach.
     pub fn spawn(mut command: Command) -> io::Result<(Child, Self)> {
-        let mut watchdog = Watchdog::start(None).ok();
-        command.process_group(0);
+        let mut watchdog = Watchdog::start(None).ok().and_then(Watchdog::arm);
+        command.envs(watchdog.as_ref().map(Watchdog::marker)).process_group(0);
         let child = tokio::process::Command::from(command).spawn()?;
         let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let id = id.expect("a new child has an id");

@@ -31,7 +31,7 @@ use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 
 use super::super::{CommandExit, Launch, ShimRequest, TERMINAL_ARGUMENT, json_line};
-use super::{Current, adopt_orphans, kill_orphans, own_program, serve};
+use super::{Current, adopt_orphans, keep_exit_codes, kill_orphans, own_program, serve};
 
 /// The first argument of a gate. The command follows it.
 const GATE_ARGUMENT: &str = "terminal-gate";
@@ -61,6 +61,7 @@ impl TerminalShim {
         requests.set_nonblocking(true)?;
         let results = BufReader::new(tokio::net::UnixStream::from_std(requests.try_clone()?)?);
         adopt_orphans();
+        keep_exit_codes()?;
         let mut command = Command::new(own_program()?);
         command.arg(TERMINAL_ARGUMENT).args(words).envs(variables.iter().cloned());
         // In a group of its own, the shim survives a signal to the job of its caller.
@@ -162,9 +163,9 @@ pub(super) struct Terminal {
 
 impl Terminal {
     /// Starts the gate for the command that the arguments of this process name.
-    pub(super) fn start(&self) -> io::Result<Child> {
+    pub(super) fn start(&self, launch: &Launch) -> io::Result<Child> {
         let mut command = Command::new(own_program()?);
-        command.arg(GATE_ARGUMENT).args(env::args_os().skip(2));
+        command.arg(GATE_ARGUMENT).args(env::args_os().skip(2)).envs(&launch.environment);
         let child = command.stdin(self.gate_end.try_clone()?).process_group(0).spawn()?;
         if self.stdin.is_terminal() && io::stdout().is_terminal() {
             self.hand_over(self.caller, Pid::from_child(&child));

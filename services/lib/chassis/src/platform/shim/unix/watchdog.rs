@@ -2,7 +2,8 @@
 //!
 //! The watchdog is a shell, so it has another name than they have. It reads the process group of
 //! each command from a pipe. The kernel closes the pipe when the shim dies, and the watchdog then
-//! kills the last group.
+//! kills the last group. On Linux it also finds the processes that have left the group, as
+//! `timeout` and daemons do, by a variable that they have inherited.
 //!
 //! The group is known only after its first process has started, and the shim may die in between.
 //! If the shim has a session of its own, the watchdog therefore also kills all groups of that
@@ -16,15 +17,23 @@ use rustix::process::Pid;
 
 use super::SHELL;
 
-/// The argument is the session, if any. An empty line means that no command runs. In `stat`, the
-/// name of a program may contain anything; the state, parent, group and session follow it. The
-/// second pass finds the groups that were created during the first.
+/// The variable that marks the processes of a command.
+const MARKER: &str = "ENSEMBLE_WATCHDOG";
+/// The arguments are the value of the marker and the session, if any. An empty line means that
+/// no command runs. The later passes find the processes that were starting during the first. In
+/// `stat`, the name of a program may contain anything; state, parent, group and session follow it.
 const SCRIPT: &str = r#"
+    id=$1 session=$2
     while read -r line; do group=$line; done
     [ "${group:?}" = unknown ] || kill -s KILL -- "-$group"
-    session=${1:?}
-    for pass in 1 2; do
-        for file in /proc/[0-9]*/stat; do
+    cd /proc || exit
+    for delay in 0 0.05 0.2; do
+        sleep $delay
+        for file in $(grep -l -F "_WATCHDOG=$id" [0-9]*/environ); do
+            kill -s KILL "${file%/*}"
+        done
+        [ "$session" ] || continue
+        for file in [0-9]*/stat; do
             stat=
             while read -r line; do stat=$line; done < "$file"
             set -- ${stat##*\)}
@@ -33,25 +42,35 @@ const SCRIPT: &str = r#"
     done"#;
 
 /// The watchdog of a shim. Dropping it leaves the command alone.
-pub(super) struct Watchdog(Child);
+pub(super) struct Watchdog {
+    shell: Child,
+    /// The value of [`MARKER`].
+    id: String,
+}
 
 impl Watchdog {
     /// Starts a watchdog. A session must contain only this process and its descendants.
     pub(super) fn start(session: Option<Pid>) -> io::Result<Self> {
+        let id = format!("{:016x}", rand::random::<u64>());
         let mut command = Command::new(SHELL);
-        command.args(["-c", SCRIPT, "watchdog"]).env_clear().process_group(0);
+        command.args(["-c", SCRIPT, "watchdog", &id]);
         command.args(session.map(|session| session.as_raw_pid().to_string()));
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        command.spawn().map(Self)
+        Ok(Self { shell: command.env_clear().process_group(0).spawn()?, id })
+    }
+
+    /// The variable to add to the environment of a command.
+    pub(super) fn marker(&self) -> (String, String) {
+        (MARKER.to_owned(), self.id.clone())
     }
 
     pub(super) fn pid(&self) -> Pid {
-        Pid::from_child(&self.0)
+        Pid::from_child(&self.shell)
     }
 
-    /// Announces a command that is about to start. An error means that the watchdog has died.
-    pub(super) fn arm(&mut self) -> io::Result<()> {
-        self.write("unknown\n")
+    /// Announces a command that is about to start. Returns `None` if the watchdog has died.
+    pub(super) fn arm(mut self) -> Option<Self> {
+        self.write("unknown\n").is_ok().then_some(self)
     }
 
     /// Sets the group to kill. An error means that the watchdog has died.
@@ -61,14 +80,14 @@ impl Watchdog {
     }
 
     fn write(&mut self, line: &str) -> io::Result<()> {
-        self.0.stdin.as_mut().expect("it is piped").write_all(line.as_bytes())
+        self.shell.stdin.as_mut().expect("it is piped").write_all(line.as_bytes())
     }
 }
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
         // It may have died already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.shell.kill();
+        let _ = self.shell.wait();
     }
 }
