@@ -24,6 +24,8 @@ export class History {
     /** The event to which the user has moved the replay. */
     this.event = null;
     this.offset = 0;
+    /** The number of snapshots received. Each may be from a console that has restarted. */
+    this.snapshots = 0;
     this.stream = new Stream({
       snapshot: (data) => this.snapshot(data),
       frame: (data) => this.frame(data),
@@ -71,6 +73,7 @@ export class History {
     // After a gap, a live page starts again with the history that the console has.
     const first = this.recording === null || (this.hasGap && this.mode === "live");
     this.hasGap = false;
+    this.snapshots += 1;
     if (first) this.live = emptyState();
     if (first) this.recording = new Recording(data);
     else this.recording.record(asFrame(this.live, data));

@@ -9,28 +9,28 @@ export const onLocked = (handler) => {
   locked = handler;
 };
 
-async function parse(response) {
-  let body = {};
+/** Waits for the headers or the body of a response. */
+async function receive(part) {
   try {
-    body = await response.json();
-  } catch {
-    // If the body is not JSON, the message names only the status.
+    return await part;
+  } catch (error) {
+    if (error.name === "AbortError") throw error;
+    throw new Error("The console does not respond. `ensemble ps` shows whether it still runs.");
   }
-  if (response.ok) return body;
+}
+
+async function parse(response) {
+  if (response.ok) return receive(response.json());
+  // If the body is not JSON, the message names only the status.
+  const body = await response.json().catch(() => null);
   if (response.status === 401) locked();
   throw new Error(
     text(record(body).error, `The console responded with status ${response.status}.`),
   );
 }
 
-async function request(path, options) {
-  try {
-    return await fetch(path, { credentials: "same-origin", cache: "no-store", ...options });
-  } catch (error) {
-    if (error.name === "AbortError") throw error;
-    throw new Error("The console does not respond. `ensemble ps` shows whether it still runs.");
-  }
-}
+const request = (path, options) =>
+  receive(fetch(path, { credentials: "same-origin", cache: "no-store", ...options }));
 
 const post = (body) => ({
   method: "POST",
@@ -44,14 +44,18 @@ export const fetchJson = async (path, signal) => parse(await request(path, { sig
 /** POSTs JSON and returns the JSON of the response. */
 export const postJson = async (path, body) => parse(await request(path, post(body)));
 
-/** POSTs JSON and reads the response as one JSON object per line. */
+/**
+ * POSTs JSON and reads the response as one JSON object per line. A lost connection ends the lines
+ * without an error, as a shutdown of the console does, so the caller must check the last line.
+ */
 export async function stream(path, body, signal, onLine) {
   const response = await request(path, { ...post(body), signal });
   if (!response.ok) return parse(response);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (;;) {
-    const { done, value } = await reader.read();
+    const { done, value } = await reader.read().catch(() => ({ done: true, value: "" }));
+    signal?.throwIfAborted();
     if (done) return null;
     const lines = (rest + value).split("\n");
     rest = lines.pop();

@@ -52,20 +52,30 @@ export class LogView {
 
   /** Clears the log for another node. */
   forget() {
-    this.abort?.abort();
-    this.abort = null;
+    this.rewind();
     this.lines = [];
-    this.requested = -1;
-    this.after = 0;
     this.moment = null;
     this.rows.reset();
     setText(this.note, "");
+  }
+
+  /** Makes the next request fetch all lines that the console has. */
+  rewind() {
+    this.abort?.abort();
+    this.abort = null;
+    this.requested = -1;
+    this.after = 0;
   }
 
   update(app, node) {
     if (this.key !== node.key) {
       this.key = node.key;
       this.forget();
+    }
+    if (this.snapshots !== app.history.snapshots) {
+      this.snapshots = app.history.snapshots;
+      // A new console numbers its lines from the start.
+      this.rewind();
     }
     const file = app.history.file !== null;
     const newest = app.history.live.logs.get(node.key) ?? 0;
@@ -88,10 +98,16 @@ export class LogView {
     const query = new URLSearchParams({ node: this.key, level: this.level.value });
     query.set("after", String(this.after));
     try {
-      const found = record(await fetchJson(`/logs?${query}`, abort.signal));
+      const found = await this.app.history.stream.retry(
+        async () => record(await fetchJson(`/logs?${query}`, abort.signal)),
+        (error) => (this.errorText = error.message),
+      );
       if (abort.signal.aborted) return;
       const fresh = list(found.lines).map(record);
-      this.lines = [...this.lines, ...fresh].slice(-LINES_LIMIT);
+      // After a rewind, the response replaces the lines that it repeats.
+      const end = this.after === 0 ? number(fresh[0]?.at, Infinity) : Infinity;
+      const earlier = this.lines.filter((line) => number(line.at) < end);
+      this.lines = [...earlier, ...fresh].slice(-LINES_LIMIT);
       this.after = number(found.last, this.after);
       this.errorText = null;
       this.moment = null;

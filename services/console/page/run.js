@@ -17,12 +17,19 @@ export async function fetchDefinitions() {
 export async function run(system, words, options = {}) {
   const { files = {}, onOutput = () => {}, signal, isQuiet = false } = options;
   let failure = null;
+  let isDone = false;
   await stream("/run", { system, words, files, is_quiet: isQuiet }, signal, (line) => {
     const output = record(line);
     if (typeof output.failure === "string") failure = output.failure;
+    if (output.done) isDone = true;
     onOutput(output);
   });
   if (failure !== null) throw new Error(failure || "The command failed.");
+  if (isDone) return;
+  throw new Error(
+    "The connection to the console ended during the command. It may have taken effect: " +
+      "check before you repeat it.",
+  );
 }
 
 /** Quotes words as a command line for a shell. */

@@ -6,6 +6,17 @@ import { fetchJson } from "./http.js";
 const STALE_MS = 12_000;
 const BACKOFF_MS = [300, 700, 1500, 3000, 6000, 10_000];
 
+/** The delay after a failed attempt in milliseconds, with jitter. */
+function backoff(attempt) {
+  const delay = BACKOFF_MS[Math.min(attempt, BACKOFF_MS.length - 1)];
+  return delay * (0.8 + Math.random() * 0.4);
+}
+
+export const sleep = (ms) =>
+  new Promise((done) => {
+    setTimeout(done, ms);
+  });
+
 export class Stream {
   /** `on` has snapshot(data), frame(data), locked(), and resumed() after a time without a stream. */
   constructor(on) {
@@ -77,8 +88,25 @@ export class Stream {
       this.on.locked();
       return;
     }
-    const delay = BACKOFF_MS[Math.min(this.attempt, BACKOFF_MS.length - 1)];
+    this.timer = setTimeout(() => this.start(), backoff(this.attempt));
     this.attempt += 1;
-    this.timer = setTimeout(() => this.start(), delay * (0.8 + Math.random() * 0.4));
+  }
+
+  /**
+   * Returns the result of `load`, which must be safe to repeat. After a failure it calls `onRetry`
+   * with the error, and waits for a backoff and for the stream. So a long outage does not use up
+   * the attempts. Rejects when `load` is aborted, or with the error of the last attempt.
+   */
+  async retry(load, onRetry) {
+    for (let attempt = 0; ; attempt += 1) {
+      try {
+        return await load();
+      } catch (error) {
+        if (error.name === "AbortError" || attempt === BACKOFF_MS.length) throw error;
+        onRetry(error);
+      }
+      await sleep(backoff(attempt));
+      while (!this.connected) await sleep(BACKOFF_MS[0]);
+    }
   }
 }

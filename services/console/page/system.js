@@ -11,6 +11,8 @@
 
 import { ActionForm } from "./actions.js";
 import { Commands } from "./commands.js";
+// Only panels use it. It is loaded here, because `loadPanel` renews only the URLs of a panel.
+import "./diagram.js";
 import { element, heightOf, screen, set, setText, unit } from "./dom.js";
 import { Feed } from "./feed.js";
 import { truncate, title } from "./format.js";
@@ -24,6 +26,8 @@ import { list, text } from "./values.js";
 
 /** Matches while the parts of the screen stand side by side, as in style.css. */
 const WIDE = window.matchMedia("(min-width: 62rem)");
+/** How often the panel of each system has failed to load. */
+const failures = new Map();
 
 export class SystemView {
   constructor(app, system) {
@@ -73,10 +77,10 @@ export class SystemView {
 
   /** Loads the system's drawing and styles, and creates its forms. */
   async load(definition) {
-    const path = (file) => `/panel/${this.system}/${text(file)}`;
-    const styles = list(definition.styles).map((file) => loadStyle(path(file)));
-    const script = text(definition.script) ? import(path(definition.script)) : {};
-    const [{ Drawing, actions = [] }] = await Promise.all([script, ...styles]);
+    const { Drawing, actions = [] } = await this.app.history.stream.retry(
+      () => loadPanel(this.system, definition),
+      () => setText(this.about, "The drawing has not arrived. The page tries again."),
+    );
     if (this.closed) return;
     if (Drawing) {
       this.drawing = new Drawing(this.app);
@@ -136,11 +140,33 @@ export class SystemView {
   }
 }
 
+/**
+ * Loads the styles and the script of a panel, and returns the script's exports. Older browsers,
+ * such as Chromium 150, never fetch the URL of a failed module again (whatwg/html#6768). So each
+ * retry uses another directory for the script and its imports.
+ */
+async function loadPanel(system, definition) {
+  const attempt = failures.get(system) ?? 0;
+  const path = (file) => `/panel/${system}/${attempt}/${text(file)}`;
+  const styles = list(definition.styles).map((file) => loadStyle(`/panel/${system}/${text(file)}`));
+  const script = text(definition.script) ? import(path(definition.script)) : {};
+  try {
+    return (await Promise.all([script, ...styles]))[0];
+  } catch (error) {
+    failures.set(system, attempt + 1);
+    throw error;
+  }
+}
+
 /** Adds a style sheet to the page once, and waits until it applies. */
 function loadStyle(href) {
   if ([...document.styleSheets].some((sheet) => sheet.href?.endsWith(href))) return null;
   return new Promise((onload, reject) => {
-    const onerror = () => reject(new Error(`${href} is missing`));
+    const onerror = ({ target }) => {
+      // A sheet that has failed would count as loaded.
+      target.remove();
+      reject(new Error(`${href} is missing`));
+    };
     document.head.append(element("link", { rel: "stylesheet", href, onload, onerror }));
   });
 }

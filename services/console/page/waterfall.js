@@ -7,6 +7,7 @@ import { Flights } from "./flights.js";
 import { clock, count, truncate, some, span as duration, words } from "./format.js";
 import { OverviewPicture } from "./overview.js";
 import { extent, nodeOf, path, tree } from "./spans.js";
+import { sleep } from "./stream.js";
 import { list, record, text } from "./values.js";
 
 const COLOURS = 8;
@@ -65,17 +66,21 @@ export class Waterfall {
     this.close();
     this.element.hidden = false;
     this.id = id;
-    const opened = (this.opened = Symbol(id));
+    const { signal } = (this.abort = new AbortController());
     setText(this.errorText, "");
     setText(this.heading, "Trace");
     setText(this.lead, "Waiting for its spans…");
     const href = `/traces.otlp?text=${encodeURIComponent(id)}`;
     set(this.export, { href, download: `trace-${id}.json` });
     // Spans are sent in batches and arrive some seconds after the response.
-    for (let attempt = 0; attempt < 20 && this.opened === opened; attempt += 1) {
+    for (let attempt = 0; attempt < 20 && !signal.aborted; attempt += 1) {
       try {
-        const response = await fetchJson(`/traces/${encodeURIComponent(id)}`);
-        if (this.opened !== opened) return;
+        const response = await this.app.history.stream.retry(
+          () => fetchJson(`/traces/${encodeURIComponent(id)}`, signal),
+          (error) => setText(this.errorText, error.message),
+        );
+        if (signal.aborted) return;
+        setText(this.errorText, "");
         if (response === null && attempt >= 12) {
           setText(
             this.lead,
@@ -83,7 +88,6 @@ export class Waterfall {
           );
           return;
         }
-        setText(this.errorText, "");
         if (response !== null) {
           const trace = record(response);
           const total = list(trace.spans).length;
@@ -92,14 +96,12 @@ export class Waterfall {
           if (trace.complete !== false && !this.isFresh()) return;
         }
       } catch (error) {
-        if (this.opened !== opened) return;
+        if (signal.aborted) return;
         setText(this.lead, "");
         setText(this.errorText, error.message);
         return;
       }
-      await new Promise((done) => {
-        setTimeout(done, 700);
-      });
+      await sleep(700);
     }
   }
 
@@ -280,7 +282,7 @@ export class Waterfall {
   }
 
   close() {
-    this.opened = null;
+    this.abort?.abort();
     this.total = -1;
     this.spans = null;
     this.pathLayout = null;

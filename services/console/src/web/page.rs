@@ -91,6 +91,11 @@ pub(super) fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
             get(async |Path(name): Path<String>| file(SIMULATOR_FILES, &name)),
         )
         .route("/panel/{system}/{file}", get(async |Path(names): Path<_>| panel_file(names)))
+        // The same files under other URLs, because older browsers do not retry a module's URL.
+        .route(
+            "/panel/{system}/{attempt}/{file}",
+            get(async |Path((system, _, name)): Path<(_, u32, _)>| panel_file((system, name))),
+        )
         .layer(CompressionLayer::new())
 }
 
@@ -146,6 +151,15 @@ mod tests {
             let names = entries.expect("a directory").map(|it| it.expect("readable").file_name());
             let known = files.iter().map(|(name, _)| name.into());
             assert_eq!(names.collect::<BTreeSet<_>>(), known.collect());
+        }
+    }
+
+    /// Only the files of a panel get new URLs for a retry, so the page must load all others first.
+    #[test]
+    fn page_imports_all_its_modules() {
+        for (name, _) in FILES.iter().filter(|(name, _)| name.ends_with(".js")) {
+            let is_imported = FILES.iter().any(|(_, text)| text.contains(&format!("\"./{name}\"")));
+            assert!(is_imported || *name == "main.js", "import {name} in system.js");
         }
     }
 

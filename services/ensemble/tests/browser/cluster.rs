@@ -5,10 +5,11 @@ use std::process::{Child, Command, Stdio};
 
 use proto::ensemble::faults::v1::HealRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
+use rustix::process::Signal;
 use tokio::runtime::Runtime;
 use tonic::Code;
 
-use crate::sandbox::{Sandbox, eventually, free_ports};
+use crate::sandbox::{Sandbox, eventually, free_ports, send};
 
 /// The services: the overlay, Raft, and Chord with its registry first.
 fn services() -> Vec<String> {
@@ -133,6 +134,11 @@ impl Cluster {
 impl Console {
     pub(crate) fn kill(&mut self) {
         self.process = None;
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        let Process(child) = self.process.as_ref().expect("the console runs");
+        send(child.id(), signal);
     }
 }
 

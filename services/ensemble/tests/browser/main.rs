@@ -11,6 +11,7 @@ mod appearance;
 mod chord;
 mod cluster;
 mod faults;
+mod outage;
 mod overlay;
 mod overview;
 mod page;
@@ -33,9 +34,10 @@ use crate::page::Page;
 
 type Scenario = fn(&mut Cluster, &mut Page);
 
-const SCENARIOS: [(&str, Scenario); 9] = [
+const SCENARIOS: [(&str, Scenario); 10] = [
     ("every_view_is_readable_and_accessible_on_every_screen", appearance::test),
     ("overview_shows_all_processes_and_injects_faults_by_keyboard", overview::test),
+    ("page_recovers_from_cut_responses_and_a_restart", outage::test),
     ("overlay_view_animates_requests_and_links_their_traces", overlay::test),
     ("raft_view_runs_commands_and_replays_elections", raft::test),
     ("chord_view_draws_lookups_with_exact_64_bit_ids", chord::test),
