@@ -1,16 +1,18 @@
 // Breaks and repairs nodes. Each function rejects with an Error whose message is for the user.
 
-import { postJson } from "./http.js";
+import { atMostOnce, postJson } from "./http.js";
+
+const change = (path, body) => atMostOnce((headers) => postJson(path, body, headers));
 
 /** Injects a fault, such as {fault: "drop", probability: 0.2}, into the node with this key. */
-export const injectFault = (node, fault) => postJson("/faults", { node, ...fault });
+export const injectFault = (node, fault) => change("/faults", { node, ...fault });
 
 /**
  * Asks the supervisor of `ensemble up` to act on a service, or to bring a system up.
  * @param {"up" | "start" | "stop" | "kill" | "resume"} verb
  * @param {string} name
  */
-export const control = (verb, name) => postJson("/control", { verb, name });
+export const control = (verb, name) => change("/control", { verb, name });
 
 /** The reason why a node accepts no faults now, or "". */
 export function faultsUnavailable(app, node) {

@@ -70,8 +70,10 @@ export class History {
   }
 
   snapshot(data) {
-    // After a gap, a live page starts again with the history that the console has.
-    const first = this.recording === null || (this.hasGap && this.mode === "live");
+    // After a gap, a live page starts again with the history that the console has. It keeps its own
+    // if the console has restarted, because a new console knows no earlier events.
+    const canFillGap = this.hasGap || number(record(data).oldest, Infinity) <= this.live.at;
+    const first = this.recording === null || (canFillGap && this.mode === "live");
     this.hasGap = false;
     this.snapshots += 1;
     if (first) this.live = emptyState();

@@ -9,32 +9,37 @@ export const onLocked = (handler) => {
   locked = handler;
 };
 
+/** The console's response has not arrived, so the outcome of the request is unknown. */
+export class NoResponseError extends Error {}
+
 /** Waits for the headers or the body of a response. */
 async function receive(part) {
   try {
     return await part;
   } catch (error) {
     if (error.name === "AbortError") throw error;
-    throw new Error("The console does not respond. `ensemble ps` shows whether it still runs.");
+    throw new NoResponseError(
+      "The console does not respond. `ensemble ps` shows whether it still runs.",
+    );
   }
 }
 
 async function parse(response) {
   if (response.ok) return receive(response.json());
-  // If the body is not JSON, the message names only the status.
-  const body = await response.json().catch(() => null);
+  const { error } = record(await response.json().catch(() => null));
   if (response.status === 401) locked();
-  throw new Error(
-    text(record(body).error, `The console responded with status ${response.status}.`),
-  );
+  if (text(error)) throw new Error(error);
+  const message = `The request failed with status ${response.status}.`;
+  // The console explains its own failures, so this one is from a proxy.
+  throw response.status >= 500 ? new NoResponseError(message) : new Error(message);
 }
 
 const request = (path, options) =>
   receive(fetch(path, { credentials: "same-origin", cache: "no-store", ...options }));
 
-const post = (body) => ({
+const post = (body, headers) => ({
   method: "POST",
-  headers: { "content-type": "application/json" },
+  headers: { "content-type": "application/json", ...headers },
   body: JSON.stringify(body),
 });
 
@@ -42,14 +47,30 @@ const post = (body) => ({
 export const fetchJson = async (path, signal) => parse(await request(path, { signal }));
 
 /** POSTs JSON and returns the JSON of the response. */
-export const postJson = async (path, body) => parse(await request(path, post(body)));
+export const postJson = async (path, body, headers) =>
+  parse(await request(path, post(body, headers)));
+
+/**
+ * Calls `send` with the headers that make the console run a request at most once, even if the
+ * browser repeats it. If the outcome is unknown, the error warns the user.
+ */
+export async function atMostOnce(send) {
+  const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  try {
+    return await send({ "idempotency-key": key });
+  } catch (error) {
+    if (!(error instanceof NoResponseError)) throw error;
+    const warning = "The request may have taken effect: check before you repeat it.";
+    throw new Error(`${error.message} ${warning}`, { cause: error });
+  }
+}
 
 /**
  * POSTs JSON and reads the response as one JSON object per line. A lost connection ends the lines
  * without an error, as a shutdown of the console does, so the caller must check the last line.
  */
-export async function stream(path, body, signal, onLine) {
-  const response = await request(path, { ...post(body), signal });
+export async function stream(path, body, { headers, signal }, onLine) {
+  const response = await request(path, { ...post(body, headers), signal });
   if (!response.ok) return parse(response);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";

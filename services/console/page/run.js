@@ -1,6 +1,6 @@
 // Runs the commands of the systems, the same as in a terminal, and loads their definitions.
 
-import { fetchJson, stream } from "./http.js";
+import { NoResponseError, atMostOnce, fetchJson, stream } from "./http.js";
 import { list, record, text } from "./values.js";
 
 /** Every system with its title, its script and the forms of its commands, by name. */
@@ -11,25 +11,25 @@ export async function fetchDefinitions() {
 
 /**
  * Runs `words` of a system and calls `onOutput` for each line of output: {response, text},
- * {progress}, {failure} and finally {done}. Aborting `signal` cancels the command. With `isQuiet`
- * it leaves no trace and no entry in the list of actions.
+ * {progress}, {failure} and finally {done}. Aborting `signal` cancels the command. `isQuiet` is for
+ * a query, which changes nothing: it leaves no trace and no entry in the list of actions.
  */
 export async function run(system, words, options = {}) {
   const { files = {}, onOutput = () => {}, signal, isQuiet = false } = options;
-  let failure = null;
-  let isDone = false;
-  await stream("/run", { system, words, files, is_quiet: isQuiet }, signal, (line) => {
-    const output = record(line);
-    if (typeof output.failure === "string") failure = output.failure;
-    if (output.done) isDone = true;
-    onOutput(output);
-  });
-  if (failure !== null) throw new Error(failure || "The command failed.");
-  if (isDone) return;
-  throw new Error(
-    "The connection to the console ended during the command. It may have taken effect: " +
-      "check before you repeat it.",
-  );
+  const body = { system, words, files, is_quiet: isQuiet };
+  const send = async (headers) => {
+    let failure = null;
+    let isDone = false;
+    await stream("/run", body, { headers, signal }, (line) => {
+      const output = record(line);
+      if (typeof output.failure === "string") failure = output.failure;
+      if (output.done) isDone = true;
+      onOutput(output);
+    });
+    if (failure !== null) throw new Error(failure || "The command failed.");
+    if (!isDone) throw new NoResponseError("The connection to the console was lost.");
+  };
+  await (isQuiet ? send({}) : atMostOnce(send));
 }
 
 /** Quotes words as a command line for a shell. */

@@ -1,6 +1,7 @@
 //! The HTTP interface of the page: its files, the event stream, the history, commands and faults.
 
 mod control;
+mod idempotency;
 pub(crate) mod local;
 mod page;
 mod run;
@@ -165,6 +166,7 @@ pub(crate) fn pages(console: &Console) -> Router {
         .route("/traces/{id}", get(traces::get))
         .route("/traces.otlp", get(traces::download))
         .merge(simulator::routes())
+        .route_layer(middleware::from_fn_with_state(<_>::default(), idempotency::reject_repeated))
         .route_layer(middleware::from_fn_with_state(console.clone(), session::require_session));
     Router::new()
         .merge(page::files())

@@ -1,12 +1,14 @@
 //! The page after responses that are cut off, and after a restart of the console.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, BufRead, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use testing::http::request;
 
 use crate::cluster::Cluster;
 use crate::page::Page;
@@ -14,25 +16,37 @@ use crate::sandbox::eventually;
 
 /// The headers of a response whose body never arrives.
 const CUT_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n";
+const BAD_GATEWAY: &[u8] = b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n";
+/// Makes the page close its stream of events, and open a new one.
+const RECONNECT: &str = "window.dispatchEvent(new Event('online'));";
+const UNKNOWN_OUTCOME: &str = "may have taken effect";
 
 pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     cluster.start_console(&[]);
     let proxy = Proxy::start(&cluster.console.address);
-    proxy.cut_once("/systems");
+    proxy.inject("/systems", Fault::Cut);
     page.open(&proxy.address);
     // The browser logs every failed request. A new console knows no node, and so no log, at first.
-    page.allowed_errors.extend(["net::ERR_", "MIME type", "/logs?"]);
+    page.allowed_errors.extend([
+        "net::ERR_",
+        "MIME type",
+        "/logs?",
+        "status of 409",
+        "status of 502",
+    ]);
     drawing(&proxy, page);
+    missed_events(cluster, &proxy, page);
     trace(&proxy, page);
     log(cluster, &proxy, page);
+    lost_response(cluster, &proxy, page);
     command(cluster, page);
-    assert_eq!(*proxy.cuts.lock().unwrap(), [""; 0], "every cut has taken effect");
+    assert_eq!(*proxy.faults.lock().unwrap(), [], "every fault has taken effect");
 }
 
 /// The drawing appears although a style sheet and an import of its script have failed.
 fn drawing(proxy: &Proxy, page: &Page) {
-    proxy.cut_once("/graph.js");
-    proxy.cut_once("/overlay.css");
+    proxy.inject("/graph.js", Fault::Cut);
+    proxy.inject("/overlay.css", Fault::Cut);
     page.visit("overlay");
     page.wait_until(
         "all processes serve",
@@ -50,10 +64,24 @@ fn drawing(proxy: &Proxy, page: &Page) {
     assert!(page.run(urls, &[]).as_u64() > Some(1), "the retry uses another URL");
 }
 
+/// The page fetches the events that it has missed while its stream was down.
+fn missed_events(cluster: &Cluster, proxy: &Proxy, page: &Page) {
+    proxy.is_stream_down.store(true, Ordering::SeqCst);
+    page.run(RECONNECT, &[]);
+    let console = &cluster.console.address;
+    let command = json!({ "system": "overlay", "words": ["forward", "missed"] }).to_string();
+    request(console, "POST", "/run", Some(&command)).expect("a response");
+    eventually("the event is in the history", || {
+        request(console, "GET", "/history", None).ok()?.1.find("forward missed")
+    });
+    proxy.is_stream_down.store(false, Ordering::SeqCst);
+    page.expect_text("#overlay-feed", "overlay forward missed");
+}
+
 fn trace(proxy: &Proxy, page: &Page) {
     page.command("overlay forward hello", "processed");
     let id = page.run("return document.querySelector('#commands [data-trace]').dataset.trace", &[]);
-    proxy.cut_once(&format!("/traces/{}", id.as_str().expect("an id")));
+    proxy.inject(&format!("/traces/{}", id.as_str().expect("an id")), Fault::Cut);
     page.click("#commands [data-trace]");
     page.expect("#waterfall .span-row");
     page.expect_gone("main .error:not(:empty)");
@@ -63,12 +91,11 @@ fn trace(proxy: &Proxy, page: &Page) {
 fn log(cluster: &mut Cluster, proxy: &Proxy, page: &Page) {
     page.visit("overview");
     let lines = write_log(cluster);
-    proxy.cut_once("/logs");
+    proxy.inject("/logs", Fault::Cut);
     page.click("#overview [data-node='overlay/F']");
     page.click("#node-details");
     expect_log(page, &lines);
-    // The page reconnects to the same console.
-    page.run("window.dispatchEvent(new Event('online'));", &[]);
+    page.run(RECONNECT, &[]);
     expect_log(page, &write_log(cluster));
     cluster.start_console(&[("CONSOLE_NODES", &cluster.nodes("overlay-f"))]);
     expect_log(page, &[lines, write_log(cluster)].concat());
@@ -79,7 +106,7 @@ fn log(cluster: &mut Cluster, proxy: &Proxy, page: &Page) {
 fn write_log(cluster: &Cluster) -> Vec<Value> {
     let read = || {
         let path = "/logs?node=overlay/F&level=info";
-        let (_, body) = testing::http::request(&cluster.console.address, "GET", path, None).ok()?;
+        let (_, body) = request(&cluster.console.address, "GET", path, None).ok()?;
         serde_json::from_str::<Value>(&body).expect("JSON")["lines"].as_array().cloned()
     };
     let before = eventually("the console knows F", read).len();
@@ -104,6 +131,25 @@ fn expect_log(page: &Page, lines: &[Value]) {
     );
 }
 
+/// The browser repeats a request on its own if a reused connection closes without a response.
+fn lost_response(cluster: &mut Cluster, proxy: &Proxy, page: &Page) {
+    cluster.start_console(&[]);
+    page.visit("raft");
+    page.expect("#actions form");
+    page.wait_until(
+        "the console has found all nodes",
+        "return document.querySelectorAll('#raft-ring .glyph[data-health=serving]').length === 5;",
+        &[],
+    );
+    for (key, response) in [("closed", &b""[..]), ("bad-gateway", BAD_GATEWAY)] {
+        proxy.inject("/run", Fault::Replace(response));
+        page.command(&format!("raft put {key} value"), UNKNOWN_OUTCOME);
+        let stored = cluster.sandbox.succeed(&["raft", "get", key, "--json"]);
+        let stored: Value = serde_json::from_str(&stored).expect("JSON");
+        assert_eq!(stored["version"], 1, "the key is written once: {stored}");
+    }
+}
+
 /// A command that ends with the console is not a success, even if the console stops gracefully.
 fn command(cluster: &mut Cluster, page: &Page) {
     for (signal, value) in [(Signal::TERM, "stopped"), (Signal::KILL, "killed")] {
@@ -122,63 +168,103 @@ fn command(cluster: &mut Cluster, page: &Page) {
             output.as_str()?.contains(value).then_some(())
         });
         cluster.console.signal(signal);
-        page.expect_text("#command-output .error", "It may have taken effect");
+        page.expect_text("#command-output .error", UNKNOWN_OUTCOME);
     }
 }
 
-/// Forwards the connections of the browser to the console, and cuts off chosen responses.
+/// Forwards the connections of the browser to the console, and breaks chosen responses.
+#[derive(Clone)]
 struct Proxy {
     address: String,
-    cuts: Arc<Mutex<Vec<String>>>,
+    console: String,
+    /// Each applies to the next request whose first line contains its text.
+    faults: Arc<Mutex<Vec<(String, Fault)>>>,
+    is_stream_down: Arc<AtomicBool>,
+}
+
+/// A fault of one request. The proxy closes the connection after it.
+#[derive(Debug, PartialEq)]
+enum Fault {
+    /// The browser receives headers without a body.
+    Cut,
+    /// The console runs the command to its end, and the browser receives these bytes.
+    Replace(&'static [u8]),
 }
 
 impl Proxy {
     fn start(console: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("an address").to_string();
-        let proxy = Self { address, cuts: Arc::default() };
-        let (console, cuts) = (console.to_owned(), proxy.cuts.clone());
+        let proxy = Self {
+            address: listener.local_addr().expect("an address").to_string(),
+            console: console.to_owned(),
+            faults: Arc::default(),
+            is_stream_down: Arc::default(),
+        };
+        let shared = proxy.clone();
         thread::spawn(move || {
             for browser in listener.incoming().flatten() {
-                let (console, cuts) = (console.clone(), cuts.clone());
-                thread::spawn(move || forward(&browser, &console, &cuts));
+                let proxy = shared.clone();
+                thread::spawn(move || proxy.forward(&browser));
             }
         });
         proxy
     }
 
-    /// Cuts off the response to the next request whose first line contains this text.
-    fn cut_once(&self, text: &str) {
-        self.cuts.lock().unwrap().push(text.to_owned());
+    fn inject(&self, text: &str, fault: Fault) {
+        self.faults.lock().unwrap().push((text.to_owned(), fault));
     }
-}
 
-fn forward(browser: &TcpStream, console: &str, cuts: &Mutex<Vec<String>>) -> io::Result<()> {
-    let console = &TcpStream::connect(console)?;
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            let _ = io::copy(&mut &*console, &mut &*browser);
-            browser.shutdown(Shutdown::Both)
-        });
-        let _ = forward_requests(browser, console, cuts);
-        console.shutdown(Shutdown::Both)
-    })
-}
-
-/// Returns when the browser has disconnected, or when a response has been cut off.
-fn forward_requests(
-    mut browser: &TcpStream,
-    mut console: &TcpStream,
-    cuts: &Mutex<Vec<String>>,
-) -> io::Result<()> {
-    let mut buffer = [0; 16 << 10];
-    while let length @ 1.. = browser.read(&mut buffer)? {
-        let request = String::from_utf8_lossy(&buffer[..length]);
-        let line = request.lines().next().unwrap_or_default();
-        if cuts.lock().unwrap().extract_if(.., |text| line.contains(&**text)).next().is_some() {
-            return browser.write_all(CUT_RESPONSE);
+    fn take_fault(&self, line: &str) -> Option<Fault> {
+        if line.contains("/events") && self.is_stream_down.load(Ordering::SeqCst) {
+            return Some(Fault::Cut);
         }
-        console.write_all(&buffer[..length])?;
+        let mut faults = self.faults.lock().unwrap();
+        let index = faults.iter().position(|(text, _)| line.contains(text))?;
+        Some(faults.remove(index).1)
     }
-    Ok(())
+
+    fn forward(&self, browser: &TcpStream) -> io::Result<()> {
+        let console = &TcpStream::connect(&self.console)?;
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                let _ = io::copy(&mut &*console, &mut &*browser);
+                browser.shutdown(Shutdown::Both)
+            });
+            let _ = self.forward_requests(browser, console);
+            console.shutdown(Shutdown::Both)
+        })
+    }
+
+    /// Returns when the browser has disconnected, or after a fault.
+    fn forward_requests(&self, mut browser: &TcpStream, mut console: &TcpStream) -> io::Result<()> {
+        let mut requests = BufReader::new(browser);
+        loop {
+            let request = read_request(&mut requests)?;
+            match self.take_fault(request.lines().next().unwrap_or_default()) {
+                None => console.write_all(request.as_bytes())?,
+                Some(Fault::Cut) => return browser.write_all(CUT_RESPONSE),
+                Some(Fault::Replace(response)) => {
+                    let mut other = TcpStream::connect(&self.console)?;
+                    other.write_all(request.as_bytes())?;
+                    let mut lines = BufReader::new(other).lines().map_while(Result::ok);
+                    lines.find(|line| line.contains("\"done\""));
+                    return browser.write_all(response);
+                }
+            }
+        }
+    }
+}
+
+/// Reads the headers and the body of the next request.
+fn read_request(browser: &mut impl BufRead) -> io::Result<String> {
+    let mut request = String::new();
+    while !request.ends_with("\r\n\r\n") {
+        if browser.read_line(&mut request)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    let length = request.lines().find_map(|line| line.strip_prefix("Content-Length: "));
+    let length = length.map_or(0, |length| length.parse().expect("a number"));
+    browser.take(length).read_to_string(&mut request)?;
+    Ok(request)
 }
