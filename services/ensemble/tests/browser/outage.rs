@@ -40,7 +40,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     log(cluster, &proxy, page);
     lost_response(cluster, &proxy, page);
     command(cluster, page);
-    assert_eq!(*proxy.faults.lock().unwrap(), [], "every fault has taken effect");
+    assert_eq!(*proxy.faults.lock().expect("not poisoned"), [], "every fault has taken effect");
 }
 
 /// The drawing appears although a style sheet and an import of its script have failed.
@@ -211,14 +211,14 @@ impl Proxy {
     }
 
     fn inject(&self, text: &str, fault: Fault) {
-        self.faults.lock().unwrap().push((text.to_owned(), fault));
+        self.faults.lock().expect("not poisoned").push((text.to_owned(), fault));
     }
 
     fn take_fault(&self, line: &str) -> Option<Fault> {
         if line.contains("/events") && self.is_stream_down.load(Ordering::SeqCst) {
             return Some(Fault::Cut);
         }
-        let mut faults = self.faults.lock().unwrap();
+        let mut faults = self.faults.lock().expect("not poisoned");
         let index = faults.iter().position(|(text, _)| line.contains(text))?;
         Some(faults.remove(index).1)
     }
