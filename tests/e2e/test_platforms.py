@@ -165,7 +165,7 @@ def test_release_links_for_macos():
 @pytest.mark.timeout(BUILD_TIMEOUT, func_only=True)
 def test_raft_storage_tests_pass_on_windows(wine):
     command = ["cargo", "test", "--locked", "--package", "raft", "--target", WINDOWS]
-    tests = ["--test", "storage", "--test", "storage_children"]
+    tests = ["--test", "integration"]
     runner = {"CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER": wine.program}
     topology.run(*command, *tests, timeout=BUILD_TIMEOUT, **wine.variables, **runner)
 

@@ -17,7 +17,15 @@ pub(super) struct Directory {
     pub(super) path: PathBuf,
     /// Renames files, and makes the list of files durable.
     entries: disk::Directory,
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        // Closing the file is not enough: while another thread starts a child process, that child
+        // has a copy of it, which keeps the lock.
+        let _ = self.lock.unlock();
+    }
 }
 
 impl Directory {
@@ -46,7 +54,7 @@ impl Directory {
             Err(TryLockError::Error(error)) => return Err(error).with_context(failed),
         }
         let entries = disk::Directory::open(path).with_context(failed)?;
-        Ok(Self { path: path.to_owned(), entries, _lock: lock })
+        Ok(Self { path: path.to_owned(), entries, lock })
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {

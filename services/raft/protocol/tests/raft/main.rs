@@ -9,6 +9,7 @@ mod scenarios;
 mod scripts;
 mod simulation;
 mod single_server;
+mod store;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

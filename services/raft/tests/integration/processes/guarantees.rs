@@ -13,9 +13,9 @@ use raft::client::{Client, Error, Options};
 use rustix::process::Signal;
 use testing::wait::until;
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, get, get_stale, put};
-use crate::load::Load;
-use crate::watches::watch_of;
+use super::cluster::{Cluster, TEST_TIMEOUT, get, get_stale, put};
+use super::load::Load;
+use super::watches::watch_of;
 
 #[tokio::test]
 async fn restarts_lose_no_data() {

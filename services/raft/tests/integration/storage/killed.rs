@@ -1,45 +1,12 @@
-//! Durability when the process is killed or the disk is full. Both need a separate process, so this
-//! binary runs itself as a child.
-
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-#[path = "storage/model.rs"]
-#[allow(dead_code, reason = "it serves other tests as well")]
-mod model;
-
-// Windows has no such limit.
-#[cfg(unix)]
-#[path = "storage/full_disk.rs"]
-mod full_disk;
+//! Durability when the process is killed.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{self, Stdio};
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::process::Stdio;
 
 use raft_protocol::Record;
 
-use self::model::{Model, Recovered, Workload, open};
-
-/// Prevents other tests from opening a directory while a child is spawned, because the child
-/// briefly inherits the lock file.
-static SPAWN_LOCK: Mutex<()> = Mutex::new(());
-
-const TEST_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// The variable with the child's directory, seed and progress.
-const KILLED_CHILD: &str = "ENSEMBLE_STORAGE_CHILD";
-
-#[allow(clippy::disallowed_methods, reason = "a test configures its child process")]
-fn child_variable(name: &str) -> Option<String> {
-    std::env::var(name).ok()
-}
-
-/// Runs work on a single-threaded runtime, like a node.
-fn run(work: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(TEST_TIMEOUT, work).await.unwrap() });
-}
+use super::child::{self, run};
+use super::model::{Model, Recovered, Workload, open};
 
 fn state_after(seed: u64, batches: u64) -> (Model, Workload) {
     let (mut model, mut workload) = (Model::default(), Workload::new(seed));
@@ -50,11 +17,10 @@ fn state_after(seed: u64, batches: u64) -> (Model, Workload) {
     (model, workload)
 }
 
-/// The child of the test below, which continues a workload until it is killed.
-#[test]
-fn child_that_is_killed() {
-    let Some(variable) = child_variable(KILLED_CHILD) else { return };
-    let [path, seed, batches] = &variable.split('|').collect::<Vec<_>>()[..] else { panic!() };
+/// Continues a workload until the process is killed. The argument has its directory, seed and
+/// progress.
+fn write_until_killed(argument: &str) {
+    let [path, seed, batches] = &argument.split('|').collect::<Vec<_>>()[..] else { panic!() };
     let (seed, mut batches) = (seed.parse().unwrap(), batches.parse::<u64>().unwrap());
     run(async {
         let (mut model, mut workload) = state_after(seed, batches);
@@ -72,16 +38,16 @@ fn child_that_is_killed() {
 
 #[test]
 fn killed_process_loses_no_acknowledged_records() {
-    let _guard = SPAWN_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(argument) = child::argument() {
+        return write_until_killed(&argument);
+    }
     let mut workload = Workload::new(5);
     for seed in 0..2 {
         let directory = tempfile::tempdir().unwrap();
         let mut batches = 0;
         for _ in 0..8 {
             let path = directory.path().display();
-            let mut child = process::Command::new(std::env::current_exe().unwrap())
-                .args(["child_that_is_killed", "--exact", "--nocapture"])
-                .env(KILLED_CHILD, format!("{path}|{seed}|{batches}"))
+            let mut child = child::command(&format!("{path}|{seed}|{batches}"))
                 .stdout(Stdio::null())
                 .stderr(Stdio::piped())
                 .spawn()

@@ -7,7 +7,7 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as etcd, AlarmType};
 use raft::client::{Error, prefix_end};
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, get, put};
+use super::cluster::{Cluster, TEST_TIMEOUT, get, put};
 
 fn grant(ttl: i64) -> etcd::LeaseGrantRequest {
     etcd::LeaseGrantRequest { ttl, id: 0 }

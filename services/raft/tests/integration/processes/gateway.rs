@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use serde_json::{Value, json};
 use testing::http;
 
-use crate::cluster::{Cluster, TEST_TIMEOUT};
+use super::cluster::{Cluster, TEST_TIMEOUT};
 
 fn request(cluster: &Cluster, method: &str, path: &str, body: &str) -> (u16, Value) {
     let (status, text) = http::request(cluster.address(1), method, path, Some(body)).unwrap();

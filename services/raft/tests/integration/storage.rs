@@ -1,9 +1,12 @@
 //! The durability guarantees of the storage, with real files.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
+mod child;
 mod crashes;
 mod damage;
+// Windows has no limit for the size of files.
+#[cfg(unix)]
+mod full_disk;
+mod killed;
 mod model;
 mod owners;
 mod recovery;

@@ -11,7 +11,7 @@ use raft::client::Error;
 use serde_json::{Value, json};
 use testing::commands::Shell;
 
-use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, get, put};
+use super::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, get, put};
 
 async fn start(nodes: u64, timeouts: &[(&'static str, &str)]) -> (Cluster, Shell) {
     let variables = [&[("ENSEMBLE_FAULTS", "on")][..], timeouts].concat();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft::WORKLOAD;
 
-use crate::cluster::{Cluster, TEST_TIMEOUT};
+use super::cluster::{Cluster, TEST_TIMEOUT};
 use testing::commands::frontend;
 
 pub(crate) struct Load(fault_test::Load);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use raft::client::Error;
 use tonic::Status;
 
-use crate::fake::{Fake, Fault, unavailable};
-use crate::{client, put};
+use super::fake::{Fake, Fault, unavailable};
+use super::{client, put};
 
 #[tokio::test]
 async fn command_with_unknown_outcome_is_retried_with_the_same_number() {

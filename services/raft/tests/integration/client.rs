@@ -12,7 +12,7 @@ use chassis::client::channel::Connector;
 use proto::etcdserverpb::{PutRequest, RangeRequest};
 use raft::client::{Client, Options};
 
-use crate::fake::{Fake, TEST_TIMEOUT};
+use self::fake::{Fake, TEST_TIMEOUT};
 
 /// The time limit of the first attempt. A busy machine responds within it.
 const ATTEMPT: Duration = Duration::from_secs(1);

@@ -19,7 +19,7 @@ use rand::rngs::StdRng;
 use super::model::{copy, owner, put};
 
 fn stored(name: &str) -> tempfile::TempDir {
-    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/storage").join(name))
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/storage").join(name))
 }
 
 fn open(directory: &Path) -> (Storage, Snapshot) {

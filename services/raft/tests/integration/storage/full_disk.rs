@@ -1,19 +1,13 @@
 //! Durability when the disk is full, which a limit for the size of files simulates.
 
 use std::path::Path;
-use std::process;
-use std::sync::PoisonError;
 
 use raft_protocol::Record;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::child::{self, run};
 use super::model::{Model, open, put, snapshot};
-use super::{SPAWN_LOCK, child_variable, run};
-
-/// The variable with the directory of a child that simulates a full disk by limiting its file
-/// sizes.
-const FULL_DISK_CHILD: &str = "ENSEMBLE_STORAGE_FULL";
 
 fn limit_file_size(bytes: Option<u64>) {
     let maximum = getrlimit(Resource::Fsize).maximum;
@@ -21,16 +15,14 @@ fn limit_file_size(bytes: Option<u64>) {
     setrlimit(Resource::Fsize, Rlimit { current, maximum }).unwrap();
 }
 
-/// The child of the test below, because the limit applies to a whole process.
-#[test]
-fn child_with_a_full_disk() {
-    let Some(path) = child_variable(FULL_DISK_CHILD) else { return };
+/// Runs in a child, because the limit applies to a whole process.
+fn fill_disks(path: &Path) {
     run(async {
         // The signal SIGXFSZ would kill the process at the limit.
         let _signal = signal(SignalKind::from_raw(25)).unwrap();
-        full_log(&Path::new(&path).join("log")).await;
-        full_snapshot(&Path::new(&path).join("taken"), false).await;
-        full_snapshot(&Path::new(&path).join("received"), true).await;
+        full_log(&path.join("log")).await;
+        full_snapshot(&path.join("taken"), false).await;
+        full_snapshot(&path.join("received"), true).await;
     });
 }
 
@@ -91,13 +83,11 @@ async fn full_snapshot(path: &Path, received: bool) {
 
 #[test]
 fn full_disk_loses_no_acknowledged_records() {
-    let _guard = SPAWN_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(path) = child::argument() {
+        return fill_disks(Path::new(&path));
+    }
     let directory = tempfile::tempdir().unwrap();
-    let output = process::Command::new(std::env::current_exe().unwrap())
-        .args(["full_disk::child_with_a_full_disk", "--exact", "--nocapture"])
-        .env(FULL_DISK_CHILD, directory.path())
-        .output()
-        .unwrap();
+    let output = child::command(directory.path().to_str().unwrap()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(directory.path().join("received").exists(), "the child did not run to its end");
 }

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, put};
+use super::cluster::{Cluster, TEST_TIMEOUT, put};
 
 /// A stream without the retries of the typed client, and with gRPC's default limit of 4 MiB.
 pub(crate) struct Stream {

@@ -15,7 +15,7 @@ use proto::etcdserverpb::kv_client::KvClient;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, get_stale, put};
+use super::cluster::{Cluster, TEST_TIMEOUT, get_stale, put};
 
 /// Writes a directory for each name, with certificates of one new authority.
 fn write_certificates<const N: usize>(root: &Path, names: [&str; N]) -> [PathBuf; N] {

@@ -9,7 +9,7 @@ use proto::etcdserverpb::DeleteRangeRequest;
 use proto::etcdserverpb::kv_client::KvClient;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, put};
+use super::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, put};
 use testing::collector::{Collector, children_named};
 
 const PUT: &str = "etcdserverpb.KV/Put";

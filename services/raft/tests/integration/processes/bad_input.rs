@@ -13,7 +13,7 @@ use proto::etcdserverpb::request_op::Request as Operation;
 use raft_protocol::store::{DEPTH_LIMIT, REQUEST_LIMIT};
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, NODE, TEST_TIMEOUT, get, put};
+use super::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, NODE, TEST_TIMEOUT, get, put};
 use testing::process::{Process, free_address};
 use testing::wait::until;
 

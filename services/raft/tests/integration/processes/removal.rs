@@ -9,8 +9,8 @@ use raft::client::{Client, Options};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, get_stale, put};
-use crate::watches::{Stream, watch_of};
+use super::cluster::{Cluster, TEST_TIMEOUT, get_stale, put};
+use super::watches::{Stream, watch_of};
 
 /// Forwards each new connection to the target of that moment, as a Kubernetes Service does.
 async fn start_balancer(target: Arc<Mutex<String>>) -> String {

@@ -11,8 +11,8 @@ use raft::client::{Client, Error, Options, prefix_end};
 use testing::commands::Shell;
 use tonic::Status;
 
-use crate::fake::{Fake, Fault, TEST_TIMEOUT, unavailable};
-use crate::{client, get, put};
+use super::fake::{Fake, Fault, TEST_TIMEOUT, unavailable};
+use super::{client, get, put};
 
 #[tokio::test]
 async fn write_with_unknown_outcome_is_not_retried() {

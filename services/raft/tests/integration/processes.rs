@@ -1,8 +1,6 @@
 //! Real nodes on loopback that are killed, paused, restarted or wiped while clients work. The
 //! clients' observations must always be linearizable.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod bad_input;
 mod cluster;
 mod commands;

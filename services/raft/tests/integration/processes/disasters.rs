@@ -7,7 +7,7 @@ use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::MemberListRequest;
 use testing::wait::until;
 
-use crate::cluster::{Cluster, get, get_stale, put};
+use super::cluster::{Cluster, get, get_stale, put};
 
 /// Longer than blank nodes need to form a cluster and to elect a leader.
 const OBSERVATION: Duration = Duration::from_secs(3);

@@ -7,8 +7,8 @@ use raft::client::{Error, Watch};
 use tokio::time::{timeout, timeout_at};
 use tonic::Status;
 
-use crate::fake::{Fake, Fault, TEST_TIMEOUT};
-use crate::{client, put};
+use super::fake::{Fake, Fault, TEST_TIMEOUT};
+use super::{client, put};
 
 /// The request for the key of `put`, from this revision on.
 fn from(start_revision: i64) -> WatchCreateRequest {
@@ -26,7 +26,7 @@ async fn killed_nodes_cause_no_lost_or_repeated_events() {
     // The leader serves no watch, so that it can always write.
     let writer = client(&fake);
     let others = [2, 3, 4].map(|id| fake.address(id));
-    let mut watch = crate::client_of(&others).watch(from(0)).await.unwrap();
+    let mut watch = super::client_of(&others).watch(from(0)).await.unwrap();
     let mut received = Vec::new();
     for round in 0..12_u64 {
         let server = fake.calls("watch").last().expect("it is served").node;

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use raft::client::Error;
 
-use crate::fake::{Fake, Fault};
-use crate::{ATTEMPT, client, client_of, get, put};
+use super::fake::{Fake, Fault};
+use super::{ATTEMPT, client, client_of, get, put};
 
 #[tokio::test]
 async fn new_leader_is_found_with_one_redirect() {
