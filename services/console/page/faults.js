@@ -41,7 +41,6 @@ export class FaultMenu {
     this.showResult("…");
     try {
       await injectFault(this.key, body);
-      if (body.fault === "heal") this.names = null;
       this.showResult(
         body.fault === "heal"
           ? `All faults of ${node} are healed.`
@@ -62,7 +61,7 @@ export class FaultMenu {
     if (this.key !== node.key) {
       this.key = node.key;
       this.showResult("");
-      this.names = null;
+      this.choices = null;
     }
     this.service = node.service;
     this.hasPeers = node.has_peers;
@@ -84,12 +83,13 @@ export class FaultMenu {
     const peers = nodesOf(app.state, node.system).filter(
       (each) => each.key !== node.key && each.has_peers && node.has_peers,
     );
-    const names = peers.map((each) => each.name).join("|");
-    if (names !== this.names) {
-      this.names = names;
-      const blocked = list(node.faults.partitions)
-        .flatMap((each) => list(record(each).peers))
-        .map((each) => text(each));
+    const blocked = list(node.faults.partitions)
+      .flatMap((each) => list(record(each).peers))
+      .map((each) => text(each));
+    // The boxes follow the node's state, which may arrive before or after the response to a heal.
+    const choices = JSON.stringify([peers.map((each) => each.name), blocked]);
+    if (choices !== this.choices) {
+      this.choices = choices;
       part("peers").replaceChildren(
         ...peers.map((each) =>
           element(
