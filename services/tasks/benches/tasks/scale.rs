@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
 use testing::bench::figures::Section;
@@ -69,7 +68,7 @@ async fn measure_size(
     masters: usize,
     workers: usize,
 ) -> anyhow::Result<()> {
-    let database = Postgres::start(&free_address()).await.context("install PostgreSQL")?;
+    let database = Postgres::start(&free_address()).await?;
     let (mut clusters, mut processes) = (Vec::new(), Vec::new());
     for _ in 0..masters {
         let mut cluster =

@@ -31,13 +31,15 @@ pub(super) async fn measure(quick: bool) -> anyhow::Result<Section> {
     let file = directory.path().join("tasks.db");
     add("SQLite", 10.0, burst(count, file.as_ref(), file.as_ref()).await?);
     let address = free_address();
-    if let Some(database) = Postgres::start(&address).await {
+    if let Ok(database) = Postgres::start(&address).await {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = database.url().replace(&address, &listener.local_addr()?.to_string());
         let mut proxy = JoinSet::new();
         proxy.spawn(proxy::serve(listener, address, DATABASE_DELAY, |_| false));
         let times = burst(count, database.url().as_ref(), url.as_ref()).await?;
         add("PostgreSQL 10 ms away", 30.0, times);
+    } else {
+        section.note("PostgreSQL is not installed, so only SQLite is measured");
     }
     Ok(section)
 }

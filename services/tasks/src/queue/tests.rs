@@ -1,14 +1,14 @@
-//! Tests the queue on both databases, with a virtual clock.
+//! Tests the queue with a virtual clock, on SQLite. One test repeats all others on PostgreSQL.
 
 mod limits;
 mod schedules;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::env;
+use std::process::Command;
 
 use sqlx::{AnyConnection, Connection as _};
 use testing::process::free_address;
-use tokio::sync::Mutex;
 
 use super::postgres::Postgres;
 use super::*;
@@ -17,6 +17,8 @@ use crate::task::{
     AttemptResult, Chunk, Details, Filter, Report, ReportKind, SPEC_LIMIT, State, now_ms,
 };
 
+/// The variable with the URL of a PostgreSQL server.
+const SERVER_VARIABLE: &str = "TEST_POSTGRES_URL";
 const NONE: [i64; 0] = [];
 const LEASE: Duration = Duration::from_secs(10);
 
@@ -27,33 +29,35 @@ struct Queue {
     now: i64,
 }
 
-/// An empty schema and its URL. Tests that overlap share a server, and the last one stops it.
-async fn postgres_schema() -> Option<(Arc<Postgres>, String)> {
-    static SERVER: Mutex<Weak<Postgres>> = Mutex::const_new(Weak::new());
-    let mut shared = SERVER.lock().await;
-    let server = match shared.upgrade() {
-        Some(server) => server,
-        None => Arc::new(Postgres::start(&free_address()).await?),
+/// Runs a test with the location of an empty database: a file of SQLite, or a schema of the server
+/// in [`SERVER_VARIABLE`].
+#[expect(clippy::disallowed_methods, reason = "a test configures its child process")]
+async fn with_empty_database(test: impl AsyncFn(&str)) {
+    let Ok(url) = env::var(SERVER_VARIABLE) else {
+        let directory = tempfile::tempdir().unwrap();
+        return test(directory.path().join("tasks.db").to_str().unwrap()).await;
     };
-    *shared = Arc::downgrade(&server);
-    let (url, schema) = (server.url(), format!("test_{}", chassis::seed()));
+    let schema = format!("test_{}", chassis::seed());
     let database = Database::open_version(&url, 0).await.unwrap();
     let create = sql!(sqlx::AssertSqlSafe(format!("CREATE SCHEMA {schema}")));
     create.execute(&database.reader).await.unwrap();
-    Some((server, format!("{url}?options[search_path]={schema}")))
+    test(&format!("{url}?options[search_path]={schema}")).await;
 }
 
-/// Runs a test with the location of an empty database of each kind.
-async fn with_each_empty_database(test: impl AsyncFn(&str)) {
-    let (directory, postgres) = (tempfile::tempdir().unwrap(), postgres_schema().await);
-    test(directory.path().join("tasks.db").to_str().unwrap()).await;
-    if let Some((_, url)) = &postgres {
-        test(url).await;
-    }
+async fn with_queue(test: impl AsyncFn(Queue)) {
+    with_empty_database(async |location| test(Queue::open(location).await).await).await;
 }
 
-async fn on_each_database(test: impl AsyncFn(Queue)) {
-    with_each_empty_database(async |location| test(Queue::open(location).await).await).await;
+#[tokio::test]
+#[ignore = "needs PostgreSQL; run it with --ignored"]
+async fn all_tests_of_the_queue_pass_on_postgresql() {
+    let server = Postgres::start(&free_address()).await.unwrap();
+    let mut tests = Command::new(env::current_exe().unwrap());
+    tests.arg("queue::tests::").env(SERVER_VARIABLE, server.url());
+    assert!(tests.status().unwrap().success());
+    let database = Database::open_version(&server.url(), 0).await.unwrap();
+    let schemas = sql!("SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'test_%'");
+    assert!(!schemas.fetch_all(&database.reader).await.unwrap().is_empty(), "no test used it");
 }
 
 impl Queue {
@@ -178,7 +182,7 @@ impl Queue {
 
 #[tokio::test]
 async fn failed_task_is_retried_with_exponential_backoff() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let id = queue.submit(r#"{"cmd":"x","attempts":3,"backoff_ms":1000}"#).await.unwrap();
         for delay_ms in [1_000, 2_000] {
             assert_eq!(queue.work("a").await, [id]);
@@ -198,7 +202,7 @@ async fn failed_task_is_retried_with_exponential_backoff() {
 
 #[tokio::test]
 async fn ready_tasks_run_by_priority_once_their_time_has_come() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let start = jiff::Timestamp::from_millisecond(queue.now + 1_000).unwrap();
         let json = format!(r#"{{"cmd":"x","priority":2,"start_at":"{start}"}}"#);
         let later = queue.submit(&json).await.unwrap();
@@ -216,7 +220,7 @@ async fn ready_tasks_run_by_priority_once_their_time_has_come() {
 
 #[tokio::test]
 async fn task_waits_for_others_and_is_cancelled_when_one_fails() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let first = queue.submit(r#"{"cmd":"first"}"#).await.unwrap();
         let second = queue.submit(r#"{"cmd":"second"}"#).await.unwrap();
         let json = format!(r#"{{"cmd":"last","after":[{first},{second}]}}"#);
@@ -246,7 +250,7 @@ async fn task_waits_for_others_and_is_cancelled_when_one_fails() {
 
 #[tokio::test]
 async fn task_for_every_worker_finishes_after_its_last_subtask() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let id = queue.submit(r#"{"cmd":"x","target":"all"}"#).await.unwrap();
         let start = async |txn: &mut Transaction<'_>| txn.start_on_all_workers().await;
         queue.change(start).await.unwrap();
@@ -281,7 +285,7 @@ async fn task_for_every_worker_finishes_after_its_last_subtask() {
 
 #[tokio::test]
 async fn same_key_returns_the_first_task_and_rejects_another_command() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let id = queue.submit(r#"{"cmd":"x","key":"once"}"#).await.unwrap();
         assert_eq!(queue.submit(r#"{"cmd":"x","key":"once"}"#).await.unwrap(), id);
         let later = r#"{"cmd":"x","key":"once","start_at":"2100-01-01T00:00:00Z"}"#;
@@ -294,7 +298,7 @@ async fn same_key_returns_the_first_task_and_rejects_another_command() {
 
 #[tokio::test]
 async fn reports_of_a_lost_worker_are_ignored_and_its_task_is_requeued() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let id = queue.submit(r#"{"cmd":"x"}"#).await.unwrap();
         for attempt in 1..20 {
             assert_eq!(queue.work("a").await, [id]);
@@ -331,7 +335,7 @@ async fn reports_of_a_lost_worker_are_ignored_and_its_task_is_requeued() {
 
 #[tokio::test]
 async fn task_that_a_busy_worker_returned_is_not_prefetched_again() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let task = queue.submit(r#"{"cmd":"x"}"#).await.unwrap();
         queue.renew("a", 1, []).await;
         let mut lease = async |prefetch| {
@@ -361,7 +365,7 @@ async fn task_that_a_busy_worker_returned_is_not_prefetched_again() {
 
 #[tokio::test]
 async fn filters_select_by_all_properties() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         for json in [
             r#"{"cmd":"echo 100%","labels":{"team":"web"}}"#,
             r#"{"cmd":"echo 100_","labels":{"team":"web","kind":"x"}}"#,
@@ -401,7 +405,7 @@ async fn filters_select_by_all_properties() {
 
 #[tokio::test]
 async fn tasks_of_different_targets_run_by_priority_and_age() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let (any, some) = (r#""any""#, r#"{"labels":{"a":"b"}}"#);
         for (target, priority) in [(some, 0), (any, 0), (some, 1), (any, 2)] {
             let json = format!(r#"{{"cmd":"x","target":{target},"priority":{priority}}}"#);
@@ -430,7 +434,7 @@ async fn size_limit_applies_to_schedules_but_not_to_subtasks() {
 
 #[tokio::test]
 async fn retry_of_many_tasks_visits_each_once() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         queue.submit(r#"{"cmd":"other"}"#).await.unwrap();
         queue.submit(r#"{"cmd":"x","after":[1]}"#).await.unwrap();
         let task = NewTask::new(Spec { cmd: "x".into(), ..Spec::default() }).unwrap();
@@ -446,7 +450,7 @@ async fn retry_of_many_tasks_visits_each_once() {
 
 #[tokio::test]
 async fn drain_outlasts_the_worker_until_it_is_resumed() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         queue.renew("a", 1, []).await;
         for is_draining in [true, false] {
             queue.change(async |txn| txn.drain("a", is_draining).await).await.unwrap();
@@ -460,7 +464,7 @@ async fn drain_outlasts_the_worker_until_it_is_resumed() {
 
 #[tokio::test]
 async fn upgrade_from_the_first_version_keeps_the_data() {
-    with_each_empty_database(async |location| {
+    with_empty_database(async |location| {
         let old = Database::open_version(location, 1).await.unwrap();
         let fill = r#"INSERT INTO workers VALUES ('a', 'a', '{}', 1, 1, 1);
             INSERT INTO tasks (state, target, priority, run_at, pending, parent, schedule, key,
@@ -479,7 +483,7 @@ async fn upgrade_from_the_first_version_keeps_the_data() {
 
 #[tokio::test]
 async fn upgrade_from_the_third_version_keeps_schedules_and_their_running_tasks() {
-    with_each_empty_database(async |location| {
+    with_empty_database(async |location| {
         let old = Database::open_version(location, 3).await.unwrap();
         let fill = r#"INSERT INTO workers VALUES ('a', 'a', '{}', 1, 1, 0);
             INSERT INTO schedules (name, definition, next_at, last)

@@ -101,8 +101,9 @@ async fn accepted_tasks_succeed_once_while_masters_and_workers_are_killed() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL; run it with --ignored"]
 async fn accepted_tasks_succeed_once_while_two_masters_and_postgresql_are_killed() {
-    let Some(database) = Postgres::start(&free_address()).await else { return };
+    let database = Postgres::start(&free_address()).await.unwrap();
     let settings = [SHORT_LEASE, ("TASKS_DATABASE", &database.url())];
     let mut cluster = Cluster::start_all(2, 3, &settings);
     kill_everything_in_turn(&mut cluster, Some(database)).await;

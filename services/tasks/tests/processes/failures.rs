@@ -258,8 +258,9 @@ async fn master_with_a_shorter_lease_waits_for_the_one_that_was_granted() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL; run it with --ignored"]
 async fn task_keeps_running_while_either_of_two_masters_is_frozen() {
-    let Some(database) = Postgres::start(&free_address()).await else { return };
+    let database = Postgres::start(&free_address()).await.unwrap();
     let settings = [("TASKS_LEASE_MS", "20000"), ("TASKS_DATABASE", &database.url())];
     let cluster = Cluster::start_all(2, 1, &settings);
     let task = LongTask::start(&cluster).await;

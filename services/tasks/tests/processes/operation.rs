@@ -129,9 +129,10 @@ async fn tokens_for_workers_and_readers_run_no_command() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL; run it with --ignored"]
 async fn commit_without_a_response_adds_no_task_twice() {
     let address = free_address();
-    let Some(database) = Postgres::start(&address).await else { return };
+    let database = Postgres::start(&address).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = database.url().replace(&address, &listener.local_addr().unwrap().to_string());
     let has_seen_task = AtomicBool::new(false);

@@ -1,8 +1,9 @@
-//! A PostgreSQL server for tests. Debian's package `postgresql` has the programs; where they are
-//! absent, tests print a note and use only SQLite.
+//! A PostgreSQL server for tests. Debian's package `postgresql` has the programs.
+//!
+//! `cargo test` needs nothing but Rust, so it reports these tests as ignored. CI runs them with
+//! `cargo test --workspace --tests -- --ignored`, where a missing server is a failure.
 
 use std::fs;
-use std::io::{self, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt as _;
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result};
 use tempfile::TempDir;
 
 /// The user `nobody`: PostgreSQL does not run as root.
@@ -22,22 +24,18 @@ pub(crate) struct Postgres {
     server: Option<Child>,
 }
 
-fn program(name: &str) -> Option<PathBuf> {
+fn program(name: &str) -> Result<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let directories = versions.map(|version| version.path().join("bin"));
-    let mut directories = directories.chain(["/usr/local/bin".into(), "/usr/bin".into()]);
-    directories.find_map(|directory| Some(directory.join(name)).filter(|file| file.exists()))
+    let directories = directories.chain(["/usr/local/bin".into(), "/usr/bin".into()]);
+    let found = directories.map(|directory| directory.join(name)).find(|file| file.exists());
+    found.with_context(|| format!("{name} is not installed: install PostgreSQL"))
 }
 
 impl Postgres {
-    /// Starts a server with an empty database, if PostgreSQL is installed.
-    pub(crate) async fn start(address: &str) -> Option<Self> {
-        let Some(initdb) = program("initdb") else {
-            // The test harness would hide `eprintln!`.
-            let message = b"PostgreSQL is not installed: this is tested with SQLite alone\n";
-            io::stderr().write_all(message).unwrap();
-            return None;
-        };
+    /// Starts a server with an empty database. Fails if PostgreSQL is not installed.
+    pub(crate) async fn start(address: &str) -> Result<Self> {
+        let initdb = program("initdb")?;
         let directory = tempfile::tempdir().unwrap();
         let port = address.rsplit_once(':').unwrap().1.to_owned();
         let mut postgres = Self { directory, port, server: None };
@@ -50,7 +48,7 @@ impl Postgres {
         let output = command.args(options).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         postgres.run().await;
-        Some(postgres)
+        Ok(postgres)
     }
 
     fn command(&self, program: PathBuf) -> Command {

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test]
 async fn granted_lease_is_stored_and_never_shortened() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let heartbeat =
             Heartbeat { session: "a".into(), worker: "a".into(), ..Heartbeat::default() };
         for (setting, expected) in [(LEASE, LEASE), (3 * LEASE, 3 * LEASE), (LEASE, 3 * LEASE)] {
@@ -18,7 +18,7 @@ async fn granted_lease_is_stored_and_never_shortened() {
 
 #[tokio::test]
 async fn task_that_runs_at_most_once_is_lost_with_its_worker_until_that_returns() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let task = queue.submit(r#"{"cmd":"pay","at_most_once":true}"#).await.unwrap();
         assert_eq!(queue.work("a").await, [task]);
         queue.end_session("a").await;
@@ -35,7 +35,7 @@ async fn task_that_runs_at_most_once_is_lost_with_its_worker_until_that_returns(
 
 #[tokio::test]
 async fn lost_task_that_was_cancelled_is_stopped_when_its_worker_returns() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let task = queue.submit(r#"{"cmd":"pay","at_most_once":true}"#).await.unwrap();
         queue.work("a").await;
         queue.end_session("a").await;
@@ -50,7 +50,7 @@ async fn lost_task_that_was_cancelled_is_stopped_when_its_worker_returns() {
 
 #[tokio::test]
 async fn concurrency_limit_holds_across_workers_and_attempts() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         for _ in 0..4 {
             let json = r#"{"cmd":"x","concurrency_key":"db","concurrency":2,"attempts":2}"#;
             queue.submit(json).await.unwrap();
@@ -73,7 +73,7 @@ async fn concurrency_limit_holds_across_workers_and_attempts() {
 
 #[tokio::test]
 async fn queued_task_says_what_it_waits_for() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         queue.renew("a", 1, []).await;
         for (options, expected) in [
             (r#""target":{"labels":{"gpu":"yes"}}"#, "gpu=yes"),

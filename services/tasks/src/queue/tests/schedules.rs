@@ -29,7 +29,7 @@ impl Queue {
 
 #[tokio::test]
 async fn overlapping_runs_of_a_schedule_are_skipped_queued_or_replaced() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         // The beginning of a minute.
         queue.now -= queue.now % 60_000;
         for overlap in [Overlap::Skip, Overlap::Queue, Overlap::Replace] {
@@ -65,7 +65,7 @@ async fn overlapping_runs_of_a_schedule_are_skipped_queued_or_replaced() {
 
 #[tokio::test]
 async fn retried_task_makes_its_schedule_skip_and_never_runs_beside_another() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         queue.add_schedule(r#""spec":{"cmd":"x"}"#).await;
         let failed = queue.run_once(1).await;
         queue.advance(MINUTE).await;
@@ -87,7 +87,7 @@ async fn retried_task_makes_its_schedule_skip_and_never_runs_beside_another() {
 
 #[tokio::test]
 async fn retry_of_a_failed_step_continues_its_chain() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let steps =
             ["a", "b", "c"].map(|name| format!(r#"{{"name":"{name}","spec":{{"cmd":"x"}}}}"#));
         queue.add_schedule(&format!(r#""steps":[{}]"#, steps.join(","))).await;
@@ -112,7 +112,7 @@ async fn retry_of_a_failed_step_continues_its_chain() {
 
 #[tokio::test]
 async fn schedule_that_does_not_succeed_in_time_is_reported_once() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         queue.add_schedule(r#""deadline_ms":90000,"spec":{"cmd":"x"}"#).await;
         queue.run_once(0).await;
         let mut reported = Vec::new();
@@ -130,7 +130,7 @@ async fn schedule_that_does_not_succeed_in_time_is_reported_once() {
 
 #[tokio::test]
 async fn missed_times_run_in_order_with_their_planned_time() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         queue.now = 0;
         queue.add_schedule(r#""missed":"all","spec":{"cmd":"x"}"#).await;
         queue.now = 3 * MINUTE + 30_000;
@@ -148,7 +148,7 @@ async fn missed_times_run_in_order_with_their_planned_time() {
 
 #[tokio::test]
 async fn schedule_goes_on_after_a_clock_that_was_a_day_ahead() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         queue.add_schedule(r#""spec":{"cmd":"x"}"#).await;
         queue.now += 1_440 * MINUTE;
         queue.run_once(0).await;
@@ -160,7 +160,7 @@ async fn schedule_goes_on_after_a_clock_that_was_a_day_ahead() {
 
 #[tokio::test]
 async fn planned_time_does_not_run_again_after_a_clock_that_was_behind() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         queue.add_schedule(r#""spec":{"cmd":"x"}"#).await;
         queue.run_once(0).await;
         for ms in [-1_440 * MINUTE, 1_440 * MINUTE] {
@@ -174,7 +174,7 @@ async fn planned_time_does_not_run_again_after_a_clock_that_was_behind() {
 
 #[tokio::test]
 async fn last_runs_are_kept_whatever_their_age() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         queue.add_schedule(r#""spec":{"cmd":"x"}"#).await;
         for (runs, deleted) in [(KEPT_RUNS, 0), (2, 2), (1, 1)] {
             for _ in 0..runs {
@@ -191,7 +191,7 @@ async fn last_runs_are_kept_whatever_their_age() {
 
 #[tokio::test]
 async fn one_transaction_runs_a_limited_number_of_schedules() {
-    on_each_database(async |mut queue| {
+    with_queue(async |mut queue| {
         let json = r#"{"cron":"* * * * *","spec":{"cmd":"x"}}"#;
         let schedule: Schedule = serde_json::from_str(json).unwrap();
         let add = async |txn: &mut Transaction<'_>| {
