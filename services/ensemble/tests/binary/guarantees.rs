@@ -22,13 +22,14 @@ fn every_system_passes_its_fault_test() {
             assert_passes(workload);
         }
     };
-    // Three at once, because they mostly wait.
-    thread::scope(|scope| (0..3).for_each(|_| _ = scope.spawn(test_remaining)));
+    // Four at once, because they mostly wait.
+    thread::scope(|scope| (0..4).for_each(|_| _ = scope.spawn(test_remaining)));
 }
 
 fn assert_passes(workload: &Workload) {
     let (sandbox, system) = (Sandbox::new(), workload.system);
-    let text = sandbox.succeed(&["test", system, "--quick", "--seed", "1"]);
+    // Half the default rate, because this build is not optimised. scripts/soak runs the full one.
+    let text = sandbox.succeed(&["test", system, "--quick", "--rate", "10", "--seed", "1"]);
     assert!(text.contains(&format!("{system} passed:")), "{text}");
     let directory = sandbox.path().join(".ensemble/test").join(system);
     let read = |name| fs::read_to_string(directory.join(name)).expect(name);

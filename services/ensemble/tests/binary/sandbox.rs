@@ -14,6 +14,8 @@ use testing::process::is_free;
 
 /// The timeout of every wait. Only a failing test reaches it.
 const DEADLINE: Duration = Duration::from_secs(240);
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_INTERVAL: Duration = Duration::from_millis(200);
 /// The services of the overlay.
 pub(crate) const SERVICES: [&str; 6] =
     ["overlay-a", "overlay-b", "overlay-c", "overlay-d", "overlay-e", "overlay-f"];
@@ -32,13 +34,14 @@ pub(crate) struct Sandbox {
 
 #[expect(clippy::disallowed_methods, reason = "polls a condition with a deadline")]
 pub(crate) fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + DEADLINE;
+    let started = Instant::now();
     loop {
         if let Some(value) = condition() {
             return value;
         }
-        assert!(Instant::now() < until, "timeout: {what}");
-        std::thread::sleep(Duration::from_millis(10));
+        assert!(started.elapsed() < DEADLINE, "timeout: {what}");
+        // Many conditions run a command, so a long wait backs off to save CPU time.
+        std::thread::sleep((started.elapsed() / 4).clamp(MIN_INTERVAL, MAX_INTERVAL));
     }
 }
 

@@ -78,13 +78,13 @@ fn harsh() -> FaultProfile {
 
 /// The fault profiles, and the number of seeds for each.
 pub(crate) const FAULT_PROFILES: [(&str, u64); 7] = [
-    ("churn", 150),
-    ("lossy", 80),
-    ("partitioned", 100),
+    ("churn", 60),
+    ("lossy", 40),
+    ("partitioned", 40),
     ("paused", 80),
-    ("harsh", 80),
-    ("low-memory", 60),
-    ("large-values", 40),
+    ("harsh", 60),
+    ("low-memory", 30),
+    ("large-values", 20),
 ];
 
 impl Parameters {

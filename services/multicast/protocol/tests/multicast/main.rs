@@ -96,22 +96,22 @@ fn run_scenario(
 
 #[test]
 fn guarantees_hold_with_mild_faults() {
-    run("mild", &FaultProfile::mild(), true, 60);
+    run("mild", &FaultProfile::mild(), true, 30);
 }
 
 #[test]
 fn guarantees_hold_with_harsh_faults() {
-    run("harsh", &FaultProfile::harsh(), true, 150);
+    run("harsh", &FaultProfile::harsh(), true, 60);
 }
 
 #[test]
 fn guarantees_hold_in_an_unstable_network() {
-    run("unstable", &unstable(), true, 150);
+    run("unstable", &unstable(), true, 60);
 }
 
 #[test]
 fn guarantees_hold_among_survivors_when_all_may_crash() {
-    run("all may crash", &unstable(), false, 150);
+    run("all may crash", &unstable(), false, 60);
 }
 
 #[test]

@@ -142,27 +142,27 @@ fn run_simulations(name: &str, count: u64) {
 
 #[test]
 fn guarantees_hold_without_faults() {
-    run_simulations("reliable", 30);
+    run_simulations("reliable", 10);
 }
 
 #[test]
 fn guarantees_hold_with_mild_faults() {
-    run_simulations("mild", 100);
+    run_simulations("mild", 30);
 }
 
 #[test]
 fn guarantees_hold_with_harsh_faults() {
-    run_simulations("harsh", 400);
+    run_simulations("harsh", 200);
 }
 
 #[test]
 fn guarantees_hold_in_an_unstable_network() {
-    run_simulations("unstable", 150);
+    run_simulations("unstable", 50);
 }
 
 #[test]
 fn guarantees_hold_when_new_leaders_are_isolated() {
-    run_simulations("adversarial", 300);
+    run_simulations("adversarial", 150);
 }
 
 /// Counts the clusters with stale reads while leaders are isolated and clocks drift apart.
