@@ -1,6 +1,6 @@
 //! All roles by name. This binary contains every role, and runs each as a child process.
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, bail};
 use chassis::Role;
 use command::is_of_system;
 
@@ -16,12 +16,22 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Role> {
 }
 
 pub(crate) fn find(name: &str) -> Result<&'static Role> {
-    all().find(|role| role.name == name).ok_or_else(|| {
-        anyhow!("there is no role {name}{}", suggestion(name, all().map(|role| role.name)))
-    })
+    if let Some(role) = all().find(|role| role.name == name) {
+        return Ok(role);
+    }
+    if let Some(system) = catalog::NAMES.iter().find(|system| is_of_system(name, system))
+        && system_of(name).is_none()
+    {
+        bail!(
+            "this build leaves out {system}; add `--features catalog/{system}` to it, or use one \
+             of its systems: {}",
+            systems().collect::<Vec<_>>().join(", ")
+        );
+    }
+    bail!("there is no role {name}{}", suggestion(name, all().map(|role| role.name)))
 }
 
-/// Returns the names of all systems.
+/// Returns the names of the systems in this build.
 pub(crate) fn systems() -> impl Iterator<Item = &'static str> {
     catalog::PANELS.iter().map(|panel| panel.system)
 }

@@ -7,6 +7,10 @@ use command::{Colour, Commands, Table, is_of_system, paint};
 use crate::supervisor::state::{ServiceState, State, StateDirectory};
 use crate::terminal::time::short;
 
+/// The line that keeps users from measuring the build of `cargo run`.
+const UNOPTIMISED: &str = "This build is not optimised. For full speed: \
+                           cargo install --locked --path services/ensemble\n";
+
 /// Formats the message for healthy services: their addresses, and commands to try next.
 pub(crate) fn summary(state: &State, elapsed: Duration, directory: &StateDirectory) -> String {
     let mut table = Table::new(["SERVICE", "ROLE", "ADDRESS", "PID"]);
@@ -29,7 +33,8 @@ pub(crate) fn summary(state: &State, elapsed: Duration, directory: &StateDirecto
     let logs = directory.logs();
     let logs = logs.display();
     let next = suggestions(state).join("\n  ");
-    format!("\n{headline}\n\n{table}\n\n{page}{warnings}Logs: {logs}\nTry next:\n  {next}\n")
+    let speed = if cfg!(debug_assertions) { UNOPTIMISED } else { "" };
+    format!("\n{headline}\n\n{table}\n\n{page}{warnings}{speed}Logs: {logs}\nTry next:\n  {next}\n")
 }
 
 /// Returns the URL of the console.

@@ -1,5 +1,7 @@
 //! The list of systems, and nothing else: a new system is one line here.
 //!
+//! Each system is a Cargo feature, so that a person who works on one system builds only that one.
+//!
 //! Each list is a static of its own, so that the linker leaves the services out of the console and
 //! the commands out of the roles' binaries.
 
@@ -9,74 +11,93 @@ use fault_test::Workload;
 use fuzzing::FuzzTarget;
 use stepper::Simulation;
 
+/// A slice of the items whose feature is on.
+macro_rules! enabled {
+    ($($feature:literal => $item:expr,)*) => { &[$(#[cfg(feature = $feature)] $item,)*] };
+}
+
 macro_rules! systems {
-    ($($system:ident,)*) => {
+    ($($feature:literal => $system:ident,)*) => {
         /// The roles of each system.
-        pub static ROLES: &[&[&Role]] = &[$($system::ROLES,)*];
+        pub static ROLES: &[&[&Role]] = enabled![$($feature => $system::ROLES,)*];
         /// The commands of each system.
-        pub static COMMANDS: &[&Commands] = &[$(&$system::COMMANDS,)*];
+        pub static COMMANDS: &[&Commands] = enabled![$($feature => &$system::COMMANDS,)*];
         /// The panel of each system in the console.
-        pub static PANELS: &[&Panel] = &[$(&$system::PANEL,)*];
+        pub static PANELS: &[&Panel] = enabled![$($feature => &$system::PANEL,)*];
         /// The workload of `ensemble test` for each system.
-        pub static WORKLOADS: &[&Workload] = &[$(&$system::WORKLOAD,)*];
+        pub static WORKLOADS: &[&Workload] = enabled![$($feature => &$system::WORKLOAD,)*];
+        /// The names of all systems, including those that this build leaves out.
+        pub static NAMES: &[&str] = &[$($feature,)*];
     };
 }
 
 /// The files that `compose.yaml` mounts, by their path from the root, with their content.
-pub static FILES: &[(&str, &str)] =
-    &[("services/overlay/two_hosts_config.json", overlay::TWO_HOSTS)];
+pub static FILES: &[(&str, &str)] = enabled![
+    "overlay" => ("services/overlay/two_hosts_config.json", overlay::TWO_HOSTS),
+];
 
 /// Returns the warnings that `ensemble up` prints after it has started a role with these settings.
 pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
 
 /// The systems that have warnings.
-pub static WARNINGS: &[Warnings] = &[tasks::warnings];
+pub static WARNINGS: &[Warnings] = enabled![
+    "tasks" => tasks::warnings,
+];
 
 /// The systems that have a leader.
-pub static LEADERS: &[&Leader] = &[
-    &raft::LEADER_TARGET,
-    &overlay::LEADER_TARGET,
-    &pipeline::LEADER_TARGET,
-    &tasks::LEADER_TARGET,
+pub static LEADERS: &[&Leader] = enabled![
+    "raft" => &raft::LEADER_TARGET,
+    "overlay" => &overlay::LEADER_TARGET,
+    "pipeline" => &pipeline::LEADER_TARGET,
+    "tasks" => &tasks::LEADER_TARGET,
 ];
 
 /// The systems whose algorithm can be stepped through in the simulator.
-pub static SIMULATIONS: &[&Simulation] = &[
-    &raft::SIMULATION,
-    &chord::SIMULATION,
-    &gossip::SIMULATION,
-    &multicast::SIMULATION,
-    &tokenring::SIMULATION,
-    &tasks::SIMULATION,
-    &overlay::SIMULATION,
-    &transfer::SIMULATION,
+pub static SIMULATIONS: &[&Simulation] = enabled![
+    "raft" => &raft::SIMULATION,
+    "chord" => &chord::SIMULATION,
+    "gossip" => &gossip::SIMULATION,
+    "multicast" => &multicast::SIMULATION,
+    "tokenring" => &tokenring::SIMULATION,
+    "tasks" => &tasks::SIMULATION,
+    "overlay" => &overlay::SIMULATION,
+    "transfer" => &transfer::SIMULATION,
 ];
 
 /// The targets of `scripts/fuzz`. They are constants, so that only their users compile them.
 pub const FUZZ_TARGETS: &[&[FuzzTarget]] = &[
-    broker::FUZZ_TARGETS,
-    chord::FUZZ_TARGETS,
     fuzzing::FUZZ_TARGETS,
+    #[cfg(feature = "broker")]
+    broker::FUZZ_TARGETS,
+    #[cfg(feature = "chord")]
+    chord::FUZZ_TARGETS,
+    #[cfg(feature = "gossip")]
     gossip::FUZZ_TARGETS,
+    #[cfg(feature = "multicast")]
     multicast::FUZZ_TARGETS,
+    #[cfg(feature = "overlay")]
     overlay::FUZZ_TARGETS,
+    #[cfg(feature = "raft")]
     raft::FUZZ_TARGETS,
+    #[cfg(feature = "tasks")]
     tasks::FUZZ_TARGETS,
+    #[cfg(feature = "tokenring")]
     tokenring::FUZZ_TARGETS,
+    #[cfg(feature = "transfer")]
     transfer::FUZZ_TARGETS,
 ];
 
 systems! {
-    overlay,
-    raft,
-    chord,
-    gossip,
-    multicast,
-    tasks,
-    text,
-    primes,
-    pipeline,
-    broker,
-    tokenring,
-    transfer,
+    "overlay" => overlay,
+    "raft" => raft,
+    "chord" => chord,
+    "gossip" => gossip,
+    "multicast" => multicast,
+    "tasks" => tasks,
+    "text" => text,
+    "primes" => primes,
+    "pipeline" => pipeline,
+    "broker" => broker,
+    "tokenring" => tokenring,
+    "transfer" => transfer,
 }

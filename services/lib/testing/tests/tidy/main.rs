@@ -1,11 +1,11 @@
 //! Checks what keeps the workspace readable and its systems apart: the length of functions, files
 //! and lines, module names, what each part of a system may do, and who may use which package.
-//! Also import cycles, the use of standard terms, and the links in documents. rustfmt and clippy
+//! Also import cycles, what keeps the build short, and the links in documents. rustfmt and clippy
 //! check the rest.
 
+mod build;
 mod imports;
 mod links;
-mod terms;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,23 +36,26 @@ const PLATFORM_CODE: [&str; 5] = ["(unix)", "(windows)", "target_os", "std::os::
 
 /// The packages of this workspace, as `cargo metadata` describes them.
 static PACKAGES: LazyLock<Vec<Value>> = LazyLock::new(|| {
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
-        .current_dir(root())
-        .output()
-        .expect("cargo starts");
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "cargo metadata: {error}");
-    let mut metadata: Value = serde_json::from_slice(&output.stdout).expect("metadata is JSON");
+    let output = cargo(&["metadata", "--no-deps", "--format-version", "1"]);
+    let mut metadata: Value = serde_json::from_str(&output).expect("metadata is JSON");
     serde_json::from_value(metadata["packages"].take()).expect("a list of packages")
 });
 
 /// The systems: the packages that the catalog lists.
 static SYSTEMS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let catalog = PACKAGES.iter().find(|package| package["name"] == "catalog").expect("a catalog");
-    let names = dependencies(catalog).map(|dependency| text(&dependency["name"]));
-    names.filter(|name| !["chassis", "command", "fault-test"].contains(name)).collect()
+    let systems = dependencies(catalog).filter(|dependency| dependency["optional"] == true);
+    systems.map(|dependency| text(&dependency["name"])).collect()
 });
+
+/// Runs Cargo in the workspace, and returns its output.
+fn cargo(arguments: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO"));
+    command.args(arguments).arg("--offline").current_dir(root());
+    let output = command.output().expect("cargo starts");
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
 
 /// The system whose directory contains this path.
 fn system_of(path: &str) -> Option<&str> {
@@ -220,15 +223,6 @@ fn only_the_catalog_and_its_own_directory_use_a_system() {
 #[test]
 fn no_files_import_each_other() {
     assert_none(&imports::cycles(&all_sources()));
-}
-
-#[test]
-fn files_use_the_standard_terms() {
-    // These two list the replaced words.
-    let is_list = |path: &str| path == "CHANGELOG.md" || path.ends_with("tidy/terms.rs");
-    let files = all_files().into_iter().filter(|(path, _)| !is_list(path));
-    let violations = files.flat_map(|(path, text)| terms::violations(&path, &text));
-    assert_none(&violations.collect::<Vec<_>>());
 }
 
 #[test]

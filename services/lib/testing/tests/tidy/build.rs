@@ -1,0 +1,60 @@
+//! Checks what keeps `cargo run` and `cargo test --workspace` short.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::{PACKAGES, SYSTEMS, assert_none, cargo, text};
+
+/// Each crate that a build compiles, with its features.
+fn crates(selection: &[&str]) -> BTreeSet<String> {
+    let options = ["tree", "--prefix=none", "--color=never", "--format={p} [{f}]"];
+    let tree = cargo(&[&options, selection].concat());
+    tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn tests_reuse_the_build_of_cargo_run() {
+    let run = crates(&["--edges=normal,build"]);
+    let test = crates(&["--edges=normal,build,dev", "--workspace"]);
+    let describe = |line: &String| {
+        let (name, _) = line.split_once(" [").expect("the format above");
+        let in_tests = test.iter().filter(|other| other.starts_with(name));
+        format!(
+            "`cargo run` builds {line}, but the tests need {:?}: add the missing features to \
+             services/ensemble/Cargo.toml",
+            in_tests.collect::<Vec<_>>()
+        )
+    };
+    assert_none(&run.difference(&test).map(describe).collect::<Vec<_>>());
+}
+
+#[test]
+fn build_has_all_systems_or_only_the_chosen_one() {
+    let systems = |selection: &[&str]| {
+        let crates = crates(&[&["--edges=normal"], selection].concat());
+        let is_built = |name: &&str| crates.iter().any(|it| it.starts_with(&format!("{name} v")));
+        SYSTEMS.iter().copied().filter(is_built).collect::<Vec<_>>()
+    };
+    assert_eq!(systems(&[]), *SYSTEMS, "add the system to `default` in the catalog's Cargo.toml");
+    let feature = format!("--features=catalog/{}", SYSTEMS[0]);
+    assert_eq!(systems(&["--no-default-features", &feature]), [SYSTEMS[0]]);
+}
+
+#[test]
+fn package_has_one_program_for_integration_tests_and_none_for_a_role() {
+    let mut violations = Vec::new();
+    for package in PACKAGES.iter() {
+        let name = text(&package["name"]);
+        let targets = package["targets"].as_array().expect("a list");
+        let tested = || targets.iter().filter(|target| target["test"] == true);
+        if tested().filter(|target| target["kind"][0] == "test").count() > 1 {
+            violations.push(format!("{name}: make its integration tests modules of one program"));
+        }
+        let is_role = |target: &&Value| text(&target["src_path"]).contains("/src/bin/");
+        for role in tested().filter(is_role) {
+            violations.push(format!("{name}: set `test = false` for the [[bin]] {}", role["name"]));
+        }
+    }
+    assert_none(&violations);
+}
