@@ -17,6 +17,7 @@ x-build-args: &build-args
   REVISION: ${ENSEMBLE_REVISION:-unknown}
   CREATED: ${ENSEMBLE_CREATED:-1970-01-01T00:00:00Z}
   SOURCE: ${ENSEMBLE_SOURCE:-unknown}
+  PROGRAMS: ${IMAGE_PROGRAMS:-compile}
 
 x-container: &container
   restart: always

@@ -7,14 +7,20 @@
 # shell and the usual tools, for roles that run commands.
 ARG BUILD_BASE=rust:1.95-slim-bookworm
 ARG RUN_BASE=scratch
+# The stage or image that has /roles, /libraries and /data. scripts/e2e names an image with the
+# programs of `cargo test`, so that it compiles nothing again.
+ARG PROGRAMS=compile
 
 FROM ${BUILD_BASE} AS compile
-RUN mkdir /data
+# Static binaries need no libraries.
+RUN mkdir /data /libraries
 COPY . /source
 # The caches keep compiled crates between builds.
 RUN --mount=type=cache,id=ensemble-registry,target=/usr/local/cargo/registry \
     --mount=type=cache,id=ensemble-build,target=/build,sharing=locked \
     /source/docker/compile /source /build /roles
+
+FROM ${PROGRAMS} AS programs
 
 FROM ${BUILD_BASE} AS busybox
 # Debian keeps only the newest version.
@@ -30,11 +36,12 @@ COPY --from=busybox /tools /
 
 FROM ${RUN_BASE}
 # Empty directories. A new volume at such a path gets its owner.
-COPY --from=compile --chown=65532:65532 /data /data
-COPY --from=compile --chown=65532:65532 /data /secrets
+COPY --from=programs --chown=65532:65532 /data /data
+COPY --from=programs --chown=65532:65532 /data /secrets
+COPY --from=programs /libraries /
 # Declared late, so that all roles share the layers above.
 ARG ROLE=named-by-build-arg-ROLE
-COPY --from=compile /roles/${ROLE} /role
+COPY --from=programs /roles/${ROLE} /role
 USER 65532:65532
 ENTRYPOINT ["/role"]
 ARG VERSION=unreleased

@@ -1,2 +1,3 @@
 #!/bin/sh
-PATH="$PATH:$(dirname "$0")/../target/release" exec ensemble up overlay --host 2 --detach "$@"
+target=$(dirname "$0")/../target
+PATH="$PATH:$target/release:$target/debug" exec ensemble up overlay --host 2 --detach "$@"

@@ -1,2 +1,3 @@
 #!/bin/sh
-PATH="$PATH:$(dirname "$0")/../target/release" exec ensemble down "$@"
+target=$(dirname "$0")/../target
+PATH="$PATH:$target/release:$target/debug" exec ensemble down "$@"

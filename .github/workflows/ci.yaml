@@ -6,6 +6,8 @@ on:
   push: { branches: [main] }
   pull_request:
   workflow_call:
+    inputs:
+      e2e-options: { description: "Options of scripts/e2e, such as --all", type: string }
 
 permissions: { contents: read }
 
@@ -23,10 +25,13 @@ jobs:
         include:
           - { name: test, command: cargo test --workspace --locked }
           - { name: check, command: scripts/check --without-tests }
-          - { name: containers, command: scripts/e2e -m "not kubernetes" }
-          - { name: kubernetes, command: scripts/e2e -m kubernetes }
+          - { name: postgresql, command: cargo test --workspace --locked --tests -- --ignored }
+          - name: containers
+            command: scripts/e2e ${{ inputs.e2e-options }} -m "not kubernetes"
+          - name: kubernetes
+            command: scripts/e2e ${{ inputs.e2e-options }} -m kubernetes
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with: { persist-credentials: false }

@@ -13,6 +13,7 @@ defaults: { run: { shell: bash } }
 jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
+    with: { e2e-options: --all }
 
   archives:
     runs-on: ubuntu-24.04

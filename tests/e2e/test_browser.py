@@ -4,18 +4,29 @@ import subprocess
 
 import pytest
 
-from support import cli, topology
+from support import topology
+
+# `--workspace` selects the same features as `cargo test`, so that nothing is compiled again.
+COMMAND = ["cargo", "test", "--locked", "--workspace", "--test", "browser"]
+# The scenarios that open each page once: that of each system, the other views, the simulator and
+# the login.
+EACH_PAGE = ["one_screen", "every_view", "simulator", "login"]
 
 
 @pytest.fixture
 def compiled() -> None:
     """Compiles the browser tests outside the timeout of the test."""
-    cli.build()
+    topology.run(*COMMAND, "--no-run", timeout=topology.BUILD_TIMEOUT)
 
 
 # The fixture `docker` keeps the default ports free.
 @pytest.mark.browser
-def test_console_works_in_chromium(docker, compiled):
-    # `--workspace` selects the same features as `cargo test`, so that nothing is compiled again.
-    command = ["cargo", "test", "--locked", "--workspace", "--test", "browser"]
-    assert subprocess.run(command, cwd=topology.ROOT).returncode == 0
+@pytest.mark.parametrize(
+    "selection",
+    [
+        pytest.param(EACH_PAGE, id="each-page", marks=pytest.mark.smoke),
+        pytest.param(["--skip", *EACH_PAGE], id="other-scenarios"),
+    ],
+)
+def test_console_works_in_chromium(docker, compiled, selection):
+    assert subprocess.run([*COMMAND, "--", *selection], cwd=topology.ROOT).returncode == 0

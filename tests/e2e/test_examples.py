@@ -14,9 +14,7 @@ EXAMPLES = sorted(topology.ROOT.glob("services/*/examples/*_client.rs"))
 
 @pytest.fixture(scope="module")
 def programs(docker) -> pathlib.Path:
-    """The directory of the example programs. `cargo test` has usually built them."""
-    command = ["cargo", "test", "--locked", "--workspace", "--no-run"]
-    topology.run(*command, timeout=topology.BUILD_TIMEOUT)
+    """The directory of the example programs."""
     return cli.build().parent / "examples"
 
 

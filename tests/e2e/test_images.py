@@ -16,7 +16,12 @@ LABELS = ["title", "description", "source", "version", "revision", "created", "l
 # These images run commands, which need a shell.
 WITH_SHELL = {"localhost/ensemble/task-worker:dev"}
 
-pytestmark = pytest.mark.usefixtures("images")
+
+@pytest.fixture(autouse=True)
+def optimised_images(request) -> None:
+    if not request.config.getoption("--all"):
+        pytest.skip("only --all builds the images that users get")
+    request.getfixturevalue("images")
 
 
 def inspect_images() -> dict[str, dict]:

@@ -222,7 +222,6 @@ def test_raft_and_chord_keep_their_keys_through_scaling_and_appear_in_the_consol
         )
 
 
-@pytest.mark.long
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize("name", SYSTEMS)
 def test_system_works_after_every_change(namespace, name):

@@ -10,7 +10,7 @@ from support import cli, topology
 # Seconds. Each replaced pod may wait for a DNS cache.
 TEST_TIMEOUT = 600
 
-pytestmark = [pytest.mark.kubernetes, pytest.mark.long]
+pytestmark = pytest.mark.kubernetes
 
 
 # The pods of Raft keep their names when they are replaced, and those of text get new ones.

@@ -1,4 +1,4 @@
-"""Runs the commands of k8s/README.md in a real cluster, each section in its own namespace."""
+"""Runs the commands of README.md and k8s/README.md in a real cluster, in namespaces of its own."""
 
 import contextlib
 import re
@@ -20,7 +20,6 @@ DATABASE = "postgres://USER:PASSWORD@HOST/NAME"
 PORT_FORWARD = re.compile(r"kubectl .* port-forward (\S+) (\d+)( &)?")
 PRELUDE = f"""
 export PATH={shlex.quote(f"{cli.PROGRAM.parent}:{sys.prefix}/bin")}:$PATH ETCDCTL_API=3
-grpcurl() {{ PYTHONPATH={shlex.quote(f"{ROOT}/tests/e2e")} python -m support.grpcurl "$@"; }}
 """
 
 pytestmark = pytest.mark.kubernetes
@@ -30,6 +29,9 @@ def commands(text: str, tag: str = "") -> list[str]:
     """The commands of the blocks with a tag."""
     blocks = [block.commands for block in markdown.blocks(text) if block.tag == tag]
     return "".join(blocks).replace("\\\n", "").splitlines()
+
+
+FIRST_COMMANDS = commands((ROOT / "README.md").read_text(), "kubernetes")
 
 
 def run(namespace: Namespace, lines: list[str]) -> None:
@@ -64,20 +66,29 @@ def run(namespace: Namespace, lines: list[str]) -> None:
                 bash(line)
 
 
+@pytest.mark.smoke
 def test_every_overlay_is_applied_after_its_images_are_loaded():
     pattern = r"scripts/images (\w+) --kind\nkubectl .* apply -k k8s/overlays/\1\n"
     assert set(re.findall(pattern, TEXT)) == {path.name for path in manifests.overlays()}
 
 
+@pytest.mark.smoke
 def test_every_command_is_in_a_block_that_a_test_runs():
     assert {block.tag for block in markdown.blocks(TEXT)} == {"", "cert-manager"}
     assert "`kubectl --namespace" not in TEXT
     # Any other command would change a namespace that the tests do not own.
-    for line in commands(TEXT) + commands(TEXT, "cert-manager"):
+    for line in commands(TEXT) + commands(TEXT, "cert-manager") + FIRST_COMMANDS:
         assert line.count("kubectl") == line.count("namespace ensemble"), line
 
 
-@pytest.mark.long
+@pytest.mark.smoke
+def test_raft_and_chord_run_with_the_commands_of_the_first_readme(namespace):
+    # The commands create it again.
+    namespace.delete()
+    assert FIRST_COMMANDS
+    run(namespace, FIRST_COMMANDS)
+
+
 @pytest.mark.parametrize("title", SECTIONS, ids=lambda title: title.lower().replace(" ", "-"))
 def test_commands_of_a_section_succeed(namespace, title):
     # The introduction creates it again.
@@ -85,7 +96,6 @@ def test_commands_of_a_section_succeed(namespace, title):
     run(namespace, commands(INTRODUCTION + SECTIONS[title]))
 
 
-@pytest.mark.long
 def test_raft_starts_with_certificates_from_cert_manager(namespace):
     if "cert-manager.io/v1" not in namespace.kubectl("api-versions").split():
         pytest.skip("the cluster has no cert-manager")

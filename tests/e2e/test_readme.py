@@ -37,13 +37,13 @@ FILES = [
 ]
 # The first block without a tag. It runs the only default member of the workspace. The other blocks
 # without a tag need the topology that it starts.
-RUN = "cargo run --release"
+RUN = "cargo run"
 # .ci/run runs this command.
 TEST = "cargo test --workspace"
 # Blocks with these tags are not run as they are written, so their output cannot be checked.
 # `cargo test` runs those with the tag "lesson".
 ADAPTED_TAGS = [
-    "install",
+    "path",
     "test",
     "lesson",
     "two-machines",
@@ -51,7 +51,8 @@ ADAPTED_TAGS = [
     "collector",
     "kubernetes",
 ]
-REQUIRED_TAGS = ["", "first", "etcd", "faults", "docker", "tls", "grpcurl", *ADAPTED_TAGS]
+REQUIRED_TAGS = ["", "first", "compose", "etcd", "faults", "docker", "tls", "grpcurl"]
+REQUIRED_TAGS += ADAPTED_TAGS
 # The blocks of a system's README start and stop the system themselves.
 SYSTEM_TAGS = [path.parent.name for path in SYSTEM_READMES]
 SYSTEM_DOCKER_TAGS = [f"{system}-docker" for system in SYSTEM_TAGS]
@@ -85,7 +86,7 @@ class Terminal:
 
     def options(self) -> dict:
         """The options of a subprocess."""
-        path = f"{self.directory}/bin:{cli.PROGRAM.parent}:{os.environ['PATH']}"
+        path = f"{cli.PROGRAM.parent}:{sys.prefix}/bin:{os.environ['PATH']}"
         return {
             "cwd": self.directory,
             "env": {**os.environ, "PATH": path, "NO_COLOR": "1"},
@@ -105,6 +106,8 @@ class Terminal:
         commands = re.sub(request, rf"\1 --timeout {TIMEOUT} ", commands)
         # The new leader has 300 ms to take over, which a busy machine may miss.
         commands = re.sub(r"(?m)^(ensemble raft .*transfer)$", r"\1 || \1 || \1", commands)
+        if re.search(r"\bgrpcurl ", commands):
+            programs.find("grpcurl")
         if re.search(r"\betcdctl ", commands):
             timeouts = f"--dial-timeout={TIMEOUT}s --command-timeout={TIMEOUT}s"
             etcdctl = f"ETCDCTL_API=3 {shlex.quote(programs.find('etcdctl'))} {timeouts}"
@@ -144,7 +147,7 @@ class Terminal:
 @pytest.fixture
 def new_terminal(request, docker, tmp_path_factory):
     """A function that opens a terminal in a temporary directory with the files that the commands
-    need, and `grpcurl`. Processes that still run there are stopped after the test."""
+    need. Processes that still run there are stopped after the test."""
     cli.build()
 
     def create(namespace: str | None = None) -> Terminal:
@@ -153,11 +156,7 @@ def new_terminal(request, docker, tmp_path_factory):
             (path / file).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / file, path / file)
         (path / "target").mkdir()
-        (path / "target/release").symlink_to(cli.PROGRAM.parent)
-        (path / "bin").mkdir()
-        python = f"PYTHONPATH='{ROOT}/tests/e2e' exec '{sys.executable}' -B"
-        (path / "bin/grpcurl").write_text(f'#!/bin/sh\n{python} -m support.grpcurl "$@"\n')
-        (path / "bin/grpcurl").chmod(0o755)
+        (path / "target/debug").symlink_to(cli.PROGRAM.parent)
         terminal = Terminal(path, namespace)
         # `--file` protects other topologies. The command fails if only those, or containers, run.
         request.addfinalizer(lambda: terminal.run("ensemble --file compose.yaml down || true"))
@@ -184,11 +183,13 @@ def machines(request) -> list[str]:
     return names
 
 
+@pytest.mark.smoke
 def test_every_block_has_a_tag_that_a_test_runs():
     tags = {block.tag for block in BLOCKS}
     assert tags - {*SYSTEM_TAGS, *SYSTEM_DOCKER_TAGS} == set(REQUIRED_TAGS)
 
 
+@pytest.mark.smoke
 def test_every_output_follows_a_block_that_runs_as_written():
     with_output = [block for block in BLOCKS if block.output is not None]
     assert len(with_output) == TEXT.count(markdown.OUTPUT_FENCE)
@@ -197,6 +198,7 @@ def test_every_output_follows_a_block_that_runs_as_written():
         assert block.commands.strip() != RUN
 
 
+@pytest.mark.smoke
 def test_cargo_commands_run_the_command_line_and_the_tests_of_ci():
     assert tagged("")[0].commands.strip() == RUN
     assert tagged("test")[0].commands.strip() == TEST
@@ -205,6 +207,15 @@ def test_cargo_commands_run_the_command_line_and_the_tests_of_ci():
     assert "/services/ensemble#" in member
 
 
+@pytest.mark.smoke
+def test_path_of_the_readme_has_the_program_that_cargo_run_built():
+    cli.build()
+    [block] = tagged("path")
+    script = f"{block.commands}command -v ensemble"
+    assert topology.run("bash", "-euc", script, PATH="/usr/bin:/bin") == f"{cli.PROGRAM}\n"
+
+
+@pytest.mark.smoke
 def test_commands_succeed_against_the_default_topology(new_terminal):
     terminal = new_terminal()
     with terminal.foreground("ensemble") as process:
@@ -221,7 +232,25 @@ def test_commands_succeed_against_the_default_topology(new_terminal):
         process.wait(TIMEOUT)
 
 
-@pytest.mark.parametrize("tag", ["first", "etcd", "faults", "tls", *filter(tagged, SYSTEM_TAGS)])
+@pytest.mark.smoke
+def test_compose_starts_the_overlay_and_grpcurl_calls_it(containers):
+    start, *blocks = tagged("compose")
+    terminal = Terminal(ROOT)
+    terminal.run_block(start)
+    # On a busy machine, healthy processes may still be connecting to each other.
+    wait_until("the response is complete", lambda: terminal.run("ensemble overlay forward hello"))
+    for block in blocks:
+        terminal.run_block(block)
+    assert topology.leftovers("overlay") == []
+
+
+@pytest.mark.parametrize(
+    "tag",
+    [
+        pytest.param("first", marks=pytest.mark.smoke),
+        *["etcd", "faults", "tls", *filter(tagged, SYSTEM_TAGS)],
+    ],
+)
 def test_example_succeeds_on_one_machine(new_terminal, tag):
     """A block may leave processes running for the next block with the same tag."""
     terminal = new_terminal()
@@ -296,8 +325,9 @@ def test_collector_command_has_a_valid_configuration():
         Terminal(ROOT).run(block.commands.replace("up --build", "config --quiet"))
 
 
+@pytest.mark.smoke
 def test_kubernetes_commands_apply_existing_overlays():
-    """test_kubernetes.py runs the same commands from k8s/README.md."""
+    """test_kubernetes_readme.py runs such commands in a cluster."""
     for block in tagged("kubernetes"):
         applied = {pathlib.Path(path) for path in re.findall(r"apply -k (\S+)", block.commands)}
         assert applied, block.commands

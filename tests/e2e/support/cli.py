@@ -14,8 +14,9 @@ PROGRAM = topology.ROOT / "target/debug/ensemble"
 
 @functools.cache
 def build() -> pathlib.Path:
-    """Builds the program with the same options as `cargo test`, and returns its path."""
-    command = ["cargo", "test", "--locked", "--workspace", "--no-run", "--test", "browser"]
+    """Builds the program, the roles and the examples, and returns the path of the program. With
+    `--workspace` they have the features of `cargo test`, which has compiled nearly all of it."""
+    command = ["cargo", "build", "--locked", "--workspace", "--bins", "--examples"]
     topology.run(*command, timeout=topology.BUILD_TIMEOUT)
     return PROGRAM
 

@@ -9,24 +9,28 @@ import signal
 
 import pytest
 
-from support import cli, kubernetes, rotel, system, topology
+from support import cli, image, kubernetes, rotel, system, topology
 from support.wait import wait_until
+
+# The image with the programs of `cargo test`.
+PROGRAMS = "localhost/ensemble-e2e/programs:dev"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--all", action="store_true", help="also run the tests that are marked long")
+    parser.addoption("--all", action="store_true", help="run all tests, with optimised images")
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Marks the tests that need a cluster. Leaves out the long tests, except with `--all`."""
+    """Marks the tests that need a cluster. Keeps only the smoke tests, unless `--all`, a word or a
+    path selects others."""
     for item in items:
         if "namespace" in item.fixturenames:
             item.add_marker("cluster")
-    if not config.getoption("--all"):
-        long = [item for item in items if item.get_closest_marker("long")]
-        config.hook.pytest_deselected(items=long)
-        items[:] = [item for item in items if item not in long]
+    if not any(config.getoption(name) for name in ("--all", "keyword", "file_or_dir", "lf")):
+        others = [item for item in items if not item.get_closest_marker("smoke")]
+        config.hook.pytest_deselected(items=others)
+        items[:] = [item for item in items if item not in others]
 
 
 def pytest_configure() -> None:
@@ -61,10 +65,16 @@ def docker():
 
 
 @pytest.fixture(scope="session")
-def images(docker) -> None:
-    """Builds the images and the command line, so that no compiler slows down containers later."""
+def images(request, docker) -> None:
+    """Builds the images and the command line, so that no compiler slows down containers later.
+    Only `--all` compiles inside Docker. Otherwise the images get the programs of `cargo test`."""
+    programs = cli.build().parent
+    if not request.config.getoption("--all"):
+        image.import_roles(PROGRAMS, programs)
+        request.addfinalizer(lambda: topology.run("docker", "rmi", PROGRAMS))
+        # compose.yaml reads it, so it also applies to each `docker compose up --build` of a test.
+        os.environ["IMAGE_PROGRAMS"] = PROGRAMS
     topology.build()
-    cli.build()
 
 
 @pytest.fixture

@@ -5,14 +5,12 @@ import functools
 import json
 import os
 import pathlib
-import re
 import secrets
 import shlex
 import shutil
 import sys
-import tempfile
 
-from support import cli, manifests, programs, topology
+from support import cli, image, manifests, programs, topology
 from support.wait import TIMEOUT, wait_until
 
 KUBECTL = f"{sys.prefix}/bin/kubectl"
@@ -33,30 +31,24 @@ def loader() -> str | None:
 def load_programs(name: str, *paths: pathlib.Path) -> str:
     """Loads an image with a shell and these programs and directories of this machine, so that the
     cluster pulls nothing. Returns its name."""
-    image = f"localhost/ensemble-e2e/{name}:dev"
-    with tempfile.TemporaryDirectory() as directory:
-        root = pathlib.Path(directory, "root")
+    reference = f"localhost/ensemble-e2e/{name}:dev"
+    with image.files_of(reference) as root:
         for each in ("bin", "etc"):
-            (root / each).mkdir(parents=True)
+            (root / each).mkdir()
         (root / "etc/passwd").write_text(f"test:x:{USER}:{USER}::/pod-files:/bin/sh\n")
         for path in [*(pathlib.Path("/bin", it) for it in ("sh", "sleep", "cat")), *paths]:
             if path.is_dir():
                 shutil.copytree(path, f"{root}{path}", symlinks=True)
                 continue
             # At the same path, because a program may look for its files from there.
-            pathlib.Path(f"{root}{path.parent}").mkdir(parents=True, exist_ok=True)
-            topology.run("strip", "-o", f"{root}{path}", str(path))
+            image.copy_program(path, pathlib.Path(f"{root}{path}"), root)
             if not (link := root / "bin" / path.name).exists():
                 link.symlink_to(path)
-            libraries = re.findall(r"/\S+", topology.run("ldd", str(path)))
-            topology.run("cp", "--dereference", "--parents", *libraries, str(root))
-        topology.run("tar", "-C", str(root), "--mode=a+rX", "-cf", f"{root}.tar", ".")
-        topology.run("docker", "import", "--change", "ENV PATH=/bin", f"{root}.tar", image)
     try:
-        topology.run(*shlex.split(loader()), image)
+        topology.run(*shlex.split(loader()), reference)
     finally:
-        topology.run("docker", "rmi", image)
-    return image
+        topology.run("docker", "rmi", reference)
+    return reference
 
 
 @functools.cache

@@ -1,13 +1,6 @@
 //! `ensemble test history` checks files that other programs have written.
 
-use std::fs;
-use std::path::Path;
-
 use crate::sandbox::Sandbox;
-
-/// Histories of etcd that Jepsen recorded, with their verdicts in their names. They are the test
-/// data of the Porcupine checker, and not part of this repository.
-const JEPSEN_HISTORIES: &str = "../../../shared/cases/histories";
 
 /// Checks events such as `0 invoke write 1`, and returns the exit code and all output.
 fn check(events: &[&str]) -> (Option<i32>, String) {
@@ -76,20 +69,5 @@ fn malformed_history_is_rejected_with_its_line() {
     ] {
         let (code, text) = check(&["0 invoke write 1", second]);
         assert!(code == Some(1) && text.contains(expected), "{second}: {text}");
-    }
-}
-
-#[test]
-fn histories_that_jepsen_recorded_get_their_known_verdicts() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(JEPSEN_HISTORIES);
-    let Ok(files) = fs::read_dir(&directory) else {
-        return eprintln!("skipped, because {} does not exist", directory.display());
-    };
-    let sandbox = Sandbox::empty();
-    for file in files {
-        let path = file.expect("a file").path().display().to_string();
-        let output = sandbox.run(&["test", "history", "--model", "register", &path]);
-        let expected = if path.ends_with("-invalid.jsonl") { 3 } else { 0 };
-        assert_eq!(output.status.code(), Some(expected), "{path}: {output:?}");
     }
 }

@@ -3,9 +3,9 @@
 //! All scenarios share one Chromium, and run one after another. First each system runs alone. The
 //! other scenarios share one cluster: each starts its own console, and all faults are healed before
 //! it. `scripts/e2e` runs them. `cargo test` does not, because they need Chromium and axe-core from
-//! `scripts/tools`, and take minutes. To run those whose name contains WORD:
+//! `scripts/tools`, and take minutes. To run those whose name contains WORD, or the others:
 //!
-//!     cargo test --workspace --test browser [-- WORD…]
+//!     cargo test --workspace --test browser [-- [--skip] WORD…]
 
 mod appearance;
 mod chord;
@@ -48,8 +48,10 @@ const SCENARIOS: [(&str, Scenario); 10] = [
 ];
 
 fn main() -> ExitCode {
-    let words: Vec<_> = std::env::args().skip(1).collect();
-    let is_wanted = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word));
+    let mut words: Vec<_> = std::env::args().skip(1).collect();
+    let skips = words.extract_if(.., |word| word == "--skip").count() > 0;
+    let matches = |name: &str| words.iter().any(|word| name.contains(word));
+    let is_wanted = |name: &str| words.is_empty() || matches(name) != skips;
     let mut page = Page::start();
     let mut results = Vec::new();
     for system in catalog::PANELS.iter().map(|panel| panel.system) {

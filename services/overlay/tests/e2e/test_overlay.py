@@ -67,10 +67,12 @@ class Load(Background):
                 self.errors.append((time.monotonic(), f"{error.code()}: {error.details()}"))
 
 
+@pytest.mark.smoke
 def test_compose_up_starts_healthy_containers(overlay):
     assert topology.healthy(topology.config()["services"])
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(("host", "process"), [("host-1", "A"), ("host-2", "C")])
 def test_host_has_its_address_and_this_machine_has_no_route_to_it(overlay, host, process):
     address, _ = topology.addresses()[process]
@@ -79,6 +81,7 @@ def test_host_has_its_address_and_this_machine_has_no_route_to_it(overlay, host,
     assert " dev br-" not in topology.run("ip", "route", "show", "table", "all", "match", address)
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("process", topology.PROCESSES)
 def test_process_is_unprivileged(overlay, process):
     assert_unprivileged(topology.service_of(process), [("bind", "/two_hosts_config.json")])

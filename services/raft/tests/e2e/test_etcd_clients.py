@@ -353,7 +353,6 @@ class Patroni:
             return response.status == 200
 
 
-@pytest.mark.long
 def test_patroni_keeps_its_primary_while_leaders_crash(secure_store, tmp_path):
     first, second = (Patroni(name, secure_store, tmp_path) for name in ("first", "second"))
 

@@ -1,5 +1,5 @@
-# Runs scripts/soak every night, from a new seed.
-name: soak
+# Runs all end-to-end tests with the optimised images, and scripts/soak from a new seed.
+name: nightly
 
 on:
   schedule: [{ cron: "17 2 * * *" }]
@@ -8,6 +8,10 @@ on:
 permissions: { contents: read }
 
 jobs:
+  e2e:
+    uses: ./.github/workflows/ci.yaml
+    with: { e2e-options: --all }
+
   soak:
     runs-on: ubuntu-24.04
     # Two hours of fault tests, one of simulations, and the build.
