@@ -14,20 +14,26 @@ from support.wait import wait_until
 
 # The image with the programs of `cargo test`.
 PROGRAMS = "localhost/ensemble-e2e/programs:dev"
+# The systems that smoke tests start in containers.
+SMOKE_SYSTEMS = ["overlay", "raft", "chord"]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--all", action="store_true", help="run all tests, with optimised images")
 
 
+def is_smoke_run(config: pytest.Config) -> bool:
+    """Whether only the smoke tests run, because no option, word or path selects others."""
+    return not any(config.getoption(name) for name in ("--all", "keyword", "file_or_dir", "lf"))
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Marks the tests that need a cluster. Keeps only the smoke tests, unless `--all`, a word or a
-    path selects others."""
+    """Marks the tests that need a cluster, and selects the smoke tests."""
     for item in items:
         if "namespace" in item.fixturenames:
             item.add_marker("cluster")
-    if not any(config.getoption(name) for name in ("--all", "keyword", "file_or_dir", "lf")):
+    if is_smoke_run(config):
         others = [item for item in items if not item.get_closest_marker("smoke")]
         config.hook.pytest_deselected(items=others)
         items[:] = [item for item in items if item not in others]
@@ -65,16 +71,19 @@ def docker():
 
 
 @pytest.fixture(scope="session")
-def images(request, docker) -> None:
+def images(request, docker) -> list[str]:
     """Builds the images and the command line, so that no compiler slows down containers later.
-    Only `--all` compiles inside Docker. Otherwise the images get the programs of `cargo test`."""
+    Only `--all` compiles inside Docker. Otherwise the images get the programs of `cargo test`.
+    Returns the systems that have images."""
     programs = cli.build().parent
     if not request.config.getoption("--all"):
         image.import_roles(PROGRAMS, programs)
         request.addfinalizer(lambda: topology.run("docker", "rmi", PROGRAMS))
         # compose.yaml reads it, so it also applies to each `docker compose up --build` of a test.
         os.environ["IMAGE_PROGRAMS"] = PROGRAMS
-    topology.build()
+    systems = SMOKE_SYSTEMS if is_smoke_run(request.config) else topology.SYSTEMS
+    topology.build(*systems)
+    return systems
 
 
 @pytest.fixture
@@ -116,8 +125,8 @@ def cluster_images(request) -> None:
         pytest.skip("needs a Kubernetes cluster: set KUBECONFIG, see k8s/README.md")
     if not (loader := kubernetes.loader()):
         pytest.skip("the cluster is not one of kind: set E2E_LOAD_IMAGES, see k8s/README.md")
-    request.getfixturevalue("images")
-    topology.run("scripts/images", "--no-build", "--load", loader)
+    systems = request.getfixturevalue("images")
+    topology.run("scripts/images", *systems, "--no-build", "--load", loader)
 
 
 @pytest.fixture

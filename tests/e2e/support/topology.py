@@ -84,9 +84,9 @@ def compose(*arguments: str, timeout: float = TIMEOUT, **environment: str) -> st
     return run("docker", "compose", *arguments, timeout=timeout, **environment)
 
 
-def build() -> None:
-    """Builds the images of all systems."""
-    run("scripts/images", timeout=BUILD_TIMEOUT)
+def build(*systems: str) -> None:
+    """Builds the images of these systems, or of all."""
+    run("scripts/images", *systems, timeout=BUILD_TIMEOUT)
 
 
 def down(profiles: Iterable[str], *options: str) -> None:
