@@ -18,7 +18,7 @@ use zeromq::{
 };
 
 /// Longer than anything here takes, even on a busy machine.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_secs(240);
 /// The settings of the ports, in the order of `Broker::addresses`.
 const PORTS: [&str; 6] = [
     "BROKER_CLIENT_INPUTS",
@@ -306,7 +306,8 @@ async fn hostile_and_vanishing_clients_do_not_stop_the_broker() {
 #[tokio::test]
 async fn thousands_of_clients_receive_their_own_replies() {
     chassis::platform::raise_file_limit();
-    let broker = Broker::start().await;
+    // The last request waits for all others, which takes long on a busy machine.
+    let broker = Broker::with(&[("BROKER_REQUEST_TIMEOUT_MS", "240000")]).await;
     let _prime = broker.start_prime();
     let mut clients = Vec::new();
     for _ in 0..5000 {

@@ -101,7 +101,10 @@ async fn survivor_waits_until_the_other_node_is_forgotten() {
 
 #[tokio::test]
 async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
-    let mut ring = TestRing::stable(8, 3).await;
+    // A node gives its id back only during its first lease, so the setup must fit into it.
+    let mut ring = TestRing::with_registry(8, vec![("CHORD_LEASE_MS", "45000".to_owned())]).await;
+    ring.extra_variables.clear();
+    ring.grow(3).await;
     let keys = ring.fill().await;
     let id = ring.state(1).await.node.id.0;
     let mut registry = ring.registry_client().await;
