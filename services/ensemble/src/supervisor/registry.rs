@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use chassis::Environment;
 use chassis::platform::{DirBuilderExt as _, is_own, user};
 
+use crate::compose::topology::STATE_DIRECTORY;
 use crate::supervisor::state::{State, StateDirectory};
 
 pub(crate) struct Registry(PathBuf);
@@ -49,7 +50,7 @@ impl Registry {
         let files = fs::read_dir(&self.0).into_iter().flatten().flatten();
         let mut running = Vec::new();
         for file in files.map(|entry| entry.path()) {
-            let Ok(directory) = fs::read_to_string(&file).map(PathBuf::from) else { continue };
+            let Some(directory) = state_directory_in(&file) else { continue };
             let found = StateDirectory::at(&directory);
             let holder = found.holder().ok().flatten();
             if !holder.is_some_and(|pid| file.ends_with(pid.to_string())) {
@@ -59,5 +60,31 @@ impl Registry {
             }
         }
         running
+    }
+}
+
+/// Reads the file of a supervisor. Returns `None` for any other file, which belongs to the user.
+fn state_directory_in(file: &Path) -> Option<PathBuf> {
+    file.file_name()?.to_str()?.parse::<u32>().ok()?;
+    let directory = PathBuf::from(fs::read_to_string(file).ok()?);
+    directory.ends_with(STATE_DIRECTORY).then_some(directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_files_of_dead_supervisors_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let dead = directory.path().join(STATE_DIRECTORY).display().to_string();
+        let files = [("1", &*dead, false), ("2", "notes", true), ("notes.txt", &*dead, true)];
+        for (name, text, _) in files {
+            fs::write(directory.path().join(name), text).unwrap();
+        }
+        assert!(Registry(directory.path().to_owned()).running().is_empty());
+        for (name, _, is_kept) in files {
+            assert_eq!(directory.path().join(name).exists(), is_kept, "{name}");
+        }
     }
 }
