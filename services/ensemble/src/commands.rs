@@ -23,9 +23,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use chassis::Environment;
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+use crate::compose::roles;
 use crate::compose::topology::{Topology, state_directory};
 use crate::supervisor::registry::Registry;
 use crate::supervisor::state::StateDirectory;
@@ -177,6 +178,19 @@ impl Context {
 }
 
 impl Cli {
+    /// Parses the arguments of this process. Exits after the help, or an error in the usage.
+    pub(crate) fn from_arguments() -> Result<Self> {
+        Self::try_parse().or_else(|error| {
+            // clap would call a system that this build leaves out unknown.
+            for kind in [ContextKind::InvalidSubcommand, ContextKind::InvalidValue] {
+                if let Some(word) = error.get(kind) {
+                    roles::ensure_is_built(&word.to_string())?;
+                }
+            }
+            error.exit()
+        })
+    }
+
     pub(crate) fn run(self) -> Result<ExitCode> {
         if self.file.is_some()
             && let Some(Command::Role(_) | Command::Simulate(_) | Command::Completions(_)) =

@@ -13,8 +13,6 @@ mod terminal;
 use std::io;
 use std::process::ExitCode;
 
-use clap::Parser;
-
 use crate::commands::Cli;
 
 #[global_allocator]
@@ -24,7 +22,7 @@ fn main() -> ExitCode {
     if let Some(code) = chassis::platform::shim::run_if_terminal_shim() {
         return code;
     }
-    match Cli::parse().run() {
+    match Cli::from_arguments().and_then(Cli::run) {
         Ok(code) => code,
         // The reader closed the pipe, as in `ensemble logs | head`.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,

@@ -19,16 +19,22 @@ pub(crate) fn find(name: &str) -> Result<&'static Role> {
     if let Some(role) = all().find(|role| role.name == name) {
         return Ok(role);
     }
+    ensure_is_built(name)?;
+    bail!("there is no role {name}{}", suggestion(name, all().map(|role| role.name)))
+}
+
+/// Fails if a name belongs to a system that the features of this build leave out.
+pub(crate) fn ensure_is_built(name: &str) -> Result<()> {
     if let Some(system) = catalog::NAMES.iter().find(|system| is_of_system(name, system))
         && system_of(name).is_none()
     {
+        let built = systems().collect::<Vec<_>>().join(", ");
         bail!(
-            "this build leaves out {system}; add `--features catalog/{system}` to it, or use one \
-             of its systems: {}",
-            systems().collect::<Vec<_>>().join(", ")
+            "this build leaves out {system}; `cargo build` builds all systems, and \
+             `ensemble up SYSTEM` starts one of this build: {built}"
         );
     }
-    bail!("there is no role {name}{}", suggestion(name, all().map(|role| role.name)))
+    Ok(())
 }
 
 /// Returns the names of the systems in this build.

@@ -50,12 +50,18 @@ const SCENARIOS: [(&str, Scenario); 10] = [
 fn main() -> ExitCode {
     let mut words: Vec<_> = std::env::args().skip(1).collect();
     let skips = words.extract_if(.., |word| word == "--skip").count() > 0;
+    let of_system = |system| format!("one_screen_starts_uses_and_breaks_{system}");
+    let mut names: Vec<_> = catalog::PANELS.iter().map(|panel| of_system(panel.system)).collect();
+    names.extend(SCENARIOS.map(|(name, _)| name.to_owned()));
+    for word in &words {
+        assert!(names.iter().any(|name| name.contains(word)), "{word} matches none of {names:?}");
+    }
     let matches = |name: &str| words.iter().any(|word| name.contains(word));
     let is_wanted = |name: &str| words.is_empty() || matches(name) != skips;
     let mut page = Page::start();
     let mut results = Vec::new();
     for system in catalog::PANELS.iter().map(|panel| panel.system) {
-        let name = format!("one_screen_starts_uses_and_breaks_{system}");
+        let name = of_system(system);
         if is_wanted(&name) {
             results.push(run(&name, || systems::test(&mut page, system)));
         }
