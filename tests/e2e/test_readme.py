@@ -97,7 +97,7 @@ class Terminal:
     def run(self, commands: str, *, in_terminal: bool = False) -> str:
         """Runs commands that must all succeed, and returns their output. In a terminal they print
         for people instead of scripts, and only the standard output is returned."""
-        # A short fault test is enough, because `cargo test` runs one for every system.
+        # A short fault test is enough, because the Rust tests run one for every system.
         commands = re.sub(r"(?m)^(ensemble test \w+)$", r"\1 --quick", commands)
         # The project of the user must stay as it is.
         commands = commands.replace("compose -p ensemble ", f"compose -p {topology.PROJECT} ")

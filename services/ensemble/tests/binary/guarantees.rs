@@ -14,11 +14,22 @@ use serde_json::Value;
 
 use crate::sandbox::{Sandbox, send};
 
+/// The system whose fault test the README shows.
+const FIRST: &str = "raft";
+
 #[test]
-fn every_system_passes_its_fault_test() {
+fn fault_test_of_the_readme_passes() {
+    let mut workloads = catalog::WORKLOADS.iter();
+    assert_passes(workloads.find(|workload| workload.system == FIRST).expect("it is built"));
+}
+
+#[test]
+#[ignore = "takes two minutes; CI runs it with --ignored"]
+fn every_other_system_passes_its_fault_test() {
+    let others: Vec<_> = catalog::WORKLOADS.iter().filter(|it| it.system != FIRST).collect();
     let next = AtomicUsize::new(0);
     let test_remaining = || {
-        while let Some(workload) = catalog::WORKLOADS.get(next.fetch_add(1, Ordering::Relaxed)) {
+        while let Some(workload) = others.get(next.fetch_add(1, Ordering::Relaxed)) {
             assert_passes(workload);
         }
     };
