@@ -29,12 +29,6 @@ def channel(port: int, *options: tuple[str, int]) -> grpc.Channel:
     return grpc.insecure_channel(f"127.0.0.1:{port}", options=[*OPTIONS, *options])
 
 
-def services(port: int) -> list[str]:
-    """The services that a server lists."""
-    with channel(port) as connection:
-        return sorted(ProtoReflectionDescriptorDatabase(connection).get_services())
-
-
 class Schema:
     """The types of a server, loaded when they are first used."""
 
