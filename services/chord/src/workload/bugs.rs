@@ -213,6 +213,6 @@ mod tests {
     #[test]
     fn checkers_find_only_the_injected_bugs() {
         let correct = |seed| simulate::<RingModel>(seed, Mutation::default());
-        fault_test::assert_finds_only_bugs(&WORKLOAD, correct);
+        fault_test::assert_no_false_alarm(&WORKLOAD, correct);
     }
 }

@@ -70,27 +70,13 @@ pub fn find(
     Some(Counterexample { attempts, ..shortest })
 }
 
-/// Asserts that each injected bug has a counterexample among the first `limit` seeds.
+/// Asserts that the checkers of a workload pass the `correct` system. That they detect each
+/// injected bug is asserted by `stepper::assert_tests_can_be_opened`.
 ///
 /// # Panics
 ///
-/// A bug violates no guarantee, or its counterexample has no events.
-pub fn assert_bugs_are_caught(workload: &Workload, limit: u64) {
-    for bug in workload.bugs {
-        let counterexample = (0..limit).find_map(|seed| find(workload, bug.run, seed, 1));
-        let counterexample =
-            counterexample.unwrap_or_else(|| panic!("{} is not detected", bug.name));
-        assert!(!counterexample.events.is_empty(), "{}: {counterexample:?}", bug.name);
-    }
-}
-
-/// Asserts that the checkers of a workload detect each injected bug, and pass the `correct` system.
-///
-/// # Panics
-///
-/// A bug is not detected, or a run without a bug fails.
-pub fn assert_finds_only_bugs(workload: &Workload, correct: fn(u64) -> Run) {
-    assert_bugs_are_caught(workload, 1_000);
+/// A run without a bug fails.
+pub fn assert_no_false_alarm(workload: &Workload, correct: fn(u64) -> Run) {
     let counterexample = find(workload, correct, 0, 50);
     assert!(counterexample.is_none(), "{counterexample:?}");
 }

@@ -37,9 +37,7 @@ pub use simulator::{FaultProfile, FaultRate};
 
 pub use self::check_result::{CheckResult, Verdict, Violation};
 pub use self::client::{Client, PendingOperation};
-pub use self::counterexample::{
-    Counterexample, InjectedBug, assert_bugs_are_caught, assert_finds_only_bugs, find,
-};
+pub use self::counterexample::{Counterexample, InjectedBug, assert_no_false_alarm, find};
 pub use self::faults::{Fault, FaultKind, NemesisConfig, Timing};
 pub use self::history::{History, Operation, Outcome};
 pub use self::history_file::{HistoryFile, is_history, json_lines, read_history};

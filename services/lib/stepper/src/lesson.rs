@@ -181,6 +181,7 @@ pub fn assert_tests_can_be_opened(simulation: &Simulation) {
         assert!(found.reason.starts_with(&violation.reason), "{script}: {violation:?}");
         // The times have microseconds, so they are equal only in the very same run.
         let causes = found.events.iter().filter(|(_, line)| line.starts_with("bug: "));
+        assert!(causes.clone().next().is_some(), "{script}: no event shows the cause: {found:?}");
         for (at, line) in causes {
             let is_same = |index: &usize| {
                 let event = &recording.events[*index];

@@ -15,7 +15,7 @@ fn lessons_match_their_runs() {
 }
 
 #[test]
-fn runs_of_the_fault_test_can_be_opened() {
+fn each_bug_has_a_counterexample_that_can_be_opened() {
     stepper::assert_tests_can_be_opened(&SIMULATION);
 }
 

@@ -319,14 +319,4 @@ mod tests {
         let found = fault_test::find(&crate::WORKLOAD, correct, 0, 50);
         assert!(found.is_none(), "{found:?}");
     }
-
-    #[test]
-    fn each_bug_has_a_counterexample_that_shows_its_cause() {
-        for bug in BUGS {
-            let found =
-                (0..1_000).find_map(|seed| fault_test::find(&crate::WORKLOAD, bug.run, seed, 1));
-            let events = found.unwrap().events;
-            assert!(events.iter().any(|(_, line)| line.starts_with("bug: ")), "{events:?}");
-        }
-    }
 }

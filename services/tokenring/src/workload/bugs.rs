@@ -138,8 +138,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checkers_find_every_injected_bug_and_nothing_else() {
-        fault_test::assert_finds_only_bugs(&crate::WORKLOAD, |seed| {
+    fn correct_algorithm_has_no_counterexample() {
+        fault_test::assert_no_false_alarm(&crate::WORKLOAD, |seed| {
             simulate::<Nodes>(seed, Mutation::default())
         });
     }

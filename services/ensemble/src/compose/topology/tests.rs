@@ -173,7 +173,8 @@ fn every_setting_reaches_its_role_or_is_rejected() {
         for variable in variables.iter().filter(|it| checked.insert((unit.role.name, it.field))) {
             let name = format!("{prefix}{}", variable.field.to_uppercase());
             // Few settings accept this value. An error about it shows that it has arrived, too.
-            match configured("*", &[(&name, "4321")]) {
+            let profile = roles::system_of(unit.role.name).unwrap_or("*");
+            match configured(profile, &[(&name, "4321")]) {
                 Ok((plan, _)) => {
                     let mut values = plan.units.iter().filter_map(|it| it.environment.get(&name));
                     assert!(values.any(|value| value == "4321"), "{name} is ignored");
