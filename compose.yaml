@@ -202,6 +202,15 @@ x-pipeline-role: &pipeline-role
   <<: *role
   profiles: [pipeline]
 
+# A master stops first, so that it can report the number that it has in progress.
+x-pipeline-master: &pipeline-master
+  <<: *pipeline-role
+  depends_on:
+    pipeline-registry: &if-present { condition: service_started, required: false }
+    pipeline-worker-1: *if-present
+    pipeline-worker-2: *if-present
+    pipeline-worker-3: *if-present
+
 # ── broker: a broker and its workers ────────────────────────────────────────────────────────────
 
 x-broker-role: &broker-role
@@ -247,6 +256,10 @@ x-tasks-worker: &tasks-worker
   # Includes the commands, and their files in /tmp.
   mem_limit: ${MEMORY_LIMIT:-4g}
   healthcheck: *readiness
+  # Workers stop first, so that a master gets their last results.
+  depends_on:
+    tasks-master: *if-present
+    tasks-master-2: *if-present
   stop_grace_period: 35s
   # The root is read-only: commands can write here.
   working_dir: /tmp
@@ -265,7 +278,8 @@ x-tasks-worker-environment: &tasks-worker-environment
   # For containers, add the directory and the listed variables in compose.override.yaml.
   TASKS_SECRETS_DIRECTORY: ${TASKS_SECRETS_DIRECTORY:-}
   TASKS_VARIABLES: ${TASKS_VARIABLES:-}
-  # On a volume of this worker, so that it releases its old lease at once after a crash.
+  # On a volume of this worker, so that it releases its old lease at once after a crash, and
+  # keeps results while no master runs.
   TASKS_SESSION_FILE: /data/session
   ENSEMBLE_GRACE_MS: "30000"
 
@@ -906,7 +920,7 @@ services:
       PIPELINE_SIDE_ADDRESS: pipeline-worker-3:${PIPELINE_WORKER_3_SIDE_PORT:-50145}
 
   pipeline-master-1:
-    <<: *pipeline-role
+    <<: *pipeline-master
     image: localhost/ensemble/pipeline-master:dev
     build: { <<: *build, args: { <<: *build-args, ROLE: pipeline-master } }
     hostname: pipeline-master-1
@@ -918,7 +932,7 @@ services:
       PIPELINE_SIDE_ADDRESS: pipeline-master-1:${PIPELINE_MASTER_1_PORT:-50146}
 
   pipeline-master-2:
-    <<: *pipeline-role
+    <<: *pipeline-master
     image: localhost/ensemble/pipeline-master:dev
     hostname: pipeline-master-2
     ports: ["127.0.0.1:${PIPELINE_MASTER_2_PORT:-50147}:${PIPELINE_MASTER_2_PORT:-50147}"]

@@ -14,6 +14,14 @@ groups:
           summary: No master of tasks responds
           description: No schedule runs, and workers stop their tasks when their leases expire.
 
+      # The other rules read values from the database, which stand still while it is silent.
+      - alert: TasksSchedulerStalled
+        expr: min(ensemble_tasks_scheduler_age_seconds) > 60
+        labels: { severity: critical }
+        annotations:
+          summary: No master has run its scheduler for {{ $value | humanizeDuration }}
+          description: No schedule runs. `/health` of a master says what it waits for.
+
       - alert: TasksScheduleLate
         expr: max by (schedule) (ensemble_tasks_schedule_late) == 1
         labels: { severity: critical }

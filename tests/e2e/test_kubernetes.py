@@ -42,7 +42,7 @@ SYSTEMS = {
         50091, "lock -- sleep 0", None, ("statefulset/tokenring", 3, 5), "tokenring-2"
     ),
     "overlay": System(50051, "forward KEY"),
-    "tasks": System(50061, "run -- echo KEY", None, ("deployment/tasks-worker", 3, 9)),
+    "tasks": System(50061, "run -- echo KEY", None, ("statefulset/tasks-worker", 3, 9)),
     "text": System(5560, "reverse KEY", None, ("deployment/text", 2, 3)),
     "pipeline": System(
         50141, "members", None, ("deployment/pipeline-worker", 3, 4), "pipeline-registry-0"
@@ -135,7 +135,8 @@ def scale_down(client: Client) -> None:
 
 def replace_seeds(client: Client) -> None:
     """Deletes the pods through which all others join, at the same time."""
-    client.namespace.kubectl("delete", "pods", *(f"{client.name}-{it}" for it in range(3)))
+    name = client.system.scale[0].removeprefix("statefulset/")
+    client.namespace.kubectl("delete", "pods", *(f"{name}-{it}" for it in range(3)))
 
 
 def lose_volume(client: Client) -> None:

@@ -234,6 +234,9 @@ async fn work(chassis: Chassis, name: &str, handler: &'static Handler) -> anyhow
         Ok(())
     };
     let is_ready = worker.is_ready.subscribe();
-    let services = Services::default().ready_while("the connection to the broker", is_ready);
+    let address = &settings.address;
+    let waiting =
+        format!("waits for the broker at {address}; start it with `ensemble start broker`");
+    let services = Services::default().ready_while(is_ready, waiting);
     chassis.serve_view_beside(id, services, move || observed.view(), work).await
 }

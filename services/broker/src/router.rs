@@ -81,8 +81,8 @@ pub(crate) struct View {
 #[derive(Debug)]
 pub(crate) struct Message {
     pub(crate) frames: Vec<Bytes>,
-    /// Whether it was too long, so that only its first frames were kept.
-    pub(crate) is_truncated: bool,
+    /// The limit that it has exceeded, so that only its first frames were kept.
+    pub(crate) exceeded: Option<zmtp::Limit>,
 }
 
 /// The acknowledgement of a line on `client_inputs`.
@@ -234,17 +234,21 @@ impl Router {
         now: Duration,
         port: Port,
         peer: PeerId,
-        Message { frames, is_truncated }: Message,
+        Message { frames, exceeded }: Message,
     ) -> io::Result<Option<Ack>> {
         let (envelope, body) = match port {
-            Port::Service | Port::ClientInputs => split_envelope(frames, is_truncated),
+            Port::Service | Port::ClientInputs => split_envelope(frames, exceeded.is_some()),
             Port::ClientOutputs | Port::WorkerInputs | Port::WorkerOutputs => (Vec::new(), frames),
         };
         let limit = self.limits.max_message_bytes;
-        let fits = !is_truncated && zmtp::size(&body) <= limit;
-        let body = |what: &str| match fits {
-            true => Ok(body),
-            false => Err(format!(
+        let exceeded = exceeded.or((limit < zmtp::size(&body)).then_some(zmtp::Limit::Size));
+        let body = |what: &str| match exceeded {
+            None => Ok(body),
+            Some(zmtp::Limit::Memory) => Err(format!(
+                "the broker has no memory for the {what}, because too many large messages are \
+                 arriving; retry soon"
+            )),
+            Some(zmtp::Limit::Size) => Err(format!(
                 "the {what} is longer than BROKER_MAX_MESSAGE_BYTES={limit}; shorten it, or raise \
                  that setting of the broker"
             )),

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chassis::server::body_limits::{BUFFER_LIMIT, BufferPool};
 use chassis::{Chassis, NetworkFaults, Shutdown};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -29,6 +30,8 @@ const MESSAGES_PER_TURN: u32 = 256;
 pub(crate) struct Broker {
     router: Arc<Mutex<Router>>,
     limits: Limits,
+    /// The memory for incomplete messages.
+    buffers: BufferPool,
     started: Instant,
     shutdown: Shutdown,
     network: NetworkFaults,
@@ -38,7 +41,8 @@ impl Broker {
     pub(crate) fn new(chassis: &Chassis, port: u16, limits: Limits) -> Self {
         let router = Arc::new(Mutex::new(Router::new(port, limits, chassis.events.clone())));
         let (shutdown, network) = (chassis.shutdown.clone(), chassis.faults.network());
-        Self { router, limits, started: Instant::now(), shutdown, network }
+        let buffers = BufferPool::new(BUFFER_LIMIT.max(2 * limits.max_message_bytes));
+        Self { router, limits, buffers, started: Instant::now(), shutdown, network }
     }
 
     fn router(&self) -> MutexGuard<'_, Router> {
@@ -72,8 +76,13 @@ impl Broker {
     async fn serve_connection(&self, port: Port, stream: TcpStream) -> io::Result<()> {
         let mut shutdown = self.shutdown.clone();
         let limit = self.limits.max_message_bytes;
-        let accepting =
-            zmtp::accept(stream, limit, |socket| port.socket(socket), self.network.clone());
+        let accepting = zmtp::accept(
+            stream,
+            limit,
+            self.buffers.reservation(),
+            |socket| port.socket(socket),
+            self.network.clone(),
+        );
         let (peer, input, output) = tokio::select! {
             accepted = accepting => accepted?,
             () = shutdown.requested() => return Ok(()),
@@ -113,8 +122,8 @@ impl Broker {
                 tokio::task::yield_now().await;
             }
             let message = match input.receive().await? {
-                Received::Message(frames) => Message { frames, is_truncated: false },
-                Received::Truncated(frames) => Message { frames, is_truncated: true },
+                Received::Message(frames) => Message { frames, exceeded: None },
+                Received::Truncated(frames, limit) => Message { frames, exceeded: Some(limit) },
                 Received::Ping(context) if outbox.bytes() < self.limits.max_queue_bytes => {
                     outbox.push(zmtp::pong(&context));
                     continue;

@@ -3,7 +3,8 @@
 //! The broker implements it itself, because untrusted peers reach its ports. The crate `zeromq`
 //! accepts frames of any length, so that nine bytes can exhaust the memory of a process. It also
 //! blocks on slow readers, and cannot take over an accepted connection. Here a message that is too
-//! long is skipped without being stored.
+//! long is skipped without being stored, and so is one for which the memory that all connections
+//! share has no room.
 
 pub(crate) mod fuzz;
 
@@ -11,6 +12,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use chassis::server::body_limits::{INCOMPLETE_TIMEOUT, Reservation};
 use chassis::{Delivery, Flow, NetworkFaults};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -44,14 +46,23 @@ const SOCKET_TYPE: &[u8] = b"Socket-Type";
 pub(crate) enum Received {
     /// The frames of a message.
     Message(Vec<Bytes>),
-    /// The first frames of a message that is too long.
-    Truncated(Vec<Bytes>),
+    /// The first frames of a message that was skipped.
+    Truncated(Vec<Bytes>, Limit),
     /// The READY command of the handshake, with the peer's socket type, such as `REQ`.
     Ready(Bytes),
     /// A heartbeat with its context, which the PONG repeats.
     Ping(Bytes),
     /// Another command, which needs no reply.
     Other,
+}
+
+/// The limit that a skipped message has exceeded.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Limit {
+    /// The size of one message.
+    Size,
+    /// The memory for the incomplete messages of all connections.
+    Memory,
 }
 
 /// The size of a message, as its limit counts it.
@@ -86,6 +97,10 @@ struct Decoder {
     frames: Vec<Bytes>,
     /// The size of that message so far, with skipped frames.
     size: usize,
+    /// The limit that the message has exceeded, so that its other frames are skipped.
+    exceeded: Option<Limit>,
+    /// The memory for that message. Only a server limits it.
+    reservation: Option<Reservation>,
     partial: Option<PartialFrame>,
 }
 
@@ -106,6 +121,13 @@ impl Decoder {
             }
             let Some(mut frame) = self.partial.take() else { return Ok(None) };
             let arrived = frame.missing.min(input.len());
+            if frame.flags & COMMAND == 0
+                && frame.body.is_some()
+                && !self.reserve(self.size - frame.missing + arrived)
+            {
+                self.exceeded = Some(Limit::Memory);
+                frame.body = None;
+            }
             if let Some(body) = &mut frame.body {
                 body.extend_from_slice(&input[..arrived]);
             }
@@ -122,9 +144,11 @@ impl Decoder {
             self.frames.extend(body);
             if frame.flags & MORE == 0 {
                 let frames = std::mem::take(&mut self.frames);
-                return Ok(Some(match std::mem::take(&mut self.size) <= self.limit {
-                    true => Received::Message(frames),
-                    false => Received::Truncated(frames),
+                self.size = 0;
+                self.reservation.iter_mut().for_each(Reservation::release);
+                return Ok(Some(match self.exceeded.take() {
+                    None => Received::Message(frames),
+                    Some(limit) => Received::Truncated(frames, limit),
                 }));
             }
         }
@@ -149,8 +173,16 @@ impl Decoder {
         if !is_command {
             self.size = self.size.saturating_add(length.max(MIN_FRAME_BYTES));
         }
-        let body = (is_command || self.size <= self.limit).then(Vec::new);
+        if self.limit < self.size {
+            self.exceeded = Some(Limit::Size);
+        }
+        let body = (is_command || self.exceeded.is_none()).then(Vec::new);
         Ok(Some(PartialFrame { flags, missing: length, body }))
+    }
+
+    /// Reserves memory for as much of the message as has arrived.
+    fn reserve(&mut self, bytes: usize) -> bool {
+        self.reservation.as_mut().is_none_or(|reservation| reservation.grow_to(bytes))
     }
 }
 
@@ -311,7 +343,14 @@ impl Input {
             // Only a peer with long frames gets a large buffer.
             let missing = self.decoder.partial.as_ref().map_or(0, |frame| frame.missing);
             self.bytes.reserve(missing.clamp(4 << 10, 64 << 10));
-            if self.stream.read_buf(&mut self.bytes).await? == 0 {
+            let reading = self.stream.read_buf(&mut self.bytes);
+            let count = if self.decoder.reservation.is_some() && 0 < self.decoder.size {
+                let read = timeout(INCOMPLETE_TIMEOUT, reading).await;
+                read.map_err(|_| violation("the rest of a message did not arrive in time"))??
+            } else {
+                reading.await?
+            };
+            if count == 0 {
                 let reason = "the peer closed the connection";
                 return Err(io::Error::new(ErrorKind::UnexpectedEof, reason));
             }
@@ -354,15 +393,18 @@ impl Input {
 
 /// Performs the server's side of the handshake. `socket` maps the client's socket type to the
 /// server's, or returns `None` to reject the client. Messages longer than about `limit` bytes are
-/// truncated.
+/// truncated, and so are those for which `reservation` cannot grow.
 pub(crate) async fn accept(
     stream: TcpStream,
     limit: usize,
+    reservation: Reservation,
     socket: impl Fn(&[u8]) -> Option<&'static str>,
     network: NetworkFaults,
 ) -> io::Result<(Peer, Input, OwnedWriteHalf)> {
     let accepting = async {
-        let (peer, input, mut output) = Input::open(stream, limit, &greeting(), network).await?;
+        let (peer, mut input, mut output) =
+            Input::open(stream, limit, &greeting(), network).await?;
+        input.decoder.reservation = Some(reservation);
         let socket = socket(&peer.socket);
         let mut reply = Vec::new();
         match socket {
@@ -461,7 +503,7 @@ impl Connection {
         loop {
             match self.input.decode()? {
                 Some(Received::Message(frames)) => return Ok(Some(frames)),
-                Some(Received::Truncated(_)) => return Err(violation("a message is too long")),
+                Some(Received::Truncated(..)) => return Err(violation("a message is too long")),
                 Some(Received::Ping(context)) => self.output.write_all(&pong(&context)).await?,
                 Some(Received::Ready(_) | Received::Other) => return Ok(None),
                 None => match timeout(self.heartbeat_interval, self.input.read()).await {
@@ -526,14 +568,35 @@ mod tests {
         let envelope = vec!["id".into(), Bytes::new()];
         let long = encode(&envelope, &[vec![7; LIMIT].into(), "tail".into()]);
         let bytes = [long, encode(&[], &["next".into()])].concat();
-        let expected = [Received::Truncated(envelope), Received::Message(vec!["next".into()])];
+        let expected =
+            [Received::Truncated(envelope, Limit::Size), Received::Message(vec!["next".into()])];
         assert_eq!(decode_all(&bytes).unwrap(), expected);
         // Empty frames count too.
         let empty = decode(&encode(&[], &vec![Bytes::new(); LIMIT])).unwrap();
-        assert!(matches!(empty, Some(Received::Truncated(_))));
+        assert!(matches!(empty, Some(Received::Truncated(..))));
         let header = |flags: u8| [&[flags][..], &u64::MAX.to_be_bytes()].concat();
         assert_eq!(decode(&header(LONG)).unwrap(), None);
         assert!(decode(&header(LONG | COMMAND)).is_err());
+    }
+
+    #[test]
+    fn incomplete_messages_of_all_connections_share_a_limit() {
+        let pool = chassis::server::body_limits::BufferPool::new(300_000);
+        let decoder = || {
+            let reservation = Some(pool.reservation());
+            Decoder { limit: 1 << 20, reservation, ..Decoder::default() }
+        };
+        let (envelope, body) = (vec![Bytes::from("id")], vec![Bytes::from(vec![0; 200_000])]);
+        let message = encode(&envelope, &body);
+        let next = |decoder: &mut Decoder, bytes: &[u8]| decoder.next(&mut bytes.into()).unwrap();
+        let (mut first, mut second) = (decoder(), decoder());
+        let (start, rest) = message.split_at(190_000);
+        assert_eq!(next(&mut first, start), None);
+        let rejected = Received::Truncated(envelope.clone(), Limit::Memory);
+        assert_eq!(next(&mut second, &message), Some(rejected));
+        let whole = Some(Received::Message([envelope, body].concat()));
+        assert_eq!(next(&mut first, rest), whole);
+        assert_eq!(next(&mut second, &message), whole);
     }
 
     #[test]

@@ -165,7 +165,6 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let service = Service::new(&chassis, inbox.clone(), node, &seeds);
     let services = service.services(Services::default());
     tokio::spawn(service.clone().leave_on_shutdown(stop));
-    tokio::spawn(service.clone().warn_until_joined());
     let driver = drive(id, protocol, service.clone(), receiver, chassis.faults.clone());
     let driver = async {
         tokio::select! {

@@ -45,7 +45,6 @@ const VERSION: u32 = 2;
 /// How long a stopping node waits for other nodes to take the keys.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
 /// How often a node warns that it has not joined yet.
-const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct LocalNode {
@@ -120,24 +119,40 @@ impl Service {
     pub(crate) fn services(&self, services: Services) -> Services {
         let node = NodeServiceServer::new(self.clone());
         let services = services.with(compat::Process::Node(self.clone()).server());
+        let service = self.clone();
+        let services = services.explained_by(move || service.clone().waiting());
         services.with_ready(node, self.0.ready.subscribe()).with(self.0.peers.service())
     }
 
-    /// Warns regularly until the node has joined the ring.
-    pub(crate) async fn warn_until_joined(self) {
-        let ready = &self.0.ready;
-        while tokio::time::timeout(JOIN_WARNING_INTERVAL, wait_until_true(ready)).await.is_err() {
-            let Ok(view) = self.view().await else { return };
-            if view.phase != "joining" {
-                return;
+    /// What this node waits for, and how to end the wait.
+    async fn waiting(self) -> Option<String> {
+        let view = self.view().await.ok()?;
+        let ids: Vec<_> = view.awaited.iter().map(|peer| peer.id.to_string()).collect();
+        Some(match view.phase {
+            "joining" => match self.0.peers.rejection() {
+                Some(rejection) => format!("waits to join, because {rejection}"),
+                None => "waits for a member of the ring, or for all contacts of a new one; start \
+                         them with `ensemble start chord`"
+                    .to_owned(),
+            },
+            "member" if !ids.is_empty() => format!(
+                "waits for the nodes {}, which had its keys; start them with `ensemble start \
+                 chord`, or give them up with `ensemble chord forget {}`",
+                ids.join(", "),
+                ids.join(" ")
+            ),
+            "member" if view.ready.is_none() => format!(
+                "waits for its keys; if all nodes that had them have restarted, `ensemble chord \
+                 forget {}` continues without them",
+                view.node.id
+            ),
+            "member" if !*self.0.ready.borrow() => {
+                "waits for copies of the keys of its predecessors; `ensemble chord check` shows \
+                 what they wait for"
+                    .to_owned()
             }
-            warn!(
-                successor = ?view.successors.first(),
-                ignored_messages = view.totals.ignored,
-                "still joining: no member responds, and a new ring needs all contacts; \
-                 ENSEMBLE_LOG=debug shows why links fail"
-            );
-        }
+            _ => return None,
+        })
     }
 
     /// Waits for a signal or a Quit request. Then leaves the ring, deregisters, and stops the
@@ -212,6 +227,10 @@ impl Service {
             }
             Event::Counted(1) => "counted only itself on the ring".to_owned(),
             Event::Counted(nodes) => format!("counted {nodes} nodes on the ring"),
+            Event::KeysMayBeLost(Interval { after, to }) => {
+                warn!(%after, %to, "too many nodes of a group have crashed; writes may be lost");
+                format!("continues with the ids ({after}, {to}], whose last writes may be lost")
+            }
             Event::OffRing => "is not on the ring that it counted".to_owned(),
         };
         self.0.events.publish(&text);

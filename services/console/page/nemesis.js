@@ -82,6 +82,7 @@ export class Nemesis {
       "State, log, more faults",
     );
     this.status = element("p#node-status", { role: "status", tabindex: 0 });
+    this.waiting = element("p#node-waiting");
     this.element = element(
       "section.box#nemesis",
       { "aria-label": "Break it" },
@@ -89,6 +90,7 @@ export class Nemesis {
       list,
       element("div.buttons", this.buttons, this.heal),
       this.status,
+      this.waiting,
     );
   }
 
@@ -143,6 +145,9 @@ export class Nemesis {
     offer(this.heal, this.healObstacle(), "Remove the partitions and other faults of all nodes.");
     set(this.status, { class: this.error ? "error" : "soft" });
     setText(this.status, this.error || (node ? this.describe(node) : "Select a node to break it."));
+    const waiter = [node, ...nodes].find((each) => each?.waiting);
+    this.waiting.hidden = !waiter;
+    setText(this.waiting, waiter ? `${waiter.service} ${waiter.waiting}` : "");
   }
 
   describe(node) {

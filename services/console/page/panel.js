@@ -65,7 +65,8 @@ export class Panel {
     setText(part("role"), `${words(roleOf(node))} · ${node.role} on ${node.host}`);
     setText(part("health"), title(conditionOf(node)));
     set(part("health"), { "data-health": node.health });
-    setText(part("since"), node.since > 0 ? `for ${age(now - node.since)}` : "");
+    const since = node.since > 0 ? `for ${age(now - node.since)}` : "";
+    setText(part("since"), node.waiting ? `${since}. It ${node.waiting}` : since);
     setText(part("address"), node.address || "unknown");
     setText(
       part("started"),

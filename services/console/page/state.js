@@ -52,6 +52,7 @@ export function node(raw) {
     address: text(given.address),
     host: text(given.host, "unknown host"),
     health,
+    waiting: text(given.waiting),
     since: number(given.since),
     started: typeof given.started === "number" ? given.started : null,
     faults_on: given.faults_on === true,
@@ -228,6 +229,10 @@ export function activeFaults(each, now) {
   if (number(faults.drop) > 0) {
     all.push(["drop", `drops ${Math.round(number(faults.drop) * 100)} %`]);
   }
+  if (number(faults.bandwidth) > 0) {
+    all.push(["delay", `limited to ${number(faults.bandwidth) / 1000} Mbit/s`]);
+  }
+  if (faults.stalled === true) all.push(["pause", "disk stalled"]);
   return all;
 }
 

@@ -46,6 +46,9 @@ pub(crate) struct Node {
     /// The page groups nodes by host.
     pub(crate) host: String,
     pub(crate) health: Health,
+    /// What it waits for, and how to end the wait.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) waiting: String,
     /// When the health last changed.
     pub(crate) since: u64,
     pub(crate) started: Option<u64>,
@@ -75,13 +78,21 @@ pub(crate) struct ActiveFaults {
     /// The probability that a message is dropped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) drop: Option<f64>,
+    /// The bandwidth of its links, in kilobits per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bandwidth: Option<u32>,
+    /// Whether its disk is stalled.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) stalled: bool,
 }
 
 impl ActiveFaults {
     pub(crate) fn apply(&mut self, fault: &Injection, at: u64) {
         match fault {
             Injection::Suspend { for_ms } => self.suspended_until = Some(at + u64::from(*for_ms)),
-            Injection::Crash | Injection::PowerLoss | Injection::Heal => *self = Self::default(),
+            Injection::Crash | Injection::PowerLoss | Injection::Stop | Injection::Heal => {
+                *self = Self::default()
+            }
             Injection::Partition { peers, direction } => {
                 let partition = Partition { peers: peers.clone(), direction: *direction };
                 // A repeated partition is recorded once.
@@ -91,6 +102,10 @@ impl ActiveFaults {
             }
             Injection::Delay { min_ms, max_ms } => self.delay = Some((*min_ms, *max_ms)),
             Injection::Drop { probability } => self.drop = Some(*probability),
+            Injection::Bandwidth { kilobits_per_second } => {
+                self.bandwidth = Some(*kilobits_per_second)
+            }
+            Injection::Stall { .. } => self.stalled = true,
         }
     }
 }

@@ -48,6 +48,8 @@ const LAG_LIMIT: u64 = 300;
 pub(crate) enum Update {
     Identity(Identity),
     Health(Health),
+    /// What the process waits for; empty if it does not.
+    Waiting(String),
     /// Whether the process has fault injection enabled.
     FaultsEnabled {
         is_on: bool,
@@ -132,11 +134,13 @@ impl ClusterState {
                 let before = std::mem::replace(&mut node.health, health);
                 node.since = at;
                 if health == Health::Unreachable {
+                    node.waiting.clear();
                     self.add_event(at, key.clone(), "does not respond".to_owned());
                 } else if before == Health::Unreachable {
                     self.add_event(at, key.clone(), "responds again".to_owned());
                 }
             }
+            Update::Waiting(waiting) => node.waiting = waiting,
             Update::FaultsEnabled { is_on, has_peers } => {
                 (node.faults_on, node.has_peers) = (is_on, has_peers);
             }
@@ -253,6 +257,7 @@ impl ClusterState {
             started: identity.started,
             faults_on: false,
             has_peers: false,
+            waiting: String::new(),
             faults: ActiveFaults::default(),
             traffic: Rates::new(),
             view: None,

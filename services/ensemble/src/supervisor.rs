@@ -9,6 +9,7 @@ pub(crate) mod preflight;
 pub(crate) mod registry;
 pub(crate) mod runner;
 pub(crate) mod state;
+mod stop_order;
 pub(crate) mod summary;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -34,6 +35,7 @@ use self::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
 use self::preflight::addresses;
 use self::runner::{Change, Report, ServiceRunner, StopMode};
 use self::state::{Phase, ServiceState, State, StateDirectory};
+use self::stop_order::StopOrder;
 use self::summary::summary;
 use crate::compose::plan::{Plan, Unit};
 use crate::compose::{roles, security};
@@ -133,6 +135,7 @@ struct Services {
     /// The ports of each service.
     reserved: BTreeMap<String, Vec<TcpSocket>>,
     stop_modes: Vec<watch::Sender<StopMode>>,
+    stop_order: StopOrder,
     /// The least delay of the next restart of each service.
     downtimes: BTreeMap<String, watch::Sender<Duration>>,
     /// The services that are paused by SIGSTOP.
@@ -177,6 +180,7 @@ impl Services {
             phases: Vec::new(),
             environments: BTreeMap::new(),
             stop_modes: Vec::new(),
+            stop_order: StopOrder::default(),
             downtimes: BTreeMap::new(),
             frozen: BTreeSet::new(),
             events: VecDeque::new(),
@@ -206,6 +210,7 @@ impl Services {
                 let file = self.directory.path().join(control::FILE).display().to_string();
                 unit.environment.insert(console::supervisor::VARIABLE.to_owned(), file);
             }
+            self.stop_order.add(&unit);
             let position = self.state.services.len();
             if let Some(known) = self.position(&unit.service) {
                 if let Some(runner) =
@@ -261,6 +266,7 @@ impl Services {
     fn start(&mut self, position: usize) {
         let name = &self.state.services[position].service;
         self.downtimes[name].send_replace(Duration::ZERO);
+        self.stop_order.cancel(name);
         let ended = self.ended.iter().position(|runner| runner.unit.service == *name);
         if let Some(runner) = ended.map(|index| self.ended.swap_remove(index)) {
             self.set_phase(position, Phase::Waiting);
@@ -278,7 +284,18 @@ impl Services {
         if self.ended.iter().any(|runner| runner.unit.service == service) {
             self.set_phase(position, Phase::Stopped);
         }
-        self.stop_modes[position].send_replace(StopMode::Graceful);
+        self.stop_order.request(&service);
+    }
+
+    /// Signals the services whose turn to stop has come.
+    fn continue_stopping(&mut self) {
+        for position in self.stop_order.due(&self.state.services) {
+            self.stop_modes[position].send_if_modified(|mode| {
+                let is_new = *mode == StopMode::No;
+                *mode = StopMode::Graceful.max(*mode);
+                is_new
+            });
+        }
     }
 
     /// Forgets services that have ended, and the profiles of systems that have none left.
@@ -296,6 +313,7 @@ impl Services {
             self.stop_modes.remove(position);
             self.environments.remove(name);
             self.downtimes.remove(name);
+            self.stop_order.cancel(name);
             self.reserved.remove(name);
         }
         let systems = self.state.systems();
@@ -383,6 +401,7 @@ impl Services {
             let position = self.position(name).with_context(|| format!("there is no {name}"))?;
             action(self, position);
         }
+        self.continue_stopping();
         self.directory.write(&self.state)
     }
 
@@ -400,7 +419,10 @@ impl Services {
             tokio::select! {
                 // A runner's last report must be processed before the runner is joined.
                 biased;
-                Some(report) = reports.recv() => self.handle_report(report),
+                Some(report) = reports.recv() => {
+                    self.handle_report(report);
+                    self.continue_stopping();
+                }
                 Some(runner) = self.runners.join_next() => {
                     self.ended.push(runner.context("a service runner failed")?);
                 }
@@ -433,12 +455,13 @@ impl Services {
         if self.stopping == StopMode::No {
             self.stopping = StopMode::Graceful;
             self.log("INFO", "stopping all services; press Ctrl-C again to kill them".to_owned());
-        } else {
-            self.stopping = StopMode::Kill;
-            self.log("WARN", "killing all services".to_owned());
+            self.state.services.iter().for_each(|it| self.stop_order.request(&it.service));
+            return self.continue_stopping();
         }
+        self.stopping = StopMode::Kill;
+        self.log("WARN", "killing all services".to_owned());
         for stop in &self.stop_modes {
-            stop.send_replace(self.stopping);
+            stop.send_replace(StopMode::Kill);
         }
     }
 
@@ -446,7 +469,15 @@ impl Services {
         let position = self.position(&name).expect("only ended services are removed");
         self.record_change(&name, &change);
         let service = &mut self.state.services[position];
+        if matches!(change, Change::Ended { .. } | Change::Stopped { .. }) {
+            service.waiting = None;
+        }
         let log_line = match change {
+            // The service has logged it.
+            Change::Waiting(waiting) => {
+                service.waiting = waiting;
+                None
+            }
             Change::Started { pid } => {
                 service.state = Phase::Starting;
                 service.pid = Some(pid);
@@ -554,6 +585,7 @@ fn initial_state(unit: &Unit) -> ServiceState {
         started_unix_ms: None,
         restarts: 0,
         state: Phase::Waiting,
+        waiting: None,
         warnings: security::warnings(unit),
     }
 }

@@ -86,7 +86,7 @@ impl Protocol for Broadcast {
                 }
                 out.arm((), RETRY_INTERVAL);
             }
-            Input::Start | Input::Unreachable(_) => (),
+            Input::Start | Input::Unreachable(_) | Input::Transferring(_) => (),
         }
     }
 

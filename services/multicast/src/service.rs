@@ -74,7 +74,22 @@ impl Service {
     }
 
     pub(crate) fn add_to(&self, services: Services) -> Services {
-        services.with_ready(MulticastServiceServer::new(self.clone()), self.0.is_ready.subscribe())
+        let service = self.clone();
+        services
+            .with_ready(MulticastServiceServer::new(self.clone()), self.0.is_ready.subscribe())
+            .explained_by(move || std::future::ready(service.waiting()))
+    }
+
+    /// What this node waits for, and how to end the wait.
+    fn waiting(&self) -> Option<String> {
+        self.check_phase().err()?;
+        Some(match self.0.peers.rejection() {
+            Some(rejection) => format!("waits to join the group, and {rejection}"),
+            None => "waits for a majority of the members, or for all nodes if a majority has \
+                     restarted; start them with `ensemble start multicast`, or end a partition \
+                     with `ensemble fault heal`"
+                .to_owned(),
+        })
     }
 
     /// Leaves the group at shutdown, or gives up after `timeout`. Then closes the links.

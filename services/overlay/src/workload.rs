@@ -63,6 +63,8 @@ pub static WORKLOAD: Workload = Workload {
         kinds: &[
             FaultKind::Kill,
             FaultKind::KillAll,
+            FaultKind::Restart,
+            FaultKind::RestartAll,
             FaultKind::Freeze,
             FaultKind::MajorityLoss,
             FaultKind::Partition,
@@ -70,6 +72,7 @@ pub static WORKLOAD: Workload = Workload {
             FaultKind::Bridge,
             FaultKind::Delay,
             FaultKind::Loss,
+            FaultKind::Bandwidth,
         ],
         max_faulty: |nodes| nodes / 2,
         is_recovered: |views| views.iter().all(reaches_all_neighbours),

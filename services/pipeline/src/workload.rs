@@ -65,6 +65,8 @@ pub static WORKLOAD: Workload = Workload {
             FaultKind::Kill,
             FaultKind::KillAll,
             FaultKind::PowerLoss,
+            FaultKind::Restart,
+            FaultKind::RestartAll,
             FaultKind::Freeze,
             FaultKind::MajorityLoss,
             FaultKind::Partition,

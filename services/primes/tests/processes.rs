@@ -23,10 +23,15 @@ struct Server {
 impl Server {
     /// Starts a server, and waits until it listens.
     async fn start() -> Self {
+        Self::start_with(&[]).await
+    }
+
+    async fn start_with(settings: &[(&'static str, String)]) -> Self {
         let [address, side_address] = [free_address(), free_address()];
         let port = |address: &str| address.rsplit(':').next().expect("a port").to_owned();
         let ports = [("PRIMES_PORT", port(&address)), ("PRIMES_SIDE_PORT", port(&side_address))];
-        let process = Process::start(env!("CARGO_BIN_EXE_primes-server"), ports);
+        let process =
+            Process::start(env!("CARGO_BIN_EXE_primes-server"), [&ports, settings].concat());
         // The server opens the side port last.
         until(&process, async || TcpStream::connect(&side_address).await.ok()).await;
         Self { process, address, side_address }
@@ -186,4 +191,21 @@ async fn two_servers_need_only_their_ports() {
     for (_, stream) in &mut servers {
         assert_eq!(request(stream, "8\n").await, "is not prime\n");
     }
+}
+
+#[tokio::test]
+async fn client_above_the_limit_of_connections_gets_an_error() {
+    let server = Server::start_with(&[("ENSEMBLE_CONNECTIONS", "1".to_owned())]).await;
+    let mut first = server.connect().await;
+    assert_eq!(request(&mut first, "7\n").await, "is prime\n");
+    let error = request(&mut server.connect().await, "7\n").await;
+    assert!(error.starts_with("error: the server has too many connections"), "{error}");
+    let mut connections = Vec::new();
+    until(&server.process, async || {
+        let mut stream = TcpStream::connect(&server.side_address).await.ok()?;
+        let response = request(&mut stream, "GET /health HTTP/1.1\r\nhost: x\r\n\r\n").await;
+        connections.push(stream);
+        response.starts_with("HTTP/1.1 503").then_some(())
+    })
+    .await;
 }

@@ -235,7 +235,6 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let outcome = tokio::select! {
         outcome = serving => outcome,
         Err(error) = driver => Err(error),
-        reason = service.rejected() => Err(reason),
     };
     service.close().await;
     outcome

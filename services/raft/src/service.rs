@@ -6,6 +6,7 @@
 //! | `store.rs` | how a request reaches the store; sessions |
 //! | `cluster.rs`, `backup.rs` | members, leadership, snapshots, backup and restore |
 //! | `peers.rs` | the links to the other members, and when a blank node may vote |
+//! | `slow_disk.rs` | keeps a leader when all disks are slow, and replaces one whose disk stalls |
 //! | `rights.rs` | what each certificate allows |
 //! | `raft.rs`, `peer.rs`, `compat.rs` | the calls of the course document |
 
@@ -19,10 +20,11 @@ mod peer;
 mod peers;
 mod raft;
 pub(crate) mod rights;
+mod slow_disk;
 mod spans;
 mod store;
 
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -55,6 +57,7 @@ use self::metrics::Metrics;
 use self::peer::UnaryCallers;
 pub(crate) use self::peers::Bootstrap;
 use self::peers::Membership;
+use self::slow_disk::Disks;
 use self::spans::CommandSpans;
 use self::store::Routing;
 use crate::config::Members;
@@ -73,9 +76,6 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a restarted member waits for a leader before it requests to be added again.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A node whose sync takes longer stops its heartbeats, so that a leader with a dead disk is
-/// replaced.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -105,6 +105,7 @@ struct Shared {
     membership: Arc<Membership>,
     connector: Connector,
     faults: InjectedFaults,
+    disks: Mutex<Disks>,
     event_log: EventLog,
     events: Events,
     shutdown: Shutdown,
@@ -141,7 +142,7 @@ impl Service {
         raft: &Raft,
     ) -> Self {
         let (node, stats) = (Arc::new(node), raft.stats());
-        let membership = Membership::new(node.clone(), chassis.events.clone(), stats.last).await;
+        let membership = Membership::new(node.clone(), stats.last).await;
         Self(Arc::new(Shared {
             peers: membership.open_links(chassis, inbox.clone()),
             membership,
@@ -150,6 +151,7 @@ impl Service {
             node,
             connector: chassis.connector.clone(),
             faults: chassis.faults.clone(),
+            disks: Mutex::default(),
             event_log: EventLog::new(raft.state()),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
@@ -168,7 +170,9 @@ impl Service {
     /// Registers the services. All but etcd's `KV` are always ready.
     pub(crate) fn services(&self) -> Services {
         let cluster = ClusterServiceServer::new(self.clone());
+        let service = self.clone();
         let services = etcd::add_services(self, Services::default())
+            .explained_by(move || std::future::ready(service.waiting()))
             .with(self.0.peers.service())
             .with(SessionServiceServer::new(self.clone()))
             .with(cluster.max_decoding_message_size(MESSAGE_LIMIT))
@@ -220,13 +224,26 @@ impl Service {
         Ok(self.0.has_data.load(Ordering::Relaxed))
     }
 
+    /// What this node waits for, and how to end the wait.
+    fn waiting(&self) -> Option<String> {
+        if self.disks().is_stalled() {
+            let remedy = "`ensemble fault heal` ends an injected stall";
+            return Some(format!("waits for its disk, which does not respond; {remedy}"));
+        }
+        if !self.has_leader() {
+            return Some(self.0.membership.waiting(&self.0.peers));
+        }
+        let has_data = self.0.has_data.load(Ordering::Relaxed);
+        (!has_data).then(|| "waits for the data, which its leader is sending".to_owned())
+    }
+
     /// Why this node is not ready; empty if it is.
     fn problem(&self) -> String {
-        match self.has_leader() {
-            true if self.0.has_data.load(Ordering::Relaxed) => String::new(),
-            true => "it has not received the data yet".to_owned(),
-            false => self.0.membership.problem().unwrap_or_else(|| "it has no leader".to_owned()),
-        }
+        self.waiting().map(|waiting| format!("it {waiting}")).unwrap_or_default()
+    }
+
+    fn disks(&self) -> MutexGuard<'_, Disks> {
+        lock(&self.0.disks)
     }
 
     async fn view(&self) -> Result<View, Status> {
@@ -259,14 +276,6 @@ impl Service {
     pub(crate) async fn leave(&self) {
         let _ = self.0.membership.has_handed_over.subscribe().wait_for(|done| *done).await;
         self.0.peers.close().await;
-    }
-
-    /// Returns why this node must exit: it has just started, and the others reject it.
-    pub(crate) async fn rejected(&self) -> anyhow::Error {
-        tokio::select! {
-            reason = self.0.peers.rejected() => reason,
-            reason = self.0.membership.rejected() => reason,
-        }
     }
 
     /// Sends the cluster requests to add this node, until it is a member. An initial member does
@@ -321,18 +330,6 @@ impl Service {
         }
     }
 
-    /// Tells the leader, or as leader all members, that this node is alive and waits for its disk.
-    fn send_syncing(&self) {
-        let Leadership { term, leader } = *self.0.leadership.borrow();
-        let receivers = match leader {
-            Some(leader) if leader == self.0.node.id => self.0.membership.other_members(),
-            leader => leader.into_iter().collect(),
-        };
-        for to in receivers.into_iter().filter(|to| self.0.faults.allows_sending_to(*to)) {
-            self.0.peers.send(to, &Message::Syncing { term });
-        }
-    }
-
     fn publish_event(&self, event: ServerEvent) {
         let me = self.0.node.id;
         let (leadership, text) = match event {
@@ -371,6 +368,9 @@ impl Service {
 
 impl EffectHandler<Raft> for Service {
     fn receive(&mut self, from: NodeId, message: &mut Message) -> bool {
+        if self.is_from_stalled_leader(from, message) {
+            return false;
+        }
         let Err(error) = wire::check_storable(message) else { return true };
         tracing::warn!(from = from.0, %error, "ignored an invalid message");
         false
@@ -408,21 +408,7 @@ impl EffectHandler<Raft> for Service {
         if records.iter().any(|record| !matches!(record, Record::HardState(..))) {
             self.0.membership.on_entries();
         }
-        let mut written = pin!(self.0.node.storage.persist(records));
-        loop {
-            match timeout(self.0.node.heartbeat_interval, &mut written).await {
-                Ok(outcome) => break outcome?,
-                Err(_) if started.elapsed() < SYNC_TIMEOUT => self.send_syncing(),
-                Err(_) => {
-                    tracing::error!(timeout = ?SYNC_TIMEOUT, "the disk does not respond");
-                    let before = *self.0.leadership.borrow();
-                    self.0.leadership.send_replace(Leadership { leader: None, ..before });
-                    written.await?;
-                    self.0.leadership.send_replace(before);
-                    break;
-                }
-            }
-        }
+        self.write(records).await?;
         drop(spans);
         self.0.metrics.record_sync(started.elapsed());
         Ok(())

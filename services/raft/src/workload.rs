@@ -84,6 +84,9 @@ pub static WORKLOAD: Workload = Workload {
             FaultKind::Kill,
             FaultKind::KillAll,
             FaultKind::PowerLoss,
+            FaultKind::Restart,
+            FaultKind::RestartAll,
+            FaultKind::Stall,
             FaultKind::Freeze,
             FaultKind::MajorityLoss,
             FaultKind::Partition,
@@ -91,6 +94,7 @@ pub static WORKLOAD: Workload = Workload {
             FaultKind::Bridge,
             FaultKind::Delay,
             FaultKind::Loss,
+            FaultKind::Bandwidth,
         ],
         // A majority keeps running.
         max_faulty: |nodes| nodes.saturating_sub(1) / 2,

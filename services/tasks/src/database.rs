@@ -178,6 +178,8 @@ AS 'SELECT * FROM json_array_elements(list::json)';
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a database server, which may start later than the master.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// A read or a transaction fails if the database has not responded after this time.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const READERS: u32 = 4;

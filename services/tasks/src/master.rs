@@ -7,6 +7,7 @@
 
 mod clock;
 mod dispatch;
+mod health;
 mod metrics;
 mod output;
 
@@ -26,9 +27,10 @@ use tracing::{info, warn};
 
 use self::clock::Clock;
 use self::dispatch::{Assignments, Session, Sessions, WorkerView};
+use self::health::Health;
 pub(crate) use self::metrics::Metrics;
 use self::output::Subscribers;
-use crate::database::Database;
+use crate::database::{DEADLINE, Database};
 use crate::queue::{
     Counts, Effect, Error, FinishedTask, Heartbeat, NewTask, Reader, Reconciliation, Result,
     Transaction,
@@ -51,8 +53,6 @@ const BUDGET: Duration = Duration::from_millis(500);
 /// After an outage, workers have this long to report before schedules run. A task that has ended
 /// meanwhile would otherwise cause a skip.
 const RECONNECT_TIME: Duration = Duration::from_secs(3);
-/// A request fails if the database has not responded after this time.
-const DEADLINE: Duration = Duration::from_secs(10);
 
 /// A message for a worker. All messages share one channel, so that they arrive in order.
 #[derive(Debug)]
@@ -145,8 +145,7 @@ struct Shared {
     reader: Reader,
     subscribers: Subscribers,
     view: Mutex<View>,
-    /// Whether the last transaction has succeeded.
-    ready: watch::Sender<bool>,
+    health: Health,
     is_shared: bool,
     lease: Duration,
 }
@@ -203,10 +202,10 @@ impl Master {
         let (sender, jobs) = mpsc::channel(QUEUE_LIMIT);
         let shared = Arc::new(Shared {
             jobs: sender,
-            reader: Reader::new(database.reader.clone()),
+            reader: Reader::new(&database),
             subscribers: Subscribers::default(),
             view: Mutex::default(),
-            ready: watch::Sender::new(true),
+            health: Health::default(),
             is_shared: database.is_shared,
             lease: config.lease,
         });
@@ -239,9 +238,14 @@ impl Master {
         self.0.lease
     }
 
-    /// Whether the database is available.
+    /// Whether the database is available and the scheduler runs.
     pub(crate) fn readiness(&self) -> watch::Receiver<bool> {
-        self.0.ready.subscribe()
+        self.0.health.readiness()
+    }
+
+    /// What the master waits for, and how to end the wait.
+    pub(crate) fn waiting(&self) -> Option<String> {
+        self.0.health.waiting()
     }
 
     pub(crate) fn view(&self) -> View {
@@ -278,7 +282,7 @@ impl Master {
         match timeout(DEADLINE, call).await {
             Ok(Some(outcome)) => outcome,
             Ok(None) => Err(Error::Database("this master is shutting down".into())),
-            Err(_) => Err(Error::Database(format!("no response within {DEADLINE:?}"))),
+            Err(_) => Err(Error::timed_out()),
         }
     }
 
@@ -375,8 +379,7 @@ impl Writer {
     /// Writes one transaction, and removes its jobs from the batch. If that fails, they remain.
     async fn try_commit(&mut self, batch: &mut Vec<Job>) -> Result<()> {
         let writing = timeout(DEADLINE, self.write(batch)).await;
-        let timed_out = || Err(Error::Database(format!("no response within {DEADLINE:?}")));
-        let written = writing.unwrap_or_else(|_| timed_out());
+        let written = writing.unwrap_or_else(|_| Err(Error::timed_out()));
         let Committed { sessions, assignments, effects, ids, postponed } = match written {
             Ok(written) => written,
             Err(mut error) => {
@@ -440,6 +443,9 @@ impl Writer {
         let assignments = sessions.dispatch(&mut txn).await?;
         let effects = std::mem::take(&mut txn.effects);
         self.is_committing = true;
+        if !is_shared {
+            chassis::disk::wait_for_disk().await;
+        }
         connection.commit().await?;
         Ok(Committed { sessions, assignments, effects, ids, postponed })
     }
@@ -460,6 +466,7 @@ impl Writer {
                     self.events.publish(&event);
                 }
                 Effect::Backlog => self.has_backlog = true,
+                Effect::SchedulerRan => self.shared.health.on_scheduler_run(),
                 Effect::Drain(..) | Effect::SessionEnded(_) | Effect::Ready => (),
             }
         }
@@ -478,7 +485,10 @@ impl Writer {
         if let Some((awake_since, time)) = self.clock.awake_since(Instant::now())
             && (RECONNECT_TIME <= time || !self.has_workers)
         {
-            work.push(job(awake_since, |txn, since| Box::pin(txn.run_schedules(*since))));
+            work.push(job(awake_since, |txn, since| {
+                txn.effects.push(Effect::SchedulerRan);
+                Box::pin(txn.run_schedules(*since))
+            }));
             if is_check_due || has_backlog {
                 work.push(job(self.config.retention.as_millis() as i64, |txn, retention_ms| {
                     Box::pin(async move {
@@ -507,7 +517,7 @@ impl Writer {
             let time = if self.database.is_shared { reader.server_time().await? } else { now_ms() };
             Ok::<_, Error>((sessions, time))
         };
-        let Ok(Ok((sessions, time))) = timeout(DEADLINE, reading).await else { return Vec::new() };
+        let Ok((sessions, time)) = reading.await else { return Vec::new() };
         self.clock.observe(Instant::now(), time);
         self.has_workers = !sessions.is_empty();
         self.detector.check(self.started.elapsed(), sessions);
@@ -558,7 +568,7 @@ impl Writer {
                 Some(failure) => warn!(%failure, "a transaction failed"),
                 None => info!("the database is available again"),
             }
-            self.shared.ready.send_replace(failure.is_none());
+            self.shared.health.set_database_error(failure.clone());
             view.database_error = failure;
         }
     }

@@ -18,6 +18,7 @@
 mod attempts;
 mod cancel;
 mod filter;
+mod pool;
 mod reader;
 mod results;
 mod retention;
@@ -65,7 +66,7 @@ pub(crate) const SHORT_TASK_MS: i64 = 150;
 pub(crate) const PREFETCH_TIMEOUT: Duration = Duration::from_millis(1_100);
 
 /// The reason why a request failed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Error {
     /// The name of an invalid field, and the reason.
     Invalid(String, String),
@@ -75,6 +76,12 @@ pub(crate) enum Error {
     Conflict(String),
     /// The database is unavailable. The change may or may not have been made.
     Database(String),
+}
+
+impl Error {
+    pub(crate) fn timed_out() -> Self {
+        Self::Database("it has not responded in time".to_owned())
+    }
 }
 
 impl Display for Error {
@@ -89,6 +96,9 @@ impl Display for Error {
 
 impl From<sqlx::Error> for Error {
     fn from(error: sqlx::Error) -> Self {
+        if matches!(error, sqlx::Error::PoolTimedOut) {
+            return Self::timed_out();
+        }
         Self::Database(error.to_string())
     }
 }
@@ -122,6 +132,8 @@ pub(crate) enum Effect {
     Finished(Box<FinishedTask>),
     /// An attempt has failed or was interrupted for this reason, and its task will run again.
     Requeued { task: i64, attempt: u32, reason: String },
+    /// The schedules that are due have got their runs.
+    SchedulerRan,
     /// Periodic work is left for the next transaction.
     Backlog,
 }

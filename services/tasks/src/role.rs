@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::platform::shim;
+use chassis::platform::{self, shim};
 use chassis::{Chassis, Environment, Role, Services, Settings as _};
 use tokio::task::JoinSet;
 
@@ -89,7 +89,8 @@ chassis::settings! {
         /// and a few others.
         variables: Option<String> = "",
         /// A file of this worker alone, by which it knows after a crash that its commands have
-        /// ended, so that they need not wait for the lease. If unset, a temporary file.
+        /// ended, so that they need not wait for the lease. Results that no master has yet are kept
+        /// beside it. If unset, a temporary file.
         session_file: Option<String> = "",
         /// How many tasks it runs at once.
         slots: u32 = "4",
@@ -184,10 +185,10 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
         notifies: notifier.is_some(),
     };
     let (master, writer) = Master::new(database, config, chassis.events.clone());
-    let (mut background, metrics) = (JoinSet::new(), Metrics::default());
+    let (mut background, metrics) = (JoinSet::new(), Metrics::new(master.clone()));
     chassis.telemetry.registry().register(Box::new(metrics.clone()))?;
     background.spawn(writer.run());
-    background.spawn(master.clone().monitor(metrics));
+    background.spawn(metrics.monitor());
     if let Some(notifier) = notifier {
         background.spawn(notifier.run(master.clone()));
     }
@@ -196,7 +197,10 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let service =
         Service { master: master.clone(), shutdown, network, traffic: chassis.traffic.clone() };
     let rest = rest::routes(master.clone(), access.clone(), chassis.shutdown.clone());
-    let services = service.services(access, rest_address, rest);
+    let explained = master.clone();
+    let services = service
+        .services(access, rest_address, rest)
+        .explained_by(move || std::future::ready(explained.waiting()));
     tokio::select! {
         served = chassis.serve_view(&settings.id, services, move || master.view()) => served,
         // They stop only if they panic.
@@ -266,7 +270,12 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     shim::hide_from_children();
     let (worker, view) = Worker::new(config, &chassis);
     let is_ready = worker.is_ready.subscribe();
-    let services = Services::default().ready_while("the connection to a master", is_ready);
+    let masters = &settings.masters;
+    let waiting = format!(
+        "waits for a master at {masters} that accepts its token; start one with `ensemble start \
+         tasks-master`"
+    );
+    let services = Services::default().ready_while(is_ready, waiting);
     let work = worker.run(chassis.connector.clone(), chassis.shutdown.clone());
     let view = move || view.lock().expect("no holder panics").clone();
     chassis.serve_view_beside(&name, services, view, work).await
@@ -280,6 +289,11 @@ fn inherited(environment: &Environment) -> Labels {
         Some(((*wanted).to_owned(), value.to_owned()))
     });
     let mut environment: Labels = inherited.collect();
+    // In a container nobody has logged in, but scripts that cron has run expect these.
+    if let Some(user) = platform::own_user_name() {
+        environment.entry("LOGNAME".into()).or_insert_with(|| user.clone());
+        environment.entry("USER".into()).or_insert(user);
+    }
     environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
     environment
 }

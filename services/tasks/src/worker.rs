@@ -9,6 +9,7 @@ mod legacy_master;
 mod output;
 mod printer;
 mod session_file;
+mod spool;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -22,13 +23,14 @@ use chassis::{Chassis, Events, NetworkFaults, Shutdown, Traffic};
 use serde::Serialize;
 use tasks_protocol::{Lease, Semantics};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, sleep};
+use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until};
 use tokio_stream::StreamExt as _;
 use tracing::{info, warn};
 
 pub(crate) use self::attempt::Limits;
 use self::attempt::Runner;
 use self::session_file::SessionFile;
+use self::spool::Spool;
 use crate::access::TokenSource;
 use crate::client::master_connection::{Incoming, MasterConnection, Outgoing, Renewal, connect};
 use crate::queue::{Heartbeat, PREFETCH_TIMEOUT};
@@ -114,6 +116,11 @@ pub(crate) struct Worker {
     /// Identifies this worker while its lease lasts.
     session: String,
     session_file: Option<SessionFile>,
+    spool: Option<Spool>,
+    /// When the results are next compared with the spool.
+    next_spool: Instant,
+    /// The reports of the last process, until a master has renewed the lease.
+    restored: Vec<Report>,
     ended_sessions: Vec<String>,
     lease: Lease,
     /// The end of the lease for the shims, in milliseconds of [`clock_ms`].
@@ -154,6 +161,9 @@ impl Worker {
             traffic: chassis.traffic.clone(),
             session: chassis::secret(),
             session_file: None,
+            spool: None,
+            next_spool: Instant::now(),
+            restored: Vec::new(),
             ended_sessions: Vec::new(),
             is_ready: watch::Sender::default(),
             lease: Lease::default(),
@@ -180,6 +190,7 @@ impl Worker {
                 Ok((file, last)) => {
                     self.session_file = Some(file);
                     self.ended_sessions.extend(last);
+                    self.open_spool(&path);
                     self.write_session();
                 }
                 Err(error) => {
@@ -227,6 +238,7 @@ impl Worker {
             delay = backoff.next_delay();
             self.wait_to_reconnect(delay, &mut shutdown).await;
         }
+        self.close_spool().await;
         Ok(())
     }
 
@@ -236,15 +248,18 @@ impl Worker {
         loop {
             let drain_end = self.drain_end.unwrap_or(end);
             tokio::select! {
-                () = tokio::time::sleep_until(end) => return,
+                () = sleep_until(end) => return,
                 () = shutdown.requested(), if self.drain_end.is_none() => {
                     return self.begin_drain();
                 }
-                () = tokio::time::sleep_until(drain_end), if self.drain_end.is_some() => {
+                () = sleep_until(drain_end), if self.drain_end.is_some() => {
                     self.end_drain();
                 }
-                Some(report) = self.reports.recv(), if self.unacknowledged.len() < REPORT_LIMIT => {
+                Some(report) = self.reports.recv(), if self.has_room_for_reports() => {
                     self.add_report(report);
+                }
+                () = sleep_until(self.next_spool), if !self.is_spool_current() => {
+                    self.spool_overdue_results();
                 }
             }
         }
@@ -283,8 +298,11 @@ impl Worker {
                         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
                     }
                 }
-                Some(report) = self.reports.recv(), if self.unacknowledged.len() < REPORT_LIMIT => {
+                Some(report) = self.reports.recv(), if self.has_room_for_reports() => {
                     self.add_report(report);
+                }
+                () = sleep_until(self.next_spool), if !self.is_spool_current() => {
+                    self.spool_overdue_results();
                 }
                 _ = heartbeat.tick() => is_heartbeat_due = true,
                 () = sleep(failover_delay.unwrap_or_default()), if failover_delay.is_some() => {
@@ -296,15 +314,15 @@ impl Worker {
                     is_heartbeat_due &= !has_heartbeat;
                     next_reports = Instant::now() + BATCH_DELAY;
                 }
-                () = tokio::time::sleep_until(next_reports), if has_reports && !is_report_due => (),
-                () = tokio::time::sleep_until(prefetch_deadline), if !self.waiting.is_empty() => {
+                () = sleep_until(next_reports), if has_reports && !is_report_due => (),
+                () = sleep_until(prefetch_deadline), if !self.waiting.is_empty() => {
                     self.return_prefetched();
                 }
                 () = shutdown.requested(), if self.drain_end.is_none() => {
                     is_heartbeat_due = true;
                     self.begin_drain();
                 }
-                () = tokio::time::sleep_until(drain_end), if self.drain_end.is_some() => {
+                () = sleep_until(drain_end), if self.drain_end.is_some() => {
                     self.end_drain();
                 }
             }
@@ -312,6 +330,11 @@ impl Worker {
                 return self.leave(sender, messages).await;
             }
         }
+    }
+
+    /// At shutdown there is no backpressure, so that commands can finish without a master.
+    fn has_room_for_reports(&self) -> bool {
+        self.unacknowledged.len() < REPORT_LIMIT || self.drain_end.is_some()
     }
 
     fn begin_drain(&mut self) {
@@ -351,9 +374,12 @@ impl Worker {
 
     /// Drops the state of the session whose lease has expired, and starts a new one.
     async fn start_session(&mut self) {
-        let stays =
-            |state: &AttemptState| state.started_as.is_some_and(Semantics::outlives_session);
-        let others = self.attempts.iter().filter(|(_, state)| !stays(state));
+        // The master decides whether it still needs the results of the last process.
+        let stays = |id: &AttemptId, state: &AttemptState| {
+            self.restored.iter().any(|it| it.attempt_id == *id)
+                || state.started_as.is_some_and(Semantics::outlives_session)
+        };
+        let others = self.attempts.iter().filter(|(id, state)| !stays(id, state));
         for attempt_id in others.map(|(attempt_id, _)| *attempt_id).collect::<Vec<_>>() {
             self.abandon(attempt_id);
         }
@@ -439,6 +465,7 @@ impl Worker {
                 bail!("the lease has expired");
             }
             self.ended_sessions.clear();
+            self.report_restored_results();
             self.update_view(|view| view.heartbeats += 1);
             let interval = self.lease.interval();
             if self.lease.renew(now(), number, Duration::from_millis(lease_ms)) {

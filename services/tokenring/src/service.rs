@@ -77,7 +77,22 @@ impl Service {
 
     pub(crate) fn add_to(&self, services: Services) -> Services {
         let lock = LockServiceServer::new(self.clone());
+        let service = self.clone();
+        let services = services.explained_by(move || std::future::ready(service.waiting()));
         services.with_ready(lock, self.0.is_ready.subscribe()).with(self.0.peers.service())
+    }
+
+    /// What this node waits for, and how to end the wait.
+    fn waiting(&self) -> Option<String> {
+        if *self.0.is_ready.borrow() {
+            return None;
+        }
+        Some(match self.0.peers.rejection() {
+            Some(rejection) => format!("waits for a majority of the ring, and {rejection}"),
+            None => "waits for a majority of the ring; start the other nodes with `ensemble start \
+                     tokenring`, or end a partition with `ensemble fault heal`"
+                .to_owned(),
+        })
     }
 
     /// Waits for a signal, then for the lock to be free, and passes the token on. An added member

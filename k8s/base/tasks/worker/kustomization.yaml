@@ -1,7 +1,7 @@
 components:
   - ../../../components/pod
 resources:
-  - deployment.yaml
+  - statefulset.yaml
   - service.yaml
   - network-policy.yaml
 labels:

@@ -24,7 +24,7 @@ fn run(input: &[u8]) -> Option<()> {
                     assert_eq!(again, Some(vec![Received::Message(frames)]));
                 }
             }
-            Received::Truncated(frames) => drop(split_envelope(frames, true)),
+            Received::Truncated(frames, _) => drop(split_envelope(frames, true)),
             Received::Ready(_) | Received::Ping(_) | Received::Other => (),
         }
     }

@@ -34,6 +34,8 @@ use crate::{
 pub(crate) const ELECTIONS_LIMIT: u32 = 6;
 /// The part of its lease that a node uses, because the clocks of the voters may be faster.
 const LEASE_SHARE: f64 = 0.9;
+/// The maximum number of damaged intervals that a node remembers for its view.
+const DAMAGED_LIMIT: usize = 16;
 
 /// The step at which a candidate is. Fetch and copy use anti-entropy; the others send a [`Step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,9 +160,16 @@ impl Chord {
     fn prepare(&mut self, out: &mut Outbox<Self>) {
         let Some(term) = &mut self.term else { return };
         let (proposal, copies) = (term.proposal, self.config.replicas);
+        term.promises.reaches_all = self.detector.suspected().next().is_none();
         if let Some(group) = term.promises.elect(&term.replicas, copies, &self.forgotten, self.now)
         {
             term.group = group;
+            for part in term.promises.damaged_parts() {
+                self.damaged.retain(|earlier| !part.covers(*earlier, self.id_space));
+                self.damaged.insert(0, part);
+                self.damaged.truncate(DAMAGED_LIMIT);
+                Self::emit(Event::KeysMayBeLost(part), out);
+            }
             return self.enter_stage(Stage::Discard, out);
         }
         for (peer, earlier) in term.promises.next_requests(&term.replicas) {
@@ -223,6 +232,8 @@ impl Chord {
             Stage::Prepare => Step::Prepare,
             Stage::Discard => Step::Discard(term.promises.outdated_parts(peer)),
             Stage::Fetch | Stage::Copy if *peer == self.config.me => return,
+            // The sources have nearly the same items, and would all send them at once.
+            Stage::Fetch if term.waiting.first() != Some(peer) => return,
             Stage::Fetch | Stage::Copy => return self.compare(peer, out),
             Stage::Accept => {
                 Step::Accept(term.promises.joint_assignments(proposal.term, &term.group))
@@ -286,8 +297,13 @@ impl Chord {
     }
 
     pub(crate) fn on_step_done(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
-        if self.term.as_mut().is_some_and(|term| term.waiting.remove(peer)) {
-            self.leave_stage_if_done(out);
+        let Some(term) = &mut self.term else { return };
+        if !term.waiting.remove(peer) {
+            return;
+        }
+        match term.waiting.first().cloned() {
+            Some(next) if term.stage == Stage::Fetch => self.send_stage(&next, out),
+            Some(_) | None => self.leave_stage_if_done(out),
         }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use protocol::{Outbox, RequestId};
 
-use crate::{Chord, Event, Id, Peer, PeerRequest, Purpose};
+use crate::{Chord, Event, Id, Peer, PeerRequest, Purpose, Timer};
 
 /// The maximum number of suspected nodes; the oldest are forgotten first.
 const SUSPECTED_LIMIT: usize = 64;
@@ -148,6 +148,15 @@ impl Chord {
         if let Some(peer) = known {
             self.count_timeout(&peer, self.now, out);
         }
+    }
+
+    /// The requests to a node and its responses wait behind a long message. If they timed out, a
+    /// slow link would make the node a suspect, and no large item would ever arrive in time.
+    pub(crate) fn on_transferring(&mut self, id: Id, out: &mut Outbox<Self>) {
+        for (request_id, _) in self.pending.iter().filter(|(_, sent)| sent.peer.id == id) {
+            out.arm(Timer::Rpc(*request_id), self.rpc_timeout());
+        }
+        self.postpone_resending(id);
     }
 
     /// The peer with this id if it is in one of the tables.

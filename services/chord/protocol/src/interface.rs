@@ -105,6 +105,9 @@ pub enum Event {
     /// The member count skipped this node, so it is an appendage: it leads to the ring, but is not
     /// on it.
     OffRing,
+    /// The node takes over this interval although r nodes of its group have lost their keys. A
+    /// write that only they had is lost.
+    KeysMayBeLost(Interval),
 }
 
 /// The timers of a node.

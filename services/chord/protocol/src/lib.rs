@@ -41,14 +41,17 @@
 //!
 //! # Limits
 //!
-//! Nothing is on disk, so keys can be lost if r nodes of a group crash before the next election. An
-//! interval is served only while r nodes of its group respond, or all of a smaller group; otherwise
-//! it waits until they respond, restart, or are given up with [`Request::Forget`]. It is not served
-//! while an election copies its keys. Leases assume that the rates of clocks differ by less than
-//! 10 %, and an address has one process at a time. The size limit stops saves, but not the copies
-//! of an election. A message that is delayed for longer than [`Config::tombstone_ttl`] can restore
-//! a removed key. A list is not linearizable: it also shows writes that are in progress. Nodes
-//! trust each other: a byzantine node can corrupt the ring, so the service must check identities.
+//! Nothing is on disk, so keys can be lost if r nodes of a group crash before the next election. If
+//! they restart, the rest of the group continues, and reports [`Event::KeysMayBeLost`]. An interval
+//! is served only while r nodes of its group respond, or all of a smaller group; otherwise it waits
+//! until they respond, restart, or are given up with [`Request::Forget`].
+//!
+//! An interval is not served while an election copies its keys. Leases assume that the rates of
+//! clocks differ by less than 10 %, and an address has one process at a time. The size limit stops
+//! saves, but not the copies of an election. A message that is delayed for longer than
+//! [`Config::tombstone_ttl`] can restore a removed key. A list is not linearizable: it also shows
+//! writes that are in progress. Nodes trust each other: a byzantine node can corrupt the ring, so
+//! the service must check identities.
 
 mod anti_entropy;
 mod election;
@@ -277,6 +280,8 @@ pub struct Chord {
     elections_left: u32,
     /// Voters that the operator has given up.
     forgotten: BTreeSet<Voter>,
+    /// The intervals that it has taken over although acknowledged writes may have been lost.
+    damaged: Vec<Interval>,
     /// Successors that are full.
     full: BTreeSet<Id>,
     member_count: member_count::State,
@@ -325,6 +330,7 @@ impl Chord {
             term: None,
             elections_left: ELECTIONS_LIMIT,
             forgotten: BTreeSet::new(),
+            damaged: Vec::new(),
             full: BTreeSet::new(),
             member_count: member_count::State::default(),
             ticks: 0,
@@ -705,6 +711,7 @@ impl Protocol for Chord {
             Input::Start | Input::Timeout(Timer::Stabilize) => self.tick(out),
             Input::Message(_, message) => self.on_message(message, out),
             Input::Unreachable(node) => self.on_unreachable(node.into(), out),
+            Input::Transferring(node) => self.on_transferring(node.into(), out),
             Input::Timeout(Timer::Rpc(request_id)) => self.on_timeout(request_id, out),
             Input::Timeout(Timer::Deadline(request_id)) => self.on_deadline(request_id, out),
             Input::Timeout(Timer::Retry(lookup)) => self.start_attempt(lookup, out),
@@ -739,6 +746,7 @@ impl Protocol for Chord {
             group: self.leased_term().map(|term| term.group.voters.clone()).unwrap_or_default(),
             group_size: self.config.group_size(),
             awaited: awaited.into_iter().collect(),
+            damaged: self.damaged.clone(),
             keys,
             replica_keys: self.store.all_values() - keys,
             bytes: self.store.bytes(),

@@ -28,6 +28,8 @@ pub(crate) struct Promises {
     requested: BTreeSet<(Peer, Vec<Voter>)>,
     /// Whether the operator accepts that the keys are lost if no node knows their group.
     pub(crate) accepts_loss: bool,
+    /// Whether the candidate suspects no node, so that there is no sign of a partition.
+    pub(crate) reaches_all: bool,
     /// The number of maintenance rounds since the election began.
     rounds: u32,
 }
@@ -44,6 +46,7 @@ impl Promises {
             lease_end: Duration::ZERO,
             requested: BTreeSet::new(),
             accepts_loss: false,
+            reaches_all: false,
             rounds: 0,
         }
     }
@@ -122,10 +125,24 @@ impl Promises {
         if old.quorum() <= promised.len() {
             return true;
         }
-        // After r crashes keys may be lost, which only the operator may accept.
-        let has_survivor = !promised.is_empty() && others.len() < old.copies;
+        // After r crashes no wait brings the lost copies back. But the dead voters may have elected
+        // a later group, and two groups must not serve one interval. So the candidate continues by
+        // itself only if it reaches all nodes, and has had time to search for that group.
+        let is_latest = others.len() < old.copies || (self.reaches_all && self.is_slow());
+        let has_survivor = !promised.is_empty() && is_latest;
         (has_survivor || others.iter().any(|it| forgotten.contains(*it)))
             && others.iter().all(|it| self.is_dead(it) || forgotten.contains(*it))
+    }
+
+    /// The parts of the interval in which an acknowledged write may have been only on voters that
+    /// have not promised.
+    pub(crate) fn damaged_parts(&self) -> Vec<Interval> {
+        let missing = |old: &Group| old.voters.iter().filter(|it| !self.has_promised(it)).count();
+        let is_damaged = |Assignment { groups, .. }: &Assignment| {
+            groups.is_empty() || groups.iter().any(|old| old.quorum() <= missing(old))
+        };
+        let parts = self.assignments.parts(self.interval).into_iter();
+        parts.filter(|(_, assignment)| is_damaged(assignment)).map(|(part, _)| part).collect()
     }
 
     /// A group gets fewer than r voters only because voters leave. Otherwise a node that has lost

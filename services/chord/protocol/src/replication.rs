@@ -281,6 +281,13 @@ impl Chord {
         }
     }
 
+    /// The writes for this replica are not lost, but wait for a slow link.
+    pub(crate) fn postpone_resending(&mut self, replica: Id) {
+        for sent_at in self.writes.values_mut().filter_map(|write| write.sent.get_mut(&replica)) {
+            *sent_at = self.now;
+        }
+    }
+
     /// The term has ended. The next election decides whether the pending writes take effect.
     pub(crate) fn abort_writes(&mut self, out: &mut Outbox<Self>) {
         for write in std::mem::take(&mut self.writes).into_values() {

@@ -35,6 +35,10 @@ pub struct View {
     pub group_size: usize,
     /// The nodes whose votes it lacks.
     pub awaited: Vec<Peer>,
+    /// The intervals that it has taken over although acknowledged writes may have been lost, the
+    /// latest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub damaged: Vec<Interval>,
     /// Keys for which it is responsible.
     pub keys: u64,
     /// Keys that it replicates for others.

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chord_protocol::{Id, IdSpace, Invariants, Member};
-use command::Failure;
+use chord_protocol::{Id, IdSpace, Interval, Invariants, Member};
 use command::checks::{Guarantee, Verdict};
+use command::{Failure, watch};
 use tokio::time::{Instant, sleep};
 
 use super::Context;
@@ -15,7 +15,7 @@ use crate::client::NodeState;
 /// The time between two snapshots.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Check that all nodes form one ring; exit with 3 if they do not
+/// Check that all nodes form one ring; exit with 3 if they do not, and with 4 if a node waits
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble chord check
@@ -38,19 +38,36 @@ impl Arguments {
         }
         let deadline = Instant::now() + Duration::from_secs_f64(within);
         loop {
-            let guarantees = async {
-                let snapshot = RingSnapshot::collect(context).await?;
-                snapshot.check_reach(context).await?;
-                Ok::<_, Failure>(self.guarantees(&snapshot))
-            };
-            let guarantees = guarantees.await;
-            let all_passed =
-                guarantees.iter().flatten().all(|guarantee| guarantee.passed == Some(true));
-            if (guarantees.is_ok() && all_passed) || deadline <= Instant::now() + POLL_INTERVAL {
-                return command::report(context.session, &guarantees?).await;
+            let checked = self.check(context).await;
+            let has_passed = checked.as_ref().is_ok_and(|(_, guarantees, doubts)| {
+                doubts.is_empty() && guarantees.iter().all(|it| it.passed == Some(true))
+            });
+            if has_passed || deadline <= Instant::now() + POLL_INTERVAL {
+                let (snapshot, guarantees, doubts) = checked?;
+                report_losses(&snapshot, context).await;
+                return command::report(context.session, &guarantees, &doubts).await;
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns the state of the ring, its guarantees, and the members that serve no keys.
+    async fn check(
+        &self,
+        context: &Context<'_>,
+    ) -> Result<(RingSnapshot, Vec<Guarantee>, Vec<String>), Failure> {
+        let snapshot = RingSnapshot::collect(context).await?;
+        snapshot.check_reach(context).await?;
+        let mut doubts = Vec::new();
+        for (address, state) in snapshot.states() {
+            if state.phase == "member" && !state.ready {
+                let waiting = command::waiting(context.session, address).await;
+                let waiting = waiting.unwrap_or_else(|| "is not elected yet".to_owned());
+                doubts.push(format!("{} {waiting}", context.name(&state.node)));
+            }
+        }
+        let guarantees = self.guarantees(&snapshot);
+        Ok((snapshot, guarantees, doubts))
     }
 
     fn guarantees(&self, snapshot: &RingSnapshot) -> Vec<Guarantee> {
@@ -60,7 +77,7 @@ impl Arguments {
         let invariants = Invariants::new(id_space, members.clone().map(|state| member(state)));
         let check = |id, title, evidence: Vec<String>| {
             let mut verdict = Verdict::new(id, title);
-            verdict.check(command::watch::now(), evidence);
+            verdict.check(watch::now(), evidence);
             verdict.guarantee()
         };
         let mut one_ring = invariants.one_ring();
@@ -99,6 +116,22 @@ impl Arguments {
             ]);
         }
         all
+    }
+}
+
+/// Names the intervals that the ring has continued with after too many crashes.
+async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
+    let session = context.session;
+    for (address, state) in snapshot.states() {
+        let view = watch::view(session.connector().clone(), address.to_owned(), session.deadline());
+        let Some(damaged) = view.await.ok().and_then(|view| view.get("damaged").cloned()) else {
+            continue;
+        };
+        let name = context.name(&state.node);
+        for Interval { after, to } in serde_json::from_value(damaged).unwrap_or(Vec::new()) {
+            let loss = format!("writes to the ids ({after}, {to}] may be lost");
+            session.progress(format!("{name} has continued after too many crashes: {loss}")).await;
+        }
     }
 }
 

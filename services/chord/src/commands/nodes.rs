@@ -47,7 +47,7 @@ pub(super) struct Quit {
 /// Continue without nodes that have stopped for good, or have lost their keys
 ///
 /// A ring that has lost too many nodes waits for them, because they may only be cut off. It also
-/// waits after r nodes of a group have restarted together, because keys may be lost. With no node,
+/// waits after all nodes of a group have restarted, because their keys are lost. With no node,
 /// this command lists them. Name a node only if it has stopped or restarted: if it is cut off or
 /// paused, writes would be lost.
 #[derive(Debug, clap::Args)]

@@ -76,7 +76,7 @@ impl RegistryStorage {
         let path = self.path.clone();
         // The task keeps the lock even if the caller cancels its request.
         let write = move || {
-            chassis::disk::write_durably(&path, &lines.concat())?;
+            chassis::disk::write_durably(&path, lines.concat())?;
             *stored = Some(reservations);
             anyhow::Ok(())
         };

@@ -142,6 +142,10 @@ impl Narrator {
                     format!("is elected for {ids} with the group {}", list(group.iter().map(name)));
                 Sentence { is_routine, ..Sentence::new(text, ELECTION) }
             }
+            Event::KeysMayBeLost(interval) => Sentence::new(
+                format!("takes over {interval:?}, whose last writes may be lost"),
+                ELECTION,
+            ),
             Event::Counted(_) | Event::OffRing => return None,
         })
     }

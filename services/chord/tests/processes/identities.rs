@@ -98,7 +98,7 @@ async fn node_starts_a_new_ring_only_when_the_expired_nodes_have_exited() {
     };
     until(async || has_registered(&ring, 0).await).await;
     ring.run(3);
-    ring.wait_for_log(3, "still joining").await;
+    ring.wait_for_log(3, "waits for a member of the ring").await;
     ring.nodes.values().for_each(|node| node.signal(Signal::CONT));
     ring.wait_until_stable().await;
     ring.assert_all_found(&keys).await;

@@ -164,6 +164,7 @@ impl Watcher {
                 Some(Payload::Faults(faults)) => {
                     Update::Faults(serde_json::from_str(&faults).unwrap_or_default())
                 }
+                Some(Payload::Waiting(text)) => Update::Waiting(truncate_text(text, EVENT_LIMIT)),
                 Some(Payload::Log(line)) => Update::Log(line),
                 Some(Payload::MissedLogs(lines)) => Update::MissedLogs(lines),
                 Some(Payload::Ready(ready)) => {

@@ -104,5 +104,11 @@ fn describe(
     if let Some(probability) = after.drop.filter(|it| Some(*it) != before.drop) {
         sentences.push(format!("loses {} % of its messages", (probability * 1e3).round() / 10.0));
     }
+    if let Some(kilobits) = after.bandwidth.filter(|it| Some(*it) != before.bandwidth) {
+        sentences.push(format!("has its links limited to {} Mbit/s", f64::from(kilobits) / 1e3));
+    }
+    if after.stalled && !before.stalled {
+        sentences.push("has its disk stalled".to_owned());
+    }
     sentences
 }

@@ -26,14 +26,17 @@ const EXAMPLES: &str = "Examples:
   ensemble fault partition raft-1 --from raft-2   only this link
   ensemble fault delay raft-3 --max-ms 500
   ensemble fault loss transfer --probability 0.1
+  ensemble fault bandwidth raft-3 --mbit 10
+  ensemble fault stall raft:leader --seconds 20
   ensemble fault freeze raft:leader
+  ensemble fault restart tasks
   ensemble fault heal
 
 A fault lasts until `heal`, or until its process restarts. Containers need ENSEMBLE_FAULTS=on.
 Among the peers of a system such as raft, faults of the network apply to their messages to each
 other. In the other systems, they apply to all messages of a service, those of clients included.";
 
-/// Partition, delay or freeze running services, until `fault heal`
+/// Partition, slow down or freeze running services, until `fault heal`
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
@@ -73,6 +76,24 @@ enum Fault {
         #[arg(long, default_value_t = 0.3, value_parser = probability)]
         probability: f64,
     },
+    /// Limit the bandwidth of each link from a peer to these services
+    Bandwidth {
+        #[command(flatten)]
+        group: Group,
+        /// Megabits per second, from 0.001
+        #[arg(long, value_name = "MBIT", default_value_t = 10.0, value_parser = megabits)]
+        mbit: f64,
+    },
+    /// Make every sync of the disks of these services wait
+    Stall {
+        #[command(flatten)]
+        group: Group,
+        /// For how long, at most 600
+        #[arg(long, default_value_t = 30, value_parser = value_parser!(u32).range(1..=600))]
+        seconds: u32,
+    },
+    /// Stop these services gracefully, and start them again; in a container too
+    Restart(Group),
     /// Pause these services with SIGSTOP; in a container, suspend them for ten minutes
     Freeze(Group),
     /// Remove all faults of these services [default: of all services]
@@ -95,6 +116,11 @@ fn milliseconds() -> RangedI64ValueParser<u32> {
 
 fn probability(text: &str) -> Result<f64, &'static str> {
     text.parse().ok().filter(|it| (0.0..=1.0).contains(it)).ok_or("use a number from 0 to 1")
+}
+
+fn megabits(text: &str) -> Result<f64, &'static str> {
+    let megabits = text.parse().ok().filter(|it| (0.001..=1e6).contains(it));
+    megabits.ok_or("use a number from 0.001 to 1000000")
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
@@ -127,6 +153,24 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
                 )
                 .await?;
             format!("{names}: messages are lost with probability {probability}")
+        }
+        Fault::Bandwidth { group, mbit } => {
+            let fault = Injection::Bandwidth { kilobits_per_second: (mbit * 1e3).round() as u32 };
+            let names = services.inject(&resolve(&group.services).await?, fault).await?;
+            format!("{names}: each link from a peer carries {mbit} Mbit/s")
+        }
+        Fault::Stall { group, seconds } => {
+            let fault = Injection::Stall { for_ms: 1_000 * seconds };
+            let names = services.inject(&resolve(&group.services).await?, fault).await?;
+            format!("{names}: every sync of the disk waits, for the next {seconds} s")
+        }
+        Fault::Restart(group) => {
+            let names = resolve(&group.services).await?;
+            if services.are_local(&names) {
+                return super::services::restart(&names.into(), context).await;
+            }
+            let names = services.inject(&names, Injection::Stop).await?;
+            format!("{names}: stopping; the runtime of the containers starts them again")
         }
         Fault::Freeze(group) => services.freeze(&resolve(&group.services).await?).await?,
         Fault::Heal { services: names } => services.heal(names, context).await?,
@@ -174,6 +218,11 @@ impl Services {
             "{list} is not running; start it with `ensemble start {list}`"
         );
         Ok(names)
+    }
+
+    /// Whether `ensemble up` runs all these services.
+    fn are_local(&self, names: &[String]) -> bool {
+        self.state.as_ref().is_some_and(|state| names.iter().all(|it| state.service(it).is_some()))
     }
 
     /// Returns the nodes with these names, each once.

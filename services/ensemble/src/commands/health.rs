@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::client::channel::{connect_one, is_address};
-use chassis::client::health::{READINESS, Status, check};
+use chassis::client::health::{READINESS, Report, Status, report};
 use command::{Cell, Colour, Table};
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -42,32 +42,41 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) enum Health {
-    Serving,
-    NotServing,
+    Responds(Report),
     Unreachable(String),
 }
 
 impl Health {
+    pub(crate) fn is_serving(&self) -> bool {
+        matches!(self, Self::Responds(Report { status: Status::Serving, .. }))
+    }
+
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Self::Serving => "SERVING",
-            Self::NotServing => "NOT_SERVING",
+            Self::Responds(_) if self.is_serving() => "SERVING",
+            Self::Responds(_) => "NOT_SERVING",
             Self::Unreachable(_) => "unreachable",
         }
     }
 
     pub(crate) fn cell(&self) -> Cell {
         let colour = match self {
-            Self::Serving => Colour::Green,
-            Self::NotServing => Colour::Yellow,
+            Self::Responds(_) if self.is_serving() => Colour::Green,
+            Self::Responds(_) => Colour::Yellow,
             Self::Unreachable(_) => Colour::Red,
         };
         Cell::painted(self.name(), colour)
     }
 
+    /// What the process waits for, and how to end the wait.
+    pub(crate) fn waiting(&self) -> Option<&str> {
+        let Self::Responds(report) = self else { return None };
+        report.waiting.as_deref()
+    }
+
     fn reason(&self) -> &str {
         match self {
-            Self::Serving | Self::NotServing => "",
+            Self::Responds(_) => self.waiting().unwrap_or_default(),
             Self::Unreachable(reason) => reason,
         }
     }
@@ -113,7 +122,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         }
         writeln!(out, "{}", context.palette.apply(table.to_string()))?;
     }
-    let all_serving = results.iter().all(|health| matches!(health, Health::Serving));
+    let all_serving = results.iter().all(Health::is_serving);
     Ok(if all_serving { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -175,9 +184,8 @@ pub(crate) async fn check_all(
     for (position, address) in addresses.into_iter().enumerate() {
         let certs = certs.map(Path::to_owned);
         checks.spawn(async move {
-            let health = match check(address, certs.as_deref(), READINESS, CHECK_TIMEOUT).await {
-                Ok(Status::Serving) => Health::Serving,
-                Ok(Status::NotServing) => Health::NotServing,
+            let health = match report(address, certs.as_deref(), READINESS, CHECK_TIMEOUT).await {
+                Ok(report) => Health::Responds(report),
                 Err(error) => Health::Unreachable(format!("{error:#}")),
             };
             (position, health)

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use command::{Cell, Colour, Table, watch};
+use command::{Cell, Colour, Table, paint, watch};
 use serde_json::json;
 
 use super::health::{Health, check_all};
@@ -50,7 +50,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     let addresses = state.services.iter().map(|service| service.address);
     let results = check_all(addresses, state.client_certs.as_deref()).await;
     for (service, health) in state.services.iter_mut().zip(&results) {
-        if service.state == Phase::Healthy && !matches!(health, Health::Serving) {
+        if service.state == Phase::Healthy && !health.is_serving() {
             // The supervisor checks the health only every few seconds.
             service.state = Phase::Unhealthy;
         }
@@ -72,6 +72,7 @@ fn as_json(state: &State, results: &[Health]) -> serde_json::Value {
             "pid": service.pid,
             "state": service.state,
             "health": health.name(),
+            "waiting": health.waiting(),
             "restarts": service.restarts,
             "started": service.started_unix_ms.map(rfc3339),
         })
@@ -104,7 +105,10 @@ fn as_table(state: &State, results: &[Health]) -> String {
             or_dash(age.map(|ms| short(Duration::from_millis(ms)))).into(),
         ]);
     }
-    table.to_string()
+    let waits = state.services.iter().zip(results).filter_map(|(service, health)| {
+        Some(format!("\n{} {}", paint(Colour::Yellow, &service.service), health.waiting()?))
+    });
+    table.to_string() + &waits.collect::<String>()
 }
 
 fn or_dash(value: Option<impl ToString>) -> String {

@@ -29,6 +29,12 @@ pub(crate) struct Arguments {
     timeout: u64,
 }
 
+impl From<Vec<String>> for Arguments {
+    fn from(targets: Vec<String>) -> Self {
+        Self { targets, timeout: detach::DEFAULT_TIMEOUT_S }
+    }
+}
+
 pub(crate) async fn stop(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let target = Target::new("stop", arguments, context).await?;
     target.stop().await?;
@@ -147,11 +153,13 @@ impl Target {
 
     /// Waits until all services are in an expected phase.
     async fn wait(&self, is_expected: impl Fn(Phase) -> bool) -> Result<()> {
+        let mut explanations = detach::Explanations::default();
         loop {
             let state = self.state()?;
             let Some(service) = state.services.iter().find(|it| !is_expected(it.state)) else {
                 return Ok(());
             };
+            explanations.print_new(&state, self.started);
             let (name, phase) = (&service.service, service.state.name());
             self.sleep_or_fail(|| format!("{name} is {phase}")).await?;
         }

@@ -40,7 +40,7 @@ impl Services {
             }
             Change::Ended { reason, restart_delay: None, .. } => reason.clone(),
             Change::Stopped { .. } => "has stopped".to_owned(),
-            Change::Healthy | Change::Unhealthy { .. } => return,
+            Change::Healthy | Change::Unhealthy { .. } | Change::Waiting(_) => return,
         };
         self.frozen.remove(service);
         self.add_event(service, text);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chassis::client::Backoff;
-use chassis::client::health::{Status, check};
+use chassis::client::health::{self, Status};
 use chassis::platform::exit_signal;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -54,6 +54,8 @@ pub(crate) enum Change {
     Unhealthy {
         reason: String,
     },
+    /// What the process waits for has changed.
+    Waiting(Option<String>),
     /// The process exited without being asked to.
     Ended {
         reason: String,
@@ -236,12 +238,21 @@ struct HealthMonitor<'a> {
     was_healthy: bool,
     /// Consecutive failed checks.
     failures: u32,
+    waiting: Option<String>,
 }
 
 impl<'a> HealthMonitor<'a> {
     fn new(unit: &'a Unit, client_certs: Option<PathBuf>) -> Self {
         let started = Instant::now();
-        Self { unit, client_certs, started, healthy_since: None, was_healthy: false, failures: 0 }
+        Self {
+            unit,
+            client_certs,
+            started,
+            healthy_since: None,
+            was_healthy: false,
+            failures: 0,
+            waiting: None,
+        }
     }
 
     /// Waits until the health changes. It is cancel safe.
@@ -249,8 +260,15 @@ impl<'a> HealthMonitor<'a> {
         loop {
             sleep(self.interval()).await;
             let (unit, certs) = (self.unit, self.client_certs.as_deref());
-            let status = check(unit.address, certs, &unit.health_service, CHECK_TIMEOUT).await;
-            let reason = match status {
+            let report =
+                health::report(unit.address, certs, &unit.health_service, CHECK_TIMEOUT).await;
+            if let Ok(report) = &report
+                && report.waiting != self.waiting
+            {
+                self.waiting.clone_from(&report.waiting);
+                return Change::Waiting(report.waiting.clone());
+            }
+            let reason = match report.map(|report| report.status) {
                 Ok(Status::Serving) => {
                     self.failures = 0;
                     if self.healthy_since.is_none() {

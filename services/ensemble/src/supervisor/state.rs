@@ -49,6 +49,9 @@ pub(crate) struct ServiceState {
     pub(crate) started_unix_ms: Option<u64>,
     pub(crate) restarts: u32,
     pub(crate) state: Phase,
+    /// What it waits for, and how to end the wait.
+    #[serde(default)]
+    pub(crate) waiting: Option<String>,
     /// The warnings that `ensemble up` prints about it.
     #[serde(default)]
     pub(crate) warnings: Vec<String>,
@@ -298,6 +301,7 @@ mod tests {
             started_unix_ms: Some(1),
             restarts: 2,
             state: Phase::Healthy,
+            waiting: None,
             warnings: Vec::new(),
         };
         let state = State {

@@ -49,8 +49,25 @@ fn worker_without_a_master_is_not_healthy() {
     let is_healthy = || sandbox.run(&["health", "tasks-worker-1"]).status.success();
     sandbox.succeed(&["stop", "tasks-master"]);
     eventually("it is not ready", || (!is_healthy()).then_some(()));
+    let remedy = "start one with `ensemble start tasks-master`";
+    eventually("ps explains it", || sandbox.succeed(&["ps"]).contains(remedy).then_some(()));
+    assert!(sandbox.fail(&["tasks", "check"], 4).contains(remedy));
     sandbox.succeed(&["start", "tasks-master"]);
     eventually("it is ready again", || is_healthy().then_some(()));
+}
+
+#[test]
+fn master_stops_after_its_workers_have_finished() {
+    let (mut sandbox, _) = sandbox();
+    sandbox.up(&["tasks"]);
+    let [started, log] =
+        ["started", ".ensemble/logs/tasks-master.log"].map(|it| sandbox.path().join(it));
+    let command = format!("touch {}; sleep 2", started.display());
+    sandbox.succeed(&["tasks", "--timeout", "60", "submit", "--", &command]);
+    eventually("the task runs", || started.exists().then_some(()));
+    sandbox.succeed(&["down", "--timeout", "120"]);
+    let log = std::fs::read_to_string(log).expect("the master has a log");
+    assert!(log.contains("a task has ended") && log.contains("succeeded"), "{log}");
 }
 
 #[test]

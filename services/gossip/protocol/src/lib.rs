@@ -10,12 +10,14 @@
 //! - Anti-entropy (section 1.3 of the same paper): once per second a node compares its checksum
 //!   with that of a random member, and they resolve any difference by push-pull. This delivers the
 //!   updates that rumor mongering missed, also after a partition or a restart.
+//! - `bulk_transfer`: anti-entropy for a node that lacks many rumors.
 //! - `store`: the newest rumors. Those with a key form a last-writer-wins map. A deleted key
 //!   remains as a tombstone, which the paper calls a death certificate.
 //!
 //! The group is eventually consistent: all live members that can reach each other converge. Until
 //! then a read may be stale, and of two concurrent writes one is lost everywhere.
 
+mod bulk_transfer;
 mod membership;
 mod rumor_mongering;
 mod store;
@@ -36,6 +38,7 @@ use rand10::seq::IteratorRandom as _;
 use rand10::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
+use self::bulk_transfer::{PUSH_LIMIT, Pull};
 use self::membership::Membership;
 pub use self::membership::{MemberId, SwimPacket};
 use self::rumor_mongering::RumorMongering;
@@ -117,6 +120,11 @@ pub enum Message {
         /// Pull: the versions that the sender lacks.
         wanted: Vec<Version>,
     },
+    /// Anti-entropy, instead of a push of many rumors: the receiver may pull them.
+    Offer {
+        /// The versions that the receiver lacks, from the oldest to the newest.
+        versions: Vec<Version>,
+    },
     /// Reports to the author of a rumor how it reached the sender.
     Report(Report),
 }
@@ -130,6 +138,7 @@ impl Debug for Message {
             Self::Checksum { checksum } => write!(f, "Checksum({checksum:016x})"),
             Self::Versions { versions } => write!(f, "Versions{versions:?}"),
             Self::PushPull { rumors, wanted } => write!(f, "PushPull{rumors:?}, wants {wanted:?}"),
+            Self::Offer { versions } => write!(f, "Offer{versions:?}"),
             Self::Report(report) => report.fmt(f),
         }
     }
@@ -254,6 +263,7 @@ pub struct Gossip {
     membership: Membership,
     mongering: RumorMongering,
     store: Store,
+    pull: Option<Pull>,
     /// The hybrid logical clock. It begins at the start time of the process, so that a restarted
     /// node does not repeat its versions.
     clock: u64,
@@ -278,6 +288,7 @@ impl Gossip {
             membership: Membership::new(me, seeds, random.random()),
             random,
             store: Store::default(),
+            pull: None,
             newest: None,
         }
     }
@@ -466,31 +477,42 @@ impl Gossip {
         out.send(to, Message::Rumors { rumors: rumors.collect() });
     }
 
-    fn start_anti_entropy(&mut self, out: &mut Outbox<Self>) {
-        if let Some(member) = self.membership.active().choose(&mut self.random) {
+    fn start_anti_entropy(&mut self, now: Duration, out: &mut Outbox<Self>) {
+        if !self.is_pulling(now)
+            && let Some(member) = self.membership.active().choose(&mut self.random)
+        {
             out.send(member, Message::Checksum { checksum: self.checksum() });
         }
     }
 
     /// Pushes the rumors that the other node lacks, and pulls those that this node lacks.
-    fn resolve_difference(&self, other: NodeId, theirs: Vec<Version>, out: &mut Outbox<Self>) {
+    fn resolve_difference(
+        &mut self,
+        now: Duration,
+        other: NodeId,
+        theirs: Vec<Version>,
+        out: &mut Outbox<Self>,
+    ) {
         let theirs = theirs.into_iter().collect::<BTreeSet<_>>();
         let mine = self.versions().collect::<BTreeSet<_>>();
-        // The newest come first: a batch of old versions may contain only writes that the receiver
-        // has replaced, and would be resent forever.
-        let batch = |has: &BTreeSet<Version>, lacks: &BTreeSet<Version>| {
-            let missing = has.iter().rev().filter(|version| !lacks.contains(version));
-            missing.take(BATCH_LIMIT).copied().collect::<Vec<_>>()
-        };
-        // Watchers see each batch in the order of its versions.
-        let lacking = batch(&mine, &theirs).into_iter().rev();
-        let lacking = lacking.filter_map(|version| self.store.get(version).cloned()).collect();
-        let wanted = batch(&theirs, &mine).into_iter().rev().collect();
-        out.send(other, Message::PushPull { rumors: lacking, wanted });
+        let mut lacking: Vec<_> = mine.difference(&theirs).copied().collect();
+        let mut wanted: Vec<_> = theirs.difference(&mine).copied().collect();
+        let is_bulk = PUSH_LIMIT < lacking.len().max(wanted.len());
+        if PUSH_LIMIT < lacking.len() {
+            out.send(other, Message::Offer { versions: std::mem::take(&mut lacking) });
+        }
+        if PUSH_LIMIT < wanted.len() {
+            self.start_pull(now, other, std::mem::take(&mut wanted), out);
+        }
+        if !is_bulk || !lacking.is_empty() || !wanted.is_empty() {
+            let rumors = lacking.into_iter().filter_map(|version| self.store.get(version).cloned());
+            out.send(other, Message::PushPull { rumors: rumors.collect(), wanted });
+        }
     }
 
     fn receive_push_pull(
         &mut self,
+        now: Duration,
         from: NodeId,
         rumors: Vec<Rumor>,
         wanted: Vec<Version>,
@@ -503,8 +525,9 @@ impl Gossip {
             out.send(from, Message::PushPull { rumors: found, wanted: Vec::new() });
         }
         let learned = rumors.iter().filter(|rumor| self.learn(from, rumor, None, out)).count();
-        if learned > 0 {
-            // There may be more than fits into one message.
+        let has_more = !rumors.is_empty() && self.continue_pull(now, from, out);
+        if learned > 0 && !has_more {
+            // The other node may have learned more meanwhile.
             out.send(from, Message::Checksum { checksum: self.checksum() });
         }
     }
@@ -516,22 +539,24 @@ impl Gossip {
                 self.membership.refute(member, incarnation, out);
             }
             Message::Rumors { rumors } => self.receive_rumors(now, from, rumors, out),
+            Message::Checksum { .. } if self.is_pulling(now) => (),
             Message::Checksum { checksum } if checksum == self.checksum() => (),
             Message::Checksum { .. } => {
                 out.send(from, Message::Versions { versions: self.versions().collect() });
             }
-            Message::Versions { versions } => self.resolve_difference(from, versions, out),
+            Message::Versions { versions } => self.resolve_difference(now, from, versions, out),
+            Message::Offer { versions } => self.start_pull(now, from, versions, out),
             Message::PushPull { rumors, wanted } => {
-                self.receive_push_pull(from, rumors, wanted, out);
+                self.receive_push_pull(now, from, rumors, wanted, out);
             }
             Message::Report(report) => self.mongering.receive_report(now, from, report, out),
         }
     }
 
-    fn start_period(&mut self, out: &mut Outbox<Self>) {
+    fn start_period(&mut self, now: Duration, out: &mut Outbox<Self>) {
         self.membership.notify_suspects(out);
         self.membership.announce(&mut self.random, out);
-        self.start_anti_entropy(out);
+        self.start_anti_entropy(now, out);
         let is_alone = self.membership.active().next().is_none();
         out.arm(Timer::Period, if is_alone { JOIN_INTERVAL } else { PROTOCOL_PERIOD });
     }
@@ -550,12 +575,13 @@ impl Protocol for Gossip {
         match input {
             Input::Start => {
                 self.membership.start(out);
-                self.start_period(out);
+                self.start_period(now, out);
             }
-            Input::Timeout(Timer::Period) => self.start_period(out),
+            Input::Timeout(Timer::Period) => self.start_period(now, out),
             Input::Message(from, message) => self.receive(now, from, message, out),
             Input::Unreachable(node) => self.membership.suspect(node, out),
-            Input::Timeout(Timer::AntiEntropy) => self.start_anti_entropy(out),
+            Input::Transferring(node) => self.on_transferring(now, node),
+            Input::Timeout(Timer::AntiEntropy) => self.start_anti_entropy(now, out),
             Input::Timeout(Timer::Round) => self.next_round(now, out),
             Input::Timeout(Timer::ReportTimeout(version)) => self.mongering.respond(version, out),
             Input::Timeout(Timer::Membership(number)) => self.membership.on_timeout(number, out),

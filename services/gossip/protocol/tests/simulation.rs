@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 use gossip_protocol::{
-    Config, Gossip, MAP_LIMIT, MemberId, Notification, Rejection, Request, Rumor, Spread, State,
+    Config, Gossip, MAP_LIMIT, MemberId, Message, Notification, Rejection, Request, Rumor, Spread,
+    State,
 };
 use protocol::{NodeId, Protocol as _, RequestId};
 use simulator::script::Scenario;
@@ -464,4 +465,30 @@ impl Scenario for Publishing {
 #[test]
 fn scripts_produce_expected_traces() {
     simulator::script::run_scripts::<Publishing>("tests/scripts");
+}
+
+#[test]
+fn restarted_member_gets_each_rumor_once_over_slow_links() {
+    const RUMORS: usize = 1_000;
+    for (seed, megabits) in [(0, 10), (1, 10), (2, 10), (3, 100)] {
+        let mut group = joined_group(seed, 6);
+        (0..RUMORS).for_each(|_| publish(&mut group, 1, None, &"x".repeat(1_000)));
+        group.run_until(SECOND * 5, |_, _| ());
+        let latency = SECOND / 25;
+        group.set_fault_profile(FaultProfile {
+            latency: latency..=latency,
+            ..FaultProfile::reliable()
+        });
+        let size = |message: &Message| rmp_serde::to_vec_named(message).unwrap().len();
+        group.set_bandwidth(megabits * 1_000_000, size);
+        group.crash(NodeId(6));
+        group.start(NodeId(6));
+        group.run_until(SECOND * 10, |group, step| {
+            let suspects = group.node(step.node).unwrap().members_in(State::Suspect);
+            assert_eq!(suspects, [], "{} at {:?}", step.node, step.now);
+        });
+        assert_eq!(group.node(NodeId(6)).unwrap().rumors().count(), RUMORS);
+        let sent = group.counts().bytes as f64 / (RUMORS * 1_000) as f64;
+        assert!((1.0..1.3).contains(&sent), "the links carried {sent:.2} times the data");
+    }
 }

@@ -64,6 +64,9 @@ pub(super) fn label(message: &Message) -> Label {
             let fields = vec![("versions", versions(all))];
             Label { is_response: true, ..label("Versions", 1, "versions", fields) }
         }
+        Message::Offer { versions: all } => {
+            label("Offer", 1, "offer", vec![("versions", versions(all))])
+        }
         Message::PushPull { wanted, .. } => {
             let text = if content.is_empty() { "pull" } else { &text };
             label("PushPull", 4, text, vec![("push", rumors(content)), ("pull", versions(wanted))])

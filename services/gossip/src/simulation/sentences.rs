@@ -73,9 +73,17 @@ fn receive(step: &Step, from: NodeId, message: &Message) -> Sentence {
             let text = format!("has another checksum than {from}, and sends it its versions");
             Sentence::new(text, COMPARE)
         }
+        Message::Offer { versions } => {
+            let offered = count(versions.len(), "rumor");
+            Sentence::new(format!("learns that it can pull {offered} from {from}"), PUSH_PULL)
+        }
         Message::Versions { .. } => {
             let (pushed, wanted) = match step.sent().next() {
                 Some((_, Message::PushPull { rumors, wanted })) => (&rumors[..], wanted.len()),
+                Some((_, Message::Offer { versions })) => {
+                    let offered = count(versions.len(), "rumor");
+                    return Sentence::new(format!("offers {offered} to {from}"), PUSH_PULL);
+                }
                 _ => (&[][..], 0),
             };
             let pushed = if pushed.is_empty() { "nothing".to_owned() } else { rumors(pushed) };

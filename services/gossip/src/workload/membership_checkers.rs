@@ -72,7 +72,7 @@ fn has_cause(history: &History, stalls: &[Stall], members: &[&str], at_us: u64) 
     let is_recent = |from: u64, to: u64| from <= at_us && at_us <= to.saturating_add(AFTERMATH_US);
     let faults = history.faults.iter().filter(|it| is_recent(it.began_us, it.recovered_us));
     // A crash must not cause the death of another member, although it stalls its own member.
-    let (kills, others): (Vec<_>, Vec<_>) = faults.partition(|it| it.kind.kills_process());
+    let (kills, others): (Vec<_>, Vec<_>) = faults.partition(|it| it.kind.ends_process());
     let was_killed = |node: &str| kills.iter().any(|kill| hits(kill, node));
     let mut stalled = BTreeMap::<_, u64>::new();
     for (node, time) in stalls.iter().filter(|(_, time)| is_recent(time.start, time.end)) {
@@ -115,7 +115,7 @@ fn outage_us(fault: &Fault, stalls: &[Stall]) -> u64 {
         *stalled.entry(*node).or_default() += overlap;
     }
     let victims = fault.nodes.iter().map(|node| stalled.get(&**node).copied().unwrap_or(0));
-    let outage = match fault.kind.kills_process() {
+    let outage = match fault.kind.ends_process() {
         // A container restarts before the fault ends.
         true => victims.min().unwrap_or(0),
         false => fault.ended_us - fault.began_us,

@@ -49,7 +49,7 @@ fn describe(write: &Operation) -> String {
 /// Whether an update was acknowledged by more members than were killed before it could spread.
 fn must_survive(history: &History, update: &Operation) -> bool {
     let kills = history.faults.iter().filter(|fault| {
-        fault.kind.kills_process()
+        fault.kind.ends_process()
             && update.began_us <= fault.ended_us
             && fault.began_us <= update.ended_us.saturating_add(SPREAD_US)
     });

@@ -1,4 +1,4 @@
-//! Durable files, and the loss of their unsynced writes as an injected fault.
+//! Durable files, and two injected faults: a stalled disk, and the loss of unsynced writes.
 //!
 //! A killed process loses nothing that it has written, because the page cache of the kernel
 //! survives it. Only a power loss shows whether a store syncs before it acknowledges. So with fault
@@ -11,16 +11,33 @@
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
 use std::{fs, process};
 
 use tracing::warn;
 
-use crate::platform::{self, FileExt as _, open_directory};
+use crate::platform::{self, FileExt as _, OpenOptionsExt as _, open_directory};
 
 static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 /// A change holds this lock, so that none happens after a power loss.
 static UNDO_LOG: Mutex<UndoLog> = Mutex::new(UndoLog { next: 0, entries: Vec::new() });
+
+static STALL: Mutex<Stall> = Mutex::new(Stall { end: None, delayed_syncs: 0 });
+static STALL_HEALED: Condvar = Condvar::new();
+
+/// An injected stall of the disk.
+#[derive(Debug)]
+struct Stall {
+    end: Option<Instant>,
+    delayed_syncs: u64,
+}
+
+impl Stall {
+    fn time_left(&self) -> Option<Duration> {
+        self.end?.checked_duration_since(Instant::now())
+    }
+}
 
 /// The changes that are not synced, with their sequence numbers, from the oldest to the newest.
 #[derive(Debug)]
@@ -120,15 +137,17 @@ impl Directory {
 }
 
 /// Replaces a file atomically: a crash leaves the old or the new content. Blocks until the new
-/// content is on disk.
-pub fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+/// content is on disk. Only this user can read the file.
+pub fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     let new = path.with_extension("new");
+    // In a shared directory, another user may have prepared a file or a link with this name.
+    let _ = fs::remove_file(&new);
     let mut options = fs::OpenOptions::new();
     let mut file =
-        File::new(options.read(true).write(true).create(true).truncate(true).open(&new)?);
-    file.write_all(text.as_bytes())?;
+        File::new(options.read(true).write(true).create_new(true).mode(0o600).open(&new)?);
+    file.write_all(content.as_ref())?;
     file.sync_all()?;
-    let directory = Directory::open(path.parent().unwrap_or(path))?;
+    let directory = Directory::open(&std::path::absolute(path)?.with_file_name(""))?;
     directory.rename(new.file_name().unwrap_or_default(), path.file_name().unwrap_or_default())?;
     directory.sync()
 }
@@ -149,6 +168,43 @@ pub(crate) fn lose_power() -> ! {
     process::exit(137)
 }
 
+/// Makes every sync wait until this time has passed, or until [`heal_stall`].
+pub(crate) fn stall(duration: Duration) {
+    stall_state().end = Some(Instant::now() + duration);
+}
+
+/// Ends a stall. Returns how many syncs have waited since the last call.
+pub(crate) fn heal_stall() -> u64 {
+    let mut stall = stall_state();
+    stall.end = None;
+    STALL_HEALED.notify_all();
+    std::mem::take(&mut stall.delayed_syncs)
+}
+
+pub(crate) fn is_stalled() -> bool {
+    stall_state().time_left().is_some()
+}
+
+/// Waits until an injected stall has ended. This is for a role whose library syncs by itself.
+pub async fn wait_for_disk() {
+    if is_stalled() {
+        // This fails only if the process is ending.
+        let _ = tokio::task::spawn_blocking(block_while_stalled).await;
+    }
+}
+
+fn block_while_stalled() {
+    let mut stall = stall_state();
+    stall.delayed_syncs += u64::from(stall.time_left().is_some());
+    while let Some(left) = stall.time_left() {
+        (stall, _) = STALL_HEALED.wait_timeout(stall, left).expect("not poisoned");
+    }
+}
+
+fn stall_state() -> MutexGuard<'static, Stall> {
+    STALL.lock().expect("not poisoned")
+}
+
 fn undo_log() -> Option<MutexGuard<'static, UndoLog>> {
     IS_RECORDING.load(Ordering::Relaxed).then(|| UNDO_LOG.lock().expect("not poisoned"))
 }
@@ -159,6 +215,7 @@ fn sync(
     is_synced: impl Fn(&Undo) -> bool,
 ) -> io::Result<()> {
     let end = undo_log().map_or(0, |log| log.next);
+    block_while_stalled();
     sync()?;
     if let Some(mut log) = undo_log() {
         log.entries.retain(|(number, undo)| end <= *number || !is_synced(undo));

@@ -6,7 +6,7 @@
 //! - [`process`]: roles, settings, start and shutdown.
 //! - [`server`]: ports, gRPC services, health and observation.
 //! - [`client`]: connections to other processes, retries and backoff.
-//! - [`disk`]: durable files, and the loss of their unsynced writes as an injected fault.
+//! - [`disk`]: durable files, and the injected faults of a disk.
 //! - `driver`: the event loop that runs a protocol.
 //! - [`peers`]: the links between the nodes of a system.
 //! - [`telemetry`]: logs, metrics and traces.

@@ -7,6 +7,8 @@
 //! - Messages arrive in order and at most once while a link lasts. When it breaks or the other node
 //!   stops, the messages in flight are lost, and the protocol receives
 //!   [`protocol::Input::Unreachable`].
+//! - While a long message delays the others, both protocols receive
+//!   [`protocol::Input::Transferring`].
 //! - An unreachable node is retried with exponential backoff, but only while there are messages
 //!   for it.
 //! - A node of another system, version, cluster or installation is rejected, and so is one whose id
@@ -34,6 +36,7 @@
 //! - `link.rs`: the state of the link to one peer.
 //! - `queue.rs`: the bounded send queue of a link.
 //! - `reconnect.rs`: the backoff between connection attempts.
+//! - `slow_link.rs`: reports the progress of long messages, and injects a limit on the bandwidth.
 //! - `typed.rs`: [`Peers`], which sends and delivers the messages of one protocol.
 
 pub mod codec;
@@ -42,6 +45,7 @@ mod installation;
 mod link;
 mod queue;
 mod reconnect;
+mod slow_link;
 #[cfg(test)]
 mod tests;
 mod typed;
@@ -68,11 +72,12 @@ use tracing::{debug, info, warn};
 
 use self::installation::Installation;
 use self::link::{AfterHandshake, PeerLink, StreamId};
+use self::slow_link::Reader;
 use self::typed::AnyInbox;
 pub use self::typed::Peers;
 use crate::client::channel::{Connector, reason};
 use crate::server::status::{invalid, status_with_reason};
-use crate::{Shutdown, Traffic};
+use crate::{InjectedFaults, Shutdown, Traffic};
 
 /// The longest message, in bytes. [`Peers::send`] drops longer ones.
 pub const MESSAGE_LIMIT: usize = 10 << 20;
@@ -176,6 +181,7 @@ struct Shared {
     logged_rejections: Mutex<BTreeSet<(u64, String)>>,
     connector: Connector,
     traffic: Traffic,
+    faults: InjectedFaults,
     inbox: Box<dyn AnyInbox>,
     hooks: Box<dyn Hooks>,
     links: Mutex<BTreeMap<NodeId, PeerLink>>,
@@ -219,6 +225,7 @@ impl Links {
     fn new(
         connector: Connector,
         traffic: Traffic,
+        faults: InjectedFaults,
         identity: Identity,
         inbox: Box<dyn AnyInbox>,
         hooks: Box<dyn Hooks>,
@@ -235,6 +242,7 @@ impl Links {
             logged_rejections: Mutex::default(),
             connector,
             traffic,
+            faults,
             inbox,
             hooks,
             links: Mutex::default(),
@@ -336,6 +344,14 @@ impl Links {
 
     fn is_closing(&self) -> bool {
         self.0.streams.borrow().is_closing
+    }
+
+    /// Why another node rejects this one, if one does.
+    pub fn rejection(&self) -> Option<String> {
+        let links = self.links();
+        let mut rejections = links.values().filter_map(|it| Some((&it.peer, it.rejection()?)));
+        let (Peer { name, address, .. }, reason) = rejections.next()?;
+        Some(format!("{name} at {address} rejects it: {reason}"))
     }
 
     /// Returns an error if this node cannot start because a running node has its id or name. It
@@ -492,7 +508,7 @@ impl Links {
             if code == ALREADY_LINKED {
                 return link.yield_to_peer();
             }
-            let Some(is_new) = link.fail(&code) else { return };
+            let Some(is_new) = link.fail((!code.is_empty()).then_some(&reason)) else { return };
             is_new
         };
         match code.is_empty() || !is_new {
@@ -519,13 +535,14 @@ impl Links {
         &self,
         from: NodeId,
         stream: StreamId,
-        mut messages: impl Stream<Item = Result<Bytes, Status>> + Unpin,
+        messages: impl Stream<Item = Result<Bytes, Status>> + Unpin,
     ) {
         let _open = OpenStream::new(&self.0.streams);
         let link =
             |link: &PeerLink| (link.peer.name.clone(), link.used.clone(), link.is_replaced.clone());
         let Some((name, used, is_replaced)) = self.links().get(&from).map(link) else { return };
         info!(peer = name, "linked");
+        let mut messages = Reader::new(self, from, messages);
         let mut is_peer_stopping = false;
         let result = loop {
             let message = match messages.next().await {
@@ -539,6 +556,10 @@ impl Links {
             used.store(true, Ordering::Relaxed);
             if message == link::STOPPING {
                 is_peer_stopping = true;
+                continue;
+            }
+            if message == slow_link::PROGRESS {
+                self.0.inbox.put_transferring(from).await;
                 continue;
             }
             if let Some(fingerprints) = codec::decode_fingerprints(&message) {

@@ -22,10 +22,12 @@
 //! - `body_limits.rs`: limits for request bodies.
 //! - `clear_text.rs`: rejects unencrypted ports on public addresses.
 //! - `deadline.rs`: parses `grpc-timeout`.
+//! - `overload.rs`: the error for a connection above the limit.
 //! - `status.rs`: errors with machine-readable details.
+//! - `waiting.rs`: reports what a process waits for.
 
 mod authority;
-mod body_limits;
+pub mod body_limits;
 pub(crate) mod clear_text;
 mod connection;
 pub(crate) mod deadline;
@@ -35,7 +37,9 @@ mod health;
 mod listener;
 pub(crate) mod middleware;
 mod observe;
+mod overload;
 mod rights;
 pub(crate) mod routes;
 pub(crate) mod services;
 pub mod status;
+pub(crate) mod waiting;

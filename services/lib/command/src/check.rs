@@ -1,25 +1,33 @@
 //! `ensemble SYSTEM check`: observes the nodes for a while and checks the guarantees.
+//!
+//! It has the three results of `ensemble test`. It has *failed* if a guarantee is violated. It is
+//! *inconclusive* if a node does not report or waits, because a system that does nothing violates
+//! nothing. Otherwise it has *passed*. It sends no requests and injects no faults, so a guarantee
+//! about elections, for example, may have no event to check.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::time::Duration;
 
 use chassis::client::channel::describe;
+use chassis::client::health::{self, READINESS, Status};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::checks::{Checker, Guarantee, Observation};
 use crate::watch::{Report, Update, now, watch};
-use crate::{Cell, Colour, Failure, Panel, Session, Table, paint};
+use crate::{Cell, Colour, Failure, Node, Panel, Session, Table, paint};
 
 /// The exit code when a guarantee is violated.
 pub const VIOLATED: u8 = 3;
-/// The exit code when a fault test has neither passed nor failed.
+/// The exit code when a check or a fault test has neither passed nor failed.
 pub const INCONCLUSIVE: u8 = 4;
 /// The maximum number of observations that wait to be checked.
 const QUEUE_LIMIT: usize = 256;
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Observe the nodes for a while and check the guarantees; exit with 3 if a check fails
+/// Observe the nodes and check the guarantees; exit with 3 if one fails, with 4 if a node waits
 #[derive(Debug, clap::Args)]
 pub struct Check {
     /// How many seconds to observe
@@ -32,7 +40,7 @@ impl Check {
     ///
     /// # Errors
     ///
-    /// No node responds, or a guarantee is violated.
+    /// No node responds, a guarantee is violated, or the result is inconclusive.
     pub fn run<'a>(
         &'a self,
         session: &'a Session,
@@ -48,72 +56,128 @@ impl Check {
                 Failure::new(format!("--during {}: use 0.1 to 86,400", self.during)).code(2)
             );
         }
-        let during = Duration::from_secs_f64(self.during);
-        // The observation period starts at the first report, which may be late on a busy machine.
-        let mut end = Instant::now() + during.max(session.deadline());
-        let mut checker = Checker::new((panel.checks)());
-        let (sender, mut reports) = mpsc::channel(QUEUE_LIMIT);
-        let mut watching = tokio::task::JoinSet::new();
-        // Why each address has reported nothing so far.
-        let mut unobserved = BTreeMap::new();
-        for node in session.nodes(panel.system) {
-            unobserved.insert(node.address.clone(), "no report in time".to_owned());
-            let (connector, sender) = (session.connector().clone(), sender.clone());
-            watching.spawn(async move {
-                let result = watch(&connector, panel.system, &node.address, &sender).await;
-                (node.address, result)
-            });
-        }
-        drop(sender);
-        let mut view_count = 0;
-        while let Ok(Some(report)) = tokio::time::timeout_at(end, reports.recv()).await {
-            let Report { key, address, started, is_faulty, update: Update::View(view) } = &report
-            else {
-                continue;
-            };
-            unobserved.remove(address);
-            if view_count == 0 {
-                end = Instant::now() + during;
-            }
-            view_count += 1;
-            let name = key.split_once('/').map_or("", |(_, name)| name);
-            let (view, started) = (Some(view), Some(*started));
-            let (reachable, faulty) = (true, *is_faulty);
-            let node = Observation { key, name, view, reachable, started, faulty };
-            checker.observe(now(), &node);
-            checker.tick(now());
-        }
-        while let Some(Ok((address, result))) = watching.try_join_next() {
-            if let (Some(problem), Err(error)) = (unobserved.get_mut(&address), result) {
-                *problem = describe(&error).replace(&format!("{address}: "), "");
-            }
-        }
-        let mut problems = unobserved.iter().map(|(address, why)| format!("{address}: {why}"));
-        if view_count == 0 {
-            let problem = problems.next().unwrap_or_else(|| "none is known".to_owned());
+        let nodes = session.nodes(panel.system);
+        let (guarantees, mut unobserved) = self.watch_nodes(session, panel, &nodes).await;
+        if unobserved.len() == nodes.len() {
+            let problem = unobserved.pop_first().map(|(address, why)| format!("{address}: {why}"));
+            let problem = problem.unwrap_or_else(|| "none is known".to_owned());
             let remedy = "`check` observes Ensemble's own processes at the address that `ensemble \
                           ps` shows, which is the side port if the clients do not use gRPC";
             let failure = Failure::new(format!("no node reports its state: {problem}"));
             return Err(failure.remedy(remedy).unreachable());
         }
-        for problem in problems {
-            session.progress(format!("not checked: {problem}")).await;
+        let mut doubts = Vec::new();
+        for Node { service, address, .. } in &nodes {
+            let doubt = match unobserved.get(address) {
+                Some(why) => Some(format!("was not checked: {why}; see `ensemble ps`")),
+                None => waiting(session, address).await,
+            };
+            doubts.extend(doubt.map(|doubt| format!("{service} {doubt}")));
         }
-        report(session, &checker.all()).await
+        report(session, &guarantees, &doubts).await
+    }
+
+    /// Returns the guarantees, and why each address that has reported nothing has not.
+    async fn watch_nodes(
+        &self,
+        session: &Session,
+        panel: &'static Panel,
+        nodes: &[Node],
+    ) -> (Vec<Guarantee>, BTreeMap<String, String>) {
+        let during = Duration::from_secs_f64(self.during);
+        let (sender, mut reports) = mpsc::channel(QUEUE_LIMIT);
+        let mut watching = JoinSet::new();
+        let mut unobserved = BTreeMap::new();
+        let start_watching = |watching: &mut JoinSet<_>, address: String, delay| {
+            let (connector, sender) = (session.connector().clone(), sender.clone());
+            watching.spawn(async move {
+                sleep(delay).await;
+                let result = watch(&connector, panel.system, &address, &sender).await;
+                (address, result)
+            });
+        };
+        for node in nodes {
+            unobserved.insert(node.address.clone(), "no report in time".to_owned());
+            start_watching(&mut watching, node.address.clone(), Duration::ZERO);
+        }
+        // The period starts anew at the first report of each node, which is late on a busy machine.
+        let mut end = Instant::now() + during.max(session.deadline());
+        let mut checker = Checker::new((panel.checks)());
+        let mut failed = BTreeSet::new();
+        while unobserved.len() < nodes.len() || failed.len() < nodes.len() {
+            tokio::select! {
+                () = sleep_until(end) => break,
+                Some(report) = reports.recv() => {
+                    let has_view = check(&mut checker, &report);
+                    if has_view && unobserved.remove(&report.address).is_some() {
+                        end = Instant::now() + during;
+                    }
+                }
+                Some(Ok((address, result))) = watching.join_next() => {
+                    if let (Some(why), Err(error)) = (unobserved.get_mut(&address), result) {
+                        *why = describe(&error).replace(&format!("{address}: "), "");
+                    }
+                    failed.insert(address.clone());
+                    // The node may be restarting.
+                    start_watching(&mut watching, address, RETRY_INTERVAL);
+                }
+            }
+        }
+        (checker.all(), unobserved)
     }
 }
 
-/// Responds with one row for each guarantee.
+/// Checks a report. Returns false if it has no view.
+fn check(checker: &mut Checker, report: &Report) -> bool {
+    let Report { key, started, is_faulty, update: Update::View(view), .. } = report else {
+        return false;
+    };
+    let node = Observation {
+        key,
+        name: key.split_once('/').map_or("", |(_, name)| name),
+        view: Some(view),
+        reachable: true,
+        started: Some(*started),
+        faulty: *is_faulty,
+    };
+    checker.observe(now(), &node);
+    checker.tick(now());
+    true
+}
+
+/// What the process at this address waits for, or that it is not ready.
+pub async fn waiting(session: &Session, address: &str) -> Option<String> {
+    let report =
+        health::report_through(session.connector(), address, READINESS, session.deadline());
+    let health::Report { status, waiting } = report.await.ok()?;
+    waiting.or_else(|| (status == Status::NotServing).then(|| "is not ready".to_owned()))
+}
+
+/// Responds with one row for each guarantee. `doubts` are the reasons why the result is
+/// inconclusive even if no guarantee is violated.
 ///
 /// # Errors
 ///
-/// A guarantee is violated, so the command exits with code 3.
-pub async fn report(session: &Session, guarantees: &[Guarantee]) -> Result<(), Failure> {
+/// A guarantee is violated (exit code 3), or the result is inconclusive (exit code 4).
+pub async fn report(
+    session: &Session,
+    guarantees: &[Guarantee],
+    doubts: &[String],
+) -> Result<(), Failure> {
     session.respond(table(guarantees), guarantees).await;
-    match guarantees.iter().any(|guarantee| guarantee.passed == Some(false)) {
-        true => Err(Failure::silent(VIOLATED)),
-        false => Ok(()),
+    let has = |passed| guarantees.iter().any(|guarantee| guarantee.passed == Some(passed));
+    if has(false) {
+        for doubt in doubts {
+            session.progress(doubt.clone()).await;
+        }
+        return Err(Failure::silent(VIOLATED));
     }
+    let reason = match doubts {
+        [] if has(true) => return Ok(()),
+        [] => "no guarantee had an event to check; use the system meanwhile".to_owned(),
+        doubts => doubts.join("\n"),
+    };
+    Err(Failure::new(format!("inconclusive:\n{reason}")).code(INCONCLUSIVE))
 }
 
 fn table(guarantees: &[Guarantee]) -> String {
@@ -122,7 +186,7 @@ fn table(guarantees: &[Guarantee]) -> String {
         let verdict = match guarantee.passed {
             Some(true) => Cell::painted("passed", Colour::Green),
             Some(false) => Cell::painted("failed", Colour::Red),
-            None => Cell::painted("inconclusive", Colour::BrightBlack),
+            None => Cell::painted("no events", Colour::BrightBlack),
         };
         table.row([verdict, guarantee.checked.into(), (&guarantee.title).into()]);
     }

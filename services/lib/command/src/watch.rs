@@ -65,7 +65,8 @@ pub async fn watch(
                 | Payload::Traffic(_)
                 | Payload::Log(_)
                 | Payload::MissedLogs(_)
-                | Payload::Ready(_),
+                | Payload::Ready(_)
+                | Payload::Waiting(_),
             )
             | None => continue,
         };

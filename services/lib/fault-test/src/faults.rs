@@ -18,6 +18,12 @@ pub enum FaultKind {
     PowerLoss,
     /// Replaces processes by ones with empty disks
     Wipe,
+    /// Stops some processes in order, and starts them again
+    Restart,
+    /// Stops all processes in order, and starts them again
+    RestartAll,
+    /// Makes the disk of one process stop responding
+    Stall,
     /// Pauses processes, which later continue as if no time had passed
     Freeze,
     /// Pauses a majority of the processes
@@ -32,6 +38,8 @@ pub enum FaultKind {
     Delay,
     /// Drops 30 % of the messages of some nodes
     Loss,
+    /// Limits the links to some nodes to 1 Mbit/s
+    Bandwidth,
     /// Delivers 30 % of the messages of some nodes twice
     Duplication,
 }
@@ -123,6 +131,8 @@ impl FaultKind {
     pub const WITHOUT_PEERS: &'static [Self] = &[
         Self::Kill,
         Self::KillAll,
+        Self::Restart,
+        Self::RestartAll,
         Self::Freeze,
         Self::Partition,
         Self::OneWayPartition,
@@ -133,6 +143,7 @@ impl FaultKind {
     /// The faults for peers that keep their data in memory, so that some must survive.
     pub const IN_MEMORY: &'static [Self] = &[
         Self::Kill,
+        Self::Restart,
         Self::Freeze,
         Self::MajorityLoss,
         Self::Partition,
@@ -140,6 +151,7 @@ impl FaultKind {
         Self::Bridge,
         Self::Delay,
         Self::Loss,
+        Self::Bandwidth,
     ];
 
     /// The name, as on the command line.
@@ -156,6 +168,7 @@ impl FaultKind {
                 | Self::Bridge
                 | Self::Delay
                 | Self::Loss
+                | Self::Bandwidth
                 | Self::Duplication
         )
     }
@@ -165,8 +178,18 @@ impl FaultKind {
         matches!(self, Self::Kill | Self::Freeze | Self::Partition | Self::OneWayPartition)
     }
 
-    /// Whether the fault kills processes, which lose their memory.
+    /// Whether the fault ends processes without warning.
     pub fn kills_process(self) -> bool {
         matches!(self, Self::Kill | Self::KillAll | Self::PowerLoss | Self::Wipe)
+    }
+
+    /// Whether the fault ends processes in any way, so that they lose their memory.
+    pub fn ends_process(self) -> bool {
+        self.kills_process() || matches!(self, Self::Restart | Self::RestartAll)
+    }
+
+    /// Whether a process applies the fault to itself until it is healed.
+    pub fn is_applied_by_process(self) -> bool {
+        self.is_network_fault() || self == Self::Stall
     }
 }

@@ -110,6 +110,7 @@ impl<P: Protocol> Protocol for Mutated<P> {
             Input::Start => Input::Start,
             Input::Message(from, message) => Input::Message(from, message),
             Input::Unreachable(peer) => Input::Unreachable(peer),
+            Input::Transferring(peer) => Input::Transferring(peer),
             Input::Timeout(timer) => Input::Timeout(timer),
             Input::Request(request) => Input::Request(request),
         };

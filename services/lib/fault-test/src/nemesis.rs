@@ -21,6 +21,7 @@ use crate::{Work, network};
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const DELAY: Injection = Injection::Delay { min_ms: 0, max_ms: 200 };
+const BANDWIDTH: Injection = Injection::Bandwidth { kilobits_per_second: 1_000 };
 const LOSS: Injection = Injection::Drop { probability: 0.3 };
 
 /// The processes under test.
@@ -34,6 +35,12 @@ pub trait Cluster: Send + Sync {
 
     /// Kills a process that [`Self::signal`] has paused. It stays down until [`Self::start`].
     fn kill(&self, service: &str) -> Work;
+
+    /// Stops these services gracefully. They stay down until [`Self::start`]. Returns `None` if
+    /// they run elsewhere.
+    fn stop(&self, _services: &[String]) -> Option<Work> {
+        None
+    }
 
     /// Deletes the pods of these services at once. Returns `None` if they do not run in pods.
     fn delete(&self, _services: &[String]) -> Option<Work> {
@@ -121,11 +128,16 @@ impl Nemesis<'_> {
     fn choose(&mut self, kind: FaultKind) -> Groups {
         let targets = self.observer.targets();
         let mut hit = self.schedule.order(&self.nodes(), |node| targets.contains(&node.service));
+        if kind == FaultKind::Stall {
+            // The others hardly notice the disk of a node that does not lead.
+            hit.sort_by_key(|node| !targets.contains(&node.service));
+        }
         let count = hit.len();
         let size = match kind {
-            FaultKind::KillAll | FaultKind::PowerLoss => count,
+            FaultKind::KillAll | FaultKind::RestartAll | FaultKind::PowerLoss => count,
+            FaultKind::Stall => 1,
             FaultKind::MajorityLoss => count / 2 + 1,
-            FaultKind::Kill | FaultKind::Wipe | FaultKind::Freeze => {
+            FaultKind::Kill | FaultKind::Restart | FaultKind::Wipe | FaultKind::Freeze => {
                 self.schedule.group_size((self.config.max_faulty)(count))
             }
             // Guarantees of progress apply to the others while one node is faulty.
@@ -134,7 +146,7 @@ impl Nemesis<'_> {
                 self.schedule.group_size(count / 2)
             }
             FaultKind::Bridge => (count - 1) / 2,
-            FaultKind::Delay | FaultKind::Loss | FaultKind::Duplication => {
+            FaultKind::Delay | FaultKind::Loss | FaultKind::Bandwidth | FaultKind::Duplication => {
                 self.schedule.group_size(count)
             }
         };
@@ -196,8 +208,11 @@ impl Nemesis<'_> {
         duration: Duration,
     ) -> Result<(), String> {
         let Groups { hit, others, direction, .. } = groups;
+        let for_ms = u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
         match kind {
             FaultKind::Kill | FaultKind::KillAll => self.kill(hit).await,
+            FaultKind::Restart | FaultKind::RestartAll => self.stop(hit).await,
+            FaultKind::Stall => self.request(hit, Injection::Stall { for_ms }).await,
             FaultKind::PowerLoss => self.request(hit, Injection::PowerLoss).await,
             FaultKind::Wipe => {
                 self.kill(hit).await?;
@@ -207,7 +222,6 @@ impl Nemesis<'_> {
                 Ok(())
             }
             FaultKind::Freeze | FaultKind::MajorityLoss => {
-                let for_ms = u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
                 let (_, remote) = self.pause(hit);
                 self.request(&remote, Injection::Suspend { for_ms }).await
             }
@@ -219,6 +233,7 @@ impl Nemesis<'_> {
             }
             FaultKind::Delay => self.request(hit, DELAY).await,
             FaultKind::Loss => self.request(hit, LOSS).await,
+            FaultKind::Bandwidth => self.request(hit, BANDWIDTH).await,
             FaultKind::Duplication => Err("a connection delivers no message twice".to_owned()),
         }
     }
@@ -244,6 +259,15 @@ impl Nemesis<'_> {
         self.request(&remote, Injection::Crash).await
     }
 
+    /// Stops processes gracefully. A container's runtime starts it again at once.
+    async fn stop(&mut self, nodes: &[Node]) -> Result<(), String> {
+        let Some(stopping) = self.cluster.stop(&services(nodes)) else {
+            return self.request(nodes, Injection::Stop).await;
+        };
+        self.newest().stopped = services(nodes);
+        stopping.await.map_err(|error| error.to_string())
+    }
+
     /// Requests a fault from all these processes at the same time.
     async fn request(&self, nodes: &[Node], fault: Injection) -> Result<(), String> {
         network::inject(self.cluster.frontend().connector(), nodes, &fault).await
@@ -253,8 +277,8 @@ impl Nemesis<'_> {
     async fn heal_newest(&mut self) {
         let Some(active) = self.active.last() else { return };
         let index = active.index;
-        let result = match self.faults[index].kind.is_network_fault() {
-            true => self.heal_network().await,
+        let result = match self.faults[index].kind.is_applied_by_process() {
+            true => self.request_healing().await,
             false => self.heal_processes(active).await,
         };
         match (active.is_injected, result) {
@@ -267,8 +291,8 @@ impl Nemesis<'_> {
         self.mark_faulty_nodes();
     }
 
-    /// Fails if the fault has affected no message.
-    async fn heal_network(&self) -> Result<(), String> {
+    /// Fails if the fault has affected no message and no sync.
+    async fn request_healing(&self) -> Result<(), String> {
         let mut requests = JoinSet::new();
         for node in self.nodes() {
             let frontend = self.cluster.frontend();
@@ -286,7 +310,7 @@ impl Nemesis<'_> {
             });
         }
         match requests.join_all().await.into_iter().sum::<u64>() {
-            0 => Err("no node that still runs has counted an affected message".to_owned()),
+            0 => Err("no node that still runs has counted an affected message or sync".to_owned()),
             _ => Ok(()),
         }
     }
@@ -308,7 +332,7 @@ impl Nemesis<'_> {
         }
         let fault = &self.faults[active.index];
         let must_have_died =
-            fault.kind.kills_process() && active.is_injected && fault.problem.is_none();
+            fault.kind.ends_process() && active.is_injected && fault.problem.is_none();
         let deadline = Instant::now() + NODE_TIMEOUT;
         for service in fault.nodes.iter().filter(|_| must_have_died) {
             while self.observer.disconnects().get(service) == active.disconnects.get(service) {

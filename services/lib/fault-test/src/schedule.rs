@@ -37,11 +37,17 @@ impl Schedule {
         Self { random: StdRng::seed_from_u64(seed), short, long, rounds: 0 }
     }
 
-    /// Returns the next round. In the first one, the partitions and the freeze are long, or else
-    /// another fault. In later ones, each fault is long with a probability of one third.
+    /// Returns the next round. In the first one, the partitions, the freeze and the stall are long,
+    /// or else another fault. In later ones, a third of the faults is long.
     pub(crate) fn round(&mut self, kinds: &[FaultKind]) -> Vec<Episode> {
         let is_usually_long = |kind: &FaultKind| {
-            matches!(kind, FaultKind::Partition | FaultKind::OneWayPartition | FaultKind::Freeze)
+            matches!(
+                kind,
+                FaultKind::Partition
+                    | FaultKind::OneWayPartition
+                    | FaultKind::Freeze
+                    | FaultKind::Stall
+            )
         };
         let substitute = kinds.first().filter(|_| !kinds.iter().any(is_usually_long));
         let mut episodes = Vec::new();

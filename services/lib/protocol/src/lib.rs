@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+/// The shortest time between two [`Input::Transferring`] about one direction of a link.
+pub const TRANSFER_HINT_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Identifies a member of a system. It never changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -85,6 +88,10 @@ pub enum Input<P: Protocol> {
     /// The link to this peer broke or could not be established, so earlier messages may be lost.
     /// This is only a hint that lets a protocol give up early: it may never arrive.
     Unreachable(NodeId),
+    /// A long message to or from this peer is making progress, and other messages wait behind it.
+    /// This is only a hint that lets a protocol be patient with a peer behind a slow link. It
+    /// repeats about every [`TRANSFER_HINT_INTERVAL`] while the message is under way.
+    Transferring(NodeId),
     /// A timer has fired and is no longer armed.
     Timeout(P::Timer),
     /// A request of a local caller.
@@ -98,6 +105,7 @@ impl<P: Protocol> Debug for Input<P> {
             Self::Start => write!(f, "start"),
             Self::Message(from, message) => write!(f, "from {from:?} {message:?}"),
             Self::Unreachable(peer) => write!(f, "{peer:?} unreachable"),
+            Self::Transferring(peer) => write!(f, "transferring with {peer:?}"),
             Self::Timeout(timer) => write!(f, "timeout {timer:?}"),
             Self::Request(request) => write!(f, "request {request:?}"),
         }

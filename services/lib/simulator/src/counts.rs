@@ -7,6 +7,8 @@ pub struct Counts {
     pub steps: u64,
     /// Messages lost by the network.
     pub lost: u64,
+    /// Bytes sent since the links were given a bandwidth.
+    pub bytes: u64,
     /// Crashes.
     pub crashes: u64,
     /// Links partitioned in one direction. The partition of a group counts each of its links.

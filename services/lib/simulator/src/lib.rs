@@ -25,6 +25,7 @@
 //!
 //! - **Messages** may be lost, duplicated, delayed and reordered, but not altered or forged. They
 //!   may arrive after a crash of their sender, and at a later incarnation of their receiver.
+//! - **A slow link** carries one message at a time ([`set_bandwidth`](Simulator::set_bandwidth)).
 //! - **A partition** blocks each direction of a link separately, including messages in flight.
 //! - **A crash** happens between two effects of a step: the effects before it are performed, the
 //!   others are not. Timers, memory and queued inputs are lost. The next incarnation gets the
@@ -47,14 +48,15 @@
 //! - Processing time. Nodes are never overloaded, and inboxes are unlimited.
 //! - The batches of the real driver, which persist records earlier and accept no input during a
 //!   sync. The simulated order is at least as dangerous.
-//! - Bandwidth, message sizes and connections. Links do not preserve the order of messages.
+//! - Connections and their congestion control. Links do not preserve the order of messages, unless
+//!   the latency is constant.
 //! - Byzantine nodes, clocks that jump, and two simultaneous incarnations of a node.
 //! - Remote callers. A request reaches its node or is dropped, and every performed
 //!   notification is delivered.
 //!
 //! # Files
 //!
-//! - `lib.rs`, `envelope.rs`: the event queue and the network.
+//! - `lib.rs`, `envelope.rs`, `bandwidth.rs`: the event queue and the network.
 //! - `fault_profile.rs`, `faults.rs`: which faults happen, and how they are injected.
 //! - `member.rs`, `clock.rs`, `disk.rs`: the state of a node.
 //! - `durability.rs`: syncs, and the loss of records in a crash.
@@ -62,6 +64,7 @@
 //! - `journal.rs`: what has happened, as values; control over single messages and timers.
 //! - `script.rs`: golden scripts.
 
+mod bandwidth;
 mod clock;
 mod counts;
 mod disk;
@@ -81,6 +84,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use self::bandwidth::Bandwidth;
 use self::clock::Clock;
 pub use self::counts::Counts;
 pub use self::envelope::{Envelope, MessageId};
@@ -110,6 +114,7 @@ pub struct Simulator<P: Protocol> {
     profile_number: u64,
     /// Partitioned links as `(from, to)`, with the serial number of the partition.
     partitions: BTreeMap<(NodeId, NodeId), u64>,
+    bandwidth: Option<Bandwidth<P>>,
     counts: Counts,
     tear: Option<TornWrite<P>>,
     trace: Option<String>,
@@ -173,6 +178,7 @@ impl<P: Protocol> Simulator<P> {
             profile: FaultProfile::reliable(),
             profile_number: 0,
             partitions: BTreeMap::new(),
+            bandwidth: None,
             counts: Counts::default(),
             tear: None,
             trace: None,
@@ -330,6 +336,8 @@ impl<P: Protocol> Simulator<P> {
             }
             Arrival::Request(request) => Input::Request(request),
             Arrival::Unreachable(peer) => Input::Unreachable(peer),
+            Arrival::Transferring(peer) if !self.is_connected(peer, node) => return None,
+            Arrival::Transferring(peer) => Input::Transferring(peer),
             Arrival::Synced(_) => return Some(self.end_sync(node)),
         };
         self.record(|| Change::Step(node, message_id));
@@ -350,7 +358,10 @@ impl<P: Protocol> Simulator<P> {
             Arrival::Request(request) => {
                 self.trace_fault(node, format_args!("dropped (node down) request {request:?}"));
             }
-            Arrival::Timer(..) | Arrival::Unreachable(_) | Arrival::Synced(_) => (),
+            Arrival::Timer(..)
+            | Arrival::Unreachable(_)
+            | Arrival::Transferring(_)
+            | Arrival::Synced(_) => (),
         }
         None
     }
@@ -470,8 +481,9 @@ impl<P: Protocol> Simulator<P> {
 
     /// Schedules the arrival of a message.
     fn transmit(&mut self, from: NodeId, to: NodeId, message: P::Message) {
+        let latency = self.profile.draw_latency(&mut self.random);
+        let arrives = self.occupy_link(from, to, &message, latency).saturating_add(latency);
         let envelope = Envelope { id: self.next_message_id(), from, to, message };
-        let arrives = self.now.saturating_add(self.profile.draw_latency(&mut self.random));
         self.record(|| Change::Sent(envelope.clone(), arrives));
         self.schedule(arrives, Event::Arrive(to, Arrival::Message(envelope)));
     }

@@ -65,6 +65,8 @@ pub(super) enum Arrival<P: Protocol> {
     Request(P::Request),
     /// A hint that a peer is unreachable.
     Unreachable(NodeId),
+    /// A hint that a long message to or from a peer is making progress.
+    Transferring(NodeId),
     /// The end of the sync with this serial number.
     Synced(u64),
 }

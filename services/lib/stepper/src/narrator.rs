@@ -42,6 +42,7 @@ impl<A: Algorithm> StepObserver<A::Protocol> for Narrator<A> {
             Input::Start => Trigger::Restart,
             Input::Message(from, message) => Trigger::Message(*from, message.clone()),
             Input::Unreachable(peer) => Trigger::Unreachable(*peer),
+            Input::Transferring(_) => unreachable!("no script limits the bandwidth"),
             Input::Timeout(timer) => Trigger::Timeout(*timer),
             Input::Request(request) => Trigger::Request(A::describe_request(request)),
         };

@@ -23,6 +23,8 @@ pub(crate) struct PeerState {
     pub(crate) latest: HeartbeatId,
     /// When its last heartbeat arrived. `None` if the link broke after that.
     pub(crate) received_at: Option<Duration>,
+    /// Until when a long message counts as occupying the link.
+    pub(crate) busy_until: Duration,
     /// The nodes from which it receives heartbeats.
     pub(crate) receives_from: BTreeSet<NodeId>,
     /// Its view.
@@ -40,6 +42,7 @@ impl Default for PeerState {
         Self {
             latest: HeartbeatId::default(),
             received_at: None,
+            busy_until: Duration::ZERO,
             receives_from: BTreeSet::new(),
             view: ViewId::NONE,
             is_joint: false,
@@ -98,6 +101,18 @@ impl Multicast {
     pub(crate) fn suspect(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.received_at = None;
+        }
+    }
+
+    /// Heartbeats wait behind a long message, such as the history for a node that joins. Without
+    /// this, the node would be suspected, and the next view change would send the history again.
+    pub(crate) fn on_transferring(&mut self, now: Duration, node: NodeId) {
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        peer.received_at = peer.received_at.map(|_| now);
+        peer.busy_until = now + self.config.heartbeat;
+        // Only a view change with this node has a reason to take longer.
+        if peer.view != self.view.id || !self.is_active() {
+            self.restart_view_change_timeout(now);
         }
     }
 

@@ -232,7 +232,7 @@ impl Multicast {
                 is_joint: self.configuration.is_joint(),
                 is_leaving: self.is_leaving,
                 contacts: contacts.clone(),
-                packet: self.retransmission_for(*node),
+                packet: self.retransmission_for(now, *node),
             };
             out.send(*node, Message::Heartbeat(heartbeat));
         }
@@ -291,6 +291,7 @@ impl Protocol for Multicast {
                 self.suspect(peer);
                 self.check_view(now, out);
             }
+            Input::Transferring(peer) => self.on_transferring(now, peer),
             Input::Message(from, message) => match message {
                 Message::Heartbeat(heartbeat) => self.on_heartbeat(now, from, heartbeat, out),
                 // A node introduces itself with a heartbeat.

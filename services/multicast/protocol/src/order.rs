@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use protocol::{NodeId, Outbox};
 
+use crate::failure_detector::PeerState;
 use crate::messages::{
     AckVector, Batch, Clock, LastPost, Message, Notification, Packet, Post, PostId, Timer,
     Timestamp,
@@ -84,13 +85,17 @@ impl Multicast {
 
     /// Returns the packet for a heartbeat. It retransmits the batches that the member has not
     /// acknowledged since the previous heartbeat.
-    pub(crate) fn retransmission_for(&self, member: NodeId) -> Option<Packet> {
+    pub(crate) fn retransmission_for(&self, now: Duration, member: NodeId) -> Option<Packet> {
         if !self.is_active() || !self.view.members.contains(&member) {
             return None;
         }
         let acknowledged = self.acks.get(&member).and_then(|acks| acks.get(&self.config.me));
         let acknowledged = acknowledged.copied().unwrap_or(self.view.clock);
-        if acknowledged >= self.sent_at_heartbeat {
+        // On a busy link the batches are still under way, and a member that still waits for the
+        // history would drop them.
+        let is_useless = |peer: &PeerState| now < peer.busy_until || peer.view != self.view.id;
+        if acknowledged >= self.sent_at_heartbeat || self.peers.get(&member).is_some_and(is_useless)
+        {
             return Some(self.packet(self.sent, Vec::new()));
         }
         let in_flight =

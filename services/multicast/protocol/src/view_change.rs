@@ -119,6 +119,10 @@ impl Multicast {
         self.promised = view;
         self.max_view_number = self.max_view_number.max(view.number);
         self.change = None;
+        self.restart_view_change_timeout(now);
+    }
+
+    pub(crate) fn restart_view_change_timeout(&mut self, now: Duration) {
         self.view_change_deadline = now + self.config.heartbeat * VIEW_CHANGE_HEARTBEATS;
     }
 
@@ -291,7 +295,7 @@ impl Multicast {
         self.configuration = start.configuration;
         self.view = View { id: start.view, members: start.members, clock: start.clock };
         self.change = None;
-        self.view_change_deadline = now + self.config.heartbeat * VIEW_CHANGE_HEARTBEATS;
+        self.restart_view_change_timeout(now);
         self.must_acknowledge = true;
         out.arm(Timer::Flush, Duration::ZERO);
         self.set_phase(Phase::Member, out);

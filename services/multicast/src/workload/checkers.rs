@@ -164,8 +164,10 @@ fn check_availability(history: &History) -> CheckResult {
     let nodes = history.of("close").filter(|(_, it)| field(it, "node") != FAILOVER).count();
     let is_severe = |fault: &&Fault| {
         let overlaps = |it: &&Fault| it.began_us <= fault.ended_us && fault.began_us <= it.ended_us;
-        matches!(fault.kind, FaultKind::Bridge | FaultKind::Delay | FaultKind::Loss)
-            || nodes <= 2 * fault.nodes.len()
+        matches!(
+            fault.kind,
+            FaultKind::Bridge | FaultKind::Delay | FaultKind::Loss | FaultKind::Bandwidth
+        ) || nodes <= 2 * fault.nodes.len()
             || history.faults.iter().filter(overlaps).count() > 1
     };
     let faults = history.faults.iter().filter(is_severe).cloned().collect();

@@ -153,6 +153,7 @@ impl Protocol for Node {
                 Input::Message(from, message)
             }
             Input::Unreachable(peer) => Input::Unreachable(peer),
+            Input::Transferring(peer) => Input::Transferring(peer),
             Input::Timeout(NodeTimer::Heartbeat) => Input::Timeout(Timer::Heartbeat),
             Input::Timeout(NodeTimer::Expire(id)) => Input::Timeout(Timer::Expire(id)),
             Input::Timeout(NodeTimer::Work(id)) => {

@@ -9,6 +9,7 @@ mod clients;
 mod cluster;
 mod connection;
 mod failover;
+mod idle_watchers;
 mod large;
 mod memory;
 mod range;
@@ -50,6 +51,8 @@ enum Part {
     Throughput,
     /// Kubernetes' compare-and-put, with watchers
     Watchers,
+    /// The cost of a put beside 10,000 watchers of other keys
+    IdleWatchers,
     /// The time until the next put after the leader is killed or frozen
     FailOver,
     /// A million keys: memory, a restart, and a new member. Needs 8 GiB of memory and 15 of disk
@@ -121,6 +124,7 @@ fn main() -> ExitCode {
         let measure = async |part| match part {
             Part::Throughput => throughput::measure(&setup, schedule).await,
             Part::Watchers => watchers::measure(&setup, schedule).await,
+            Part::IdleWatchers => idle_watchers::measure(&setup, schedule).await,
             Part::FailOver => failover::measure(&setup, schedule).await,
             Part::Large => large::measure(&setup, schedule).await,
             Part::Range => range::measure(&setup, schedule).await,

@@ -400,6 +400,14 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
+    /// Heartbeats and responses wait behind a long message, so its progress stands in for them.
+    fn on_transferring(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
+        self.on_syncing(peer, self.current_term, out);
+        if self.leader == Some(peer) {
+            self.postpone_retries();
+        }
+    }
+
     fn on_timeout(&mut self, timer: Timer, out: &mut Outbox<Self>) {
         match timer {
             Timer::Election => self.start_pre_vote(out),
@@ -449,6 +457,7 @@ impl<S: StateMachine> Protocol for Raft<S> {
             Input::Start => self.start(out),
             Input::Message(from, message) => self.on_message(from, message, out),
             Input::Unreachable(peer) => self.on_unreachable(peer, out),
+            Input::Transferring(peer) => self.on_transferring(peer, out),
             Input::Timeout(timer) => self.on_timeout(timer, out),
             Input::Request(request) => self.on_request(request, out),
         }

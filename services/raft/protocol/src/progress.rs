@@ -22,13 +22,16 @@ pub(crate) struct Progress<S: StateMachine> {
     /// The latest heartbeat round that it acknowledged.
     pub(crate) round: u64,
     pub(crate) sent_commit: Index,
+    /// Whether it has needed a snapshot, and still lacks committed entries.
+    pub(crate) is_catching_up: bool,
     /// Whether it was removed, and only stays here until it learns of its removal.
     pub(crate) removed: bool,
 }
 
 #[derive(Debug)]
 pub(crate) enum SendMode<S: StateMachine> {
-    /// The last match is unknown: sends one message per response or heartbeat.
+    /// The last match is unknown: sends entries once, and then only heartbeats until the member
+    /// responds. Entries with each heartbeat would flood a slow link.
     Probe {
         sent: bool,
     },
@@ -48,6 +51,7 @@ impl<S: StateMachine> Progress<S> {
             last_heard: now,
             round: 0,
             sent_commit: Index(0),
+            is_catching_up: false,
             removed: false,
         }
     }
@@ -67,11 +71,22 @@ impl<S: StateMachine> Progress<S> {
         }
     }
 
-    /// Messages may have been lost: probes again from the last known match.
+    /// Messages may have been lost: probes again from the last known match. A probe keeps its
+    /// position, because a member without a known match would get the whole log or a snapshot.
     pub(crate) fn restart_probe(&mut self) {
-        if !matches!(self.mode, SendMode::Snapshot(_)) {
+        if matches!(self.mode, SendMode::Pipeline(_)) {
             self.next_index = self.match_index.next();
             self.mode = SendMode::Probe { sent: true };
+        }
+    }
+
+    /// Whether a rejection at this entry belongs to a message before the current probe. Each
+    /// message in flight is rejected, and each rejection would send the same entries again.
+    pub(crate) fn is_outdated_rejection(&self, prev_log_index: Index) -> bool {
+        match self.mode {
+            SendMode::Probe { .. } => prev_log_index != self.next_index.previous(),
+            SendMode::Pipeline(_) => false,
+            SendMode::Snapshot(_) => true,
         }
     }
 

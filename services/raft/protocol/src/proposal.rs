@@ -121,6 +121,13 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
+    /// The forwarded commands are not lost, but wait for a slow link.
+    pub(crate) fn postpone_retries(&mut self) {
+        for proposal in self.proposals.values_mut().take(RETRIES_LIMIT) {
+            proposal.sent_at = self.now;
+        }
+    }
+
     pub(crate) fn next_request_id(&mut self) -> RequestId {
         self.last_request_id += 1;
         RequestId(self.last_request_id)

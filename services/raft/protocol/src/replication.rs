@@ -91,12 +91,6 @@ impl<S: StateMachine> Raft<S> {
         out.arm(Timer::Heartbeat, self.config.heartbeat_interval);
         self.start_round();
         for peer in self.peers() {
-            self.resend_chunks(peer, out);
-            if let Some(progress) = self.progress(peer)
-                && let SendMode::Probe { sent } = &mut progress.mode
-            {
-                *sent = false;
-            }
             if !self.replicate(peer, flushed, out) {
                 self.send_empty_append(peer, out);
             }
@@ -227,6 +221,7 @@ impl<S: StateMachine> Raft<S> {
             }
             // The member cannot have entries that were never sent.
             Ok(_) => self.ignored += 1,
+            Err((previous, _)) if progress.is_outdated_rejection(previous) => (),
             Err((previous, next)) if progress.match_index < previous => progress.probe_from(next),
             // The request was sent after the member had acknowledged the entry, so it has lost it,
             // for example because its disk was restored from an older copy.
@@ -237,6 +232,8 @@ impl<S: StateMachine> Raft<S> {
             // A late response from before the logs matched.
             Err(_) => (),
         }
+        progress.is_catching_up &= progress.match_index < self.commit_index;
+        self.resend_lost_chunks(from, round, out);
         self.update_confirmed_round(out);
         self.advance_commit(out);
         self.replicate(from, flushed, out);

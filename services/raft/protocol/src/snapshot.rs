@@ -9,7 +9,7 @@ use crate::progress::SendMode;
 use crate::snapshot_transfer::{IncomingSnapshot, OutgoingSnapshot};
 use crate::{
     AppendEntriesResponse, EntryId, Error, InstallSnapshot, InstallSnapshotResponse, Message,
-    Notification, Raft, Record, ServerEvent, Snapshot, StateMachine, Term,
+    Notification, Raft, Record, Role, ServerEvent, Snapshot, StateMachine, Term,
 };
 
 /// The smallest log, in bytes, that triggers a snapshot.
@@ -31,9 +31,19 @@ impl<S: StateMachine> Raft<S> {
     pub(crate) fn compact_when_due(&mut self, out: &mut Outbox<Self>) {
         let limit = usize::try_from(self.state.bytes()).unwrap_or(usize::MAX);
         let limit = limit.max(MIN_LOG_BYTES).min(self.config.log_bytes);
-        if self.log.bytes() > limit && self.can_compact() {
+        if self.log.bytes() > limit && self.can_compact() && !self.keeps_log_for_member(limit) {
             self.compact(limit / RETAINED_DIVISOR, out);
         }
+    }
+
+    /// Whether the log may grow to twice its limit. A member that gets a snapshot over a slow link
+    /// needs the entries after it next, and would get one snapshot after the other without them.
+    fn keeps_log_for_member(&self, limit: usize) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let timeout = *self.config.election_timeout.end();
+        let mut members = leader.progress.values();
+        self.log.bytes() <= limit.saturating_mul(2).min(self.config.log_bytes)
+            && members.any(|it| it.is_catching_up && self.now < it.last_heard + timeout)
     }
 
     /// Takes a snapshot and removes the log before it, except for the last `retained_bytes` bytes.
@@ -68,36 +78,35 @@ impl<S: StateMachine> Raft<S> {
         let outgoing = OutgoingSnapshot::new(&self.current_snapshot());
         if let Some(progress) = self.progress(peer) {
             progress.mode = SendMode::Snapshot(Box::new(outgoing));
+            progress.is_catching_up = true;
         }
         self.send_chunks(peer, out);
     }
 
     fn send_chunks(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
         let term = self.current_term;
+        let Some(round) = self.as_leader().map(|leader| leader.round) else { return };
         if let Some(progress) = self.progress(peer)
             && let SendMode::Snapshot(outgoing) = &mut progress.mode
         {
-            while let Some(message) = outgoing.next(term) {
+            while let Some(message) = outgoing.next(term, round) {
                 out.send(peer, message);
             }
         }
     }
 
-    /// Called at each heartbeat. Starts over with a new snapshot if the member restarted.
-    pub(crate) fn resend_chunks(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
+    /// Called when a member has responded to the heartbeat of this round.
+    pub(crate) fn resend_lost_chunks(&mut self, peer: NodeId, round: u64, out: &mut Outbox<Self>) {
         if let Some(progress) = self.progress(peer)
             && let SendMode::Snapshot(outgoing) = &mut progress.mode
+            && outgoing.has_lost_chunk(round)
         {
-            if outgoing.progressed {
-                // A request for an earlier chunk was only a delayed message, not a restart.
-                (outgoing.progressed, outgoing.restarted) = (false, false);
-            } else if outgoing.restarted {
-                return self.start_snapshot(peer, out);
+            if outgoing.rewind() {
+                self.send_chunks(peer, out);
             } else {
-                outgoing.sent = 0;
+                self.start_snapshot(peer, out);
             }
         }
-        self.send_chunks(peer, out);
     }
 
     pub(crate) fn on_install_snapshot_response(

@@ -20,14 +20,20 @@ pub(crate) struct OutgoingSnapshot<S: StateMachine> {
     chunks: Peekable<Box<dyn Iterator<Item = S::Chunk> + Send>>,
     /// The next chunk that the member needs; the first in `window`.
     next_chunk: u64,
-    /// Unacknowledged chunks, and whether each is the last.
-    window: VecDeque<(SnapshotChunk<S>, bool)>,
-    /// The number of chunks in the window that were sent.
-    pub(crate) sent: usize,
-    /// Whether a chunk was acknowledged since the last heartbeat.
-    pub(crate) progressed: bool,
-    /// Whether the member requested an earlier chunk since the last heartbeat.
-    pub(crate) restarted: bool,
+    /// The unacknowledged chunks.
+    window: VecDeque<SentChunk<S>>,
+    /// The number of chunks in the window that were sent, and are not known to be lost.
+    sent: usize,
+    /// Whether the member has requested an earlier chunk since it last acknowledged one.
+    has_restarted: bool,
+}
+
+struct SentChunk<S: StateMachine> {
+    chunk: SnapshotChunk<S>,
+    /// Whether it is the last one.
+    done: bool,
+    /// The heartbeat round during which it was last sent.
+    round: u64,
 }
 
 impl<S: StateMachine> Debug for OutgoingSnapshot<S> {
@@ -46,31 +52,44 @@ impl<S: StateMachine> OutgoingSnapshot<S> {
             next_chunk: 0,
             window: VecDeque::new(),
             sent: 0,
-            progressed: true,
-            restarted: false,
+            has_restarted: false,
         }
     }
 
     pub(crate) fn on_acknowledged(&mut self, next_chunk: u64) {
-        self.restarted |= next_chunk < self.next_chunk;
+        self.has_restarted |= next_chunk < self.next_chunk;
         while self.next_chunk < next_chunk && self.sent > 0 {
             self.window.pop_front();
             self.sent -= 1;
             self.next_chunk += 1;
-            self.progressed = true;
+            self.has_restarted = false;
         }
     }
 
-    pub(crate) fn next(&mut self, term: Term) -> Option<Message<S>> {
+    /// Whether a chunk is missing although the member has responded to a later heartbeat. A timeout
+    /// could not tell a lost chunk from one that still waits for a slow link.
+    pub(crate) fn has_lost_chunk(&self, acknowledged_round: u64) -> bool {
+        self.window.front().is_some_and(|oldest| oldest.round < acknowledged_round)
+    }
+
+    /// Prepares to send the window again. Returns false if the member has no chunk to continue
+    /// from, so that a current snapshot serves it better.
+    pub(crate) fn rewind(&mut self) -> bool {
+        self.sent = 0;
+        0 < self.next_chunk && !self.has_restarted
+    }
+
+    pub(crate) fn next(&mut self, term: Term, round: u64) -> Option<Message<S>> {
         if self.sent == self.window.len() && self.window.len() < CHUNKS_LIMIT {
             let chunk = match self.configuration.take() {
                 Some(configuration) => SnapshotChunk::Configuration(configuration),
                 None => SnapshotChunk::State(self.chunks.next()?),
             };
             let done = self.chunks.peek().is_none();
-            self.window.push_back((chunk, done));
+            self.window.push_back(SentChunk { chunk, done, round });
         }
-        let (chunk, done) = self.window.get(self.sent)?.clone();
+        let next = self.window.get_mut(self.sent)?;
+        next.round = round;
         let chunk_index = self.next_chunk + self.sent as u64;
         self.sent += 1;
         Some(Message::InstallSnapshot(InstallSnapshot {
@@ -78,8 +97,8 @@ impl<S: StateMachine> OutgoingSnapshot<S> {
             last_included: self.last,
             time: self.time,
             chunk_index,
-            chunk,
-            done,
+            chunk: next.chunk.clone(),
+            done: next.done,
         }))
     }
 }

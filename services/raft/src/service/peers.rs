@@ -3,8 +3,8 @@
 //! **Identities.** Every data directory has a random identity. A node records the identity of each
 //! member, and rejects another one under the same id, because that node has lost the votes and
 //! entries that this one counted on. Removed members are forgotten, so they may rejoin with new
-//! data. A node that most voters reject exits only if it has just started: the peers of a running
-//! member may have been replaced by another cluster.
+//! data. A rejected node reports it and waits, because another cluster may have the addresses of
+//! its peers for a while.
 //!
 //! **Blank nodes.** A node with an empty log cannot tell a new cluster from the loss of its disk.
 //! So it does not vote until it has met all initial members, each with an empty log, and no node
@@ -18,13 +18,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chassis::peers::{Hooks, Identity, Peer, Peers, rejection};
-use chassis::{Chassis, Events, Inbox};
+use chassis::peers::{Hooks, Identity, Links, Peer, Peers, rejection};
+use chassis::{Chassis, Inbox};
 use protocol::{Input, NodeId};
 use raft_protocol::{ConfChange, Configuration, Index, MemberRole, Raft, Request};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tonic::{Code, Status};
 
 use super::store::Routing;
@@ -32,8 +32,6 @@ use super::{Node, Service, lock};
 
 /// The version of the messages between the nodes.
 const VERSION: u32 = 2;
-/// How long after its start a rejected node may exit.
-const START_PERIOD: Duration = Duration::from_secs(10);
 /// How long blank nodes that have met wait for a call of a member that was added later, and that
 /// they therefore do not know. It redials at least once a second.
 const BOOTSTRAP_DELAY: Duration = Duration::from_millis(1_500);
@@ -67,11 +65,7 @@ struct Details {
 /// What this node knows of the other nodes.
 pub(super) struct Membership {
     node: Arc<Node>,
-    events: Events,
-    started: Instant,
     state: Mutex<State>,
-    /// Why this node must exit.
-    rejection: watch::Sender<Option<String>>,
     /// Whether a stopping node no longer needs its links.
     pub(super) has_handed_over: watch::Sender<bool>,
 }
@@ -91,11 +85,10 @@ struct State {
     met: BTreeMap<NodeId, u64>,
     /// The nodes that reject this one, and why.
     rejected_by: BTreeMap<NodeId, String>,
-    is_rejected: bool,
 }
 
 impl Membership {
-    pub(super) async fn new(node: Arc<Node>, events: Events, last: Index) -> Arc<Self> {
+    pub(super) async fn new(node: Arc<Node>, last: Index) -> Arc<Self> {
         let state = State {
             has_log: Index(0) < last,
             bootstraps: node.storage.bootstrap().await,
@@ -104,10 +97,7 @@ impl Membership {
         };
         Arc::new(Self {
             node,
-            events,
-            started: Instant::now(),
             state: Mutex::new(state),
-            rejection: watch::Sender::new(None),
             has_handed_over: watch::Sender::new(false),
         })
     }
@@ -150,28 +140,41 @@ impl Membership {
         !state.has_log && state.bootstraps == Some(false) && state.rejected_by.is_empty()
     }
 
-    /// Why this node finds no leader, if it knows.
-    pub(super) fn problem(&self) -> Option<String> {
+    /// What this node waits for while it has no leader, and how to end the wait.
+    pub(super) fn waiting(&self, links: &Links) -> String {
+        if self.members_without_me().is_some() {
+            return "waits to be a member; `ensemble raft member add` adds it".to_owned();
+        }
+        let mut unlinked = self.other_voters();
+        unlinked.retain(|id| !links.is_linked(*id));
         let state = lock(&self.state);
+        let unmet: Vec<_> = self.unmet(&state).collect();
         if let Some((by, reason)) = state.rejected_by.first_key_value() {
-            return Some(format!("node {} rejects it: {reason}", by.0));
+            format!("waits, because node {} rejects it: {reason}", by.0)
+        } else if !state.has_log && state.bootstraps == Some(false) {
+            "waits for a leader, because its data directory is empty but its cluster is not new; \
+             start the other nodes, or stop all and empty all directories for a new cluster"
+                .to_owned()
+        } else if !state.has_log && state.bootstraps.is_none() && !unmet.is_empty() {
+            let remedy = "start them with `ensemble start raft`, or set RAFT_BOOTSTRAP=majority";
+            format!("waits for the nodes {} of a new cluster; {remedy}", list(&unmet))
+        } else if unlinked.is_empty() {
+            "waits for a leader; `ensemble raft status` shows the other nodes, and `ensemble \
+             fault heal` ends injected faults"
+                .to_owned()
+        } else {
+            format!(
+                "waits for a majority, and does not reach the nodes {}; start them with `ensemble \
+                 start raft`, or see `ensemble raft recover --help` if they are lost",
+                list(&unlinked)
+            )
         }
-        match state.bootstraps {
-            _ if state.has_log => None,
-            Some(true) => None,
-            Some(false) => Some(
-                "its data directory is empty, but its cluster is not new; it waits for a leader. \
-                 Or stop all nodes and empty all directories for a new cluster"
-                    .to_owned(),
-            ),
-            None => {
-                let missing = self.unmet(&state).map(|id| id.0.to_string()).collect::<Vec<_>>();
-                let remedy = "start them, or set RAFT_BOOTSTRAP=majority";
-                (!missing.is_empty()).then(|| {
-                    format!("a new cluster waits for the nodes {}; {remedy}", missing.join(", "))
-                })
-            }
-        }
+    }
+
+    fn other_voters(&self) -> Vec<NodeId> {
+        let members = &lock(&self.state).configuration.members;
+        let voters = members.iter().filter(|(_, member)| member.role == MemberRole::Voter);
+        voters.map(|(id, _)| *id).filter(|id| *id != self.node.id).collect()
     }
 
     fn unmet<'a>(&'a self, state: &'a State) -> impl Iterator<Item = NodeId> + 'a {
@@ -179,38 +182,13 @@ impl Membership {
         initial.filter(|id| *id != self.node.id && !state.met.contains_key(id))
     }
 
-    pub(super) async fn rejected(&self) -> anyhow::Error {
-        let mut rejection = self.rejection.subscribe();
-        let reason = rejection.wait_for(Option::is_some).await.expect("the sender is alive");
-        let (me, reason) = (self.node.id.0, reason.clone().unwrap_or_default());
-        anyhow::anyhow!("the other nodes reject node {me}: {reason}")
-    }
-
-    /// Records why a peer rejects this node, or that it does not. If most of the other voters do,
-    /// this node exits if it has just started, and otherwise publishes an event.
+    /// Records why a peer rejects this node, or that it does not.
     fn record_rejection(&self, peer: NodeId, reason: Option<&str>) {
-        let mut state = lock(&self.state);
+        let rejected_by = &mut lock(&self.state).rejected_by;
         match reason {
-            Some(reason) => state.rejected_by.insert(peer, reason.to_owned()),
-            None => state.rejected_by.remove(&peer),
+            Some(reason) => rejected_by.insert(peer, reason.to_owned()),
+            None => rejected_by.remove(&peer),
         };
-        let members = state.configuration.members.iter();
-        let voters =
-            members.filter(|(id, it)| **id != self.node.id && it.role == MemberRole::Voter);
-        let rejecting = voters.clone().filter(|(id, _)| state.rejected_by.contains_key(id)).count();
-        let is_rejected = voters.count() < 2 * rejecting;
-        if std::mem::replace(&mut state.is_rejected, is_rejected) == is_rejected {
-            return;
-        }
-        let Some(reason) = reason.filter(|_| is_rejected) else {
-            return self.events.publish("is no longer rejected by most voters");
-        };
-        let was_accepted = state.met.keys().any(|id| state.rejected_by.contains_key(id));
-        if self.started.elapsed() < START_PERIOD && !was_accepted {
-            self.rejection.send_replace(Some(reason.to_owned()));
-        } else {
-            self.events.publish(&format!("is not ready, because most voters reject it: {reason}"));
-        }
     }
 
     /// Durably decides whether this node may vote with an empty log, unless that is decided.
@@ -265,10 +243,14 @@ fn peer(id: NodeId, address: &str) -> Peer {
     Peer { id, name: id.0.to_string(), address: address.to_owned() }
 }
 
+fn list(nodes: &[NodeId]) -> String {
+    nodes.iter().map(|id| id.0.to_string()).collect::<Vec<_>>().join(", ")
+}
+
 fn other_directory(node: NodeId) -> String {
     format!(
-        "node {} had another data directory before; if its data is lost, remove the member and \
-         add it again",
+        "node {0} had another data directory before; if its data is lost, remove the member with \
+         `ensemble raft member remove {0}`, and it joins again",
         node.0
     )
 }

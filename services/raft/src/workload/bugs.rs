@@ -161,6 +161,7 @@ fn read_locally(_: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
         Input::Start
         | Input::Message(..)
         | Input::Unreachable(_)
+        | Input::Transferring(_)
         | Input::Timeout(_)
         | Input::Request(_) => Some(input),
     }

@@ -1,6 +1,7 @@
 //! `ensemble tasks schedule import`: reads a crontab as Debian's cron does (`man 5 crontab`).
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use command::{Failure, File, Session};
 use fuzzing::FuzzTarget;
@@ -15,6 +16,17 @@ use crate::task::{Labels, Spec, Target, is_variable, label_text, now_ms};
 
 /// The label that says from which crontab a schedule comes.
 const CRONTAB_LABEL: &str = "crontab";
+
+const DEFAULT_SHELL: &str = "/bin/sh";
+const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin";
+/// Users of common images, because the crontab may come from another machine.
+const COMMON_USERS: [&str; 8] =
+    ["root", "admin", "centos", "debian", "deploy", "ec2-user", "ubuntu", "www-data"];
+/// The words with which a command can begin although no program has their name.
+const SHELL_WORDS: [&str; 22] = [
+    ".", ":", "[", "case", "cd", "command", "echo", "eval", "exec", "exit", "export", "for", "if",
+    "printf", "set", "source", "test", "time", "ulimit", "umask", "until", "while",
+];
 
 /// The arguments of `import`.
 #[derive(Debug, clap::Args)]
@@ -49,6 +61,7 @@ impl Import {
             has_users: self.system,
             time_zone: self.time_zone.unwrap_or_else(local),
             target: unique("--on", self.on)?,
+            users: chassis::platform::user_names(),
             ..Crontab::default()
         };
         crontab.read(&session.read(&self.file).await?);
@@ -82,6 +95,8 @@ struct Crontab {
     has_users: bool,
     time_zone: String,
     target: Labels,
+    /// The users of this machine.
+    users: Vec<String>,
     variables: Labels,
     names: BTreeSet<String>,
     schedules: Vec<Schedule>,
@@ -102,7 +117,7 @@ impl Crontab {
                     self.assign(number, name, value);
                     Ok(())
                 }
-                None => self.job(line).map(|schedule| self.schedules.push(schedule)),
+                None => self.job(number, line).map(|schedule| self.schedules.push(schedule)),
             });
             self.errors.extend(read.err().map(|reason| format!("line {number}: {reason}")));
         }
@@ -115,12 +130,13 @@ impl Crontab {
             "MAILTO" => self.warnings.push(format!(
                 "line {number}: no mail is sent; set TASKS_WEBHOOK or TASKS_NOTIFY_COMMAND"
             )),
+            "LOGNAME" => self.warnings.push(format!("line {number}: ignored, as by cron")),
             "RANDOM_DELAY" => self.warnings.push(format!("line {number}: no job is delayed")),
             _ => drop(self.variables.insert(name.to_owned(), value.to_owned())),
         }
     }
 
-    fn job(&mut self, line: &str) -> Result<Schedule, String> {
+    fn job(&mut self, number: usize, line: &str) -> Result<Schedule, String> {
         let fields = match first_word(line).0 {
             "@every" => 2,
             word if word.starts_with('@') => 1,
@@ -133,11 +149,17 @@ impl Crontab {
             rest = after;
         }
         let (word, after) = first_word(rest);
+        if fields == 5 && is_time_field(word) {
+            return Err(format!(
+                "`{word}` looks like a sixth time field; cron has five, so write the seconds or \
+                 the year with `schedule add`"
+            ));
+        }
         if self.has_users {
             target.insert("user".into(), word.into());
             rest = after;
-        } else if word == "root" {
-            return Err("the command begins with the name of a user; use --system".into());
+        } else {
+            self.check_no_user(number, word, first_word(after).0)?;
         }
         if rest.is_empty() {
             return Err("it is neither a variable nor a time with a command".into());
@@ -146,15 +168,18 @@ impl Crontab {
         let context = format!("{cron}\n{}\n{}", self.time_zone, label_text(&target));
         let name = self.new_name(rest, &context);
         let (command, input) = split_input(rest);
-        let (cmd, argv) = match self.variables.get("SHELL").filter(|shell| *shell != "/bin/sh") {
+        let (cmd, argv) = match self.variables.get("SHELL").filter(|shell| *shell != DEFAULT_SHELL)
+        {
             Some(shell) => (String::new(), vec![shell.clone(), "-c".into(), command]),
             None => (command, Vec::new()),
         };
+        let mut env = self.variables.clone();
+        env.entry("SHELL".into()).or_insert_with(|| DEFAULT_SHELL.into());
         let spec = Spec {
             cmd,
             argv,
             input,
-            env: self.variables.clone(),
+            env,
             directory: self.variables.get("HOME").map_or("~", String::as_str).to_owned(),
             labels: [(CRONTAB_LABEL.to_owned(), self.name.clone())].into(),
             target: if target.is_empty() { Target::Any } else { Target::Labels(target) },
@@ -164,6 +189,39 @@ impl Crontab {
         let schedule = Schedule { name, cron, time_zone, missed, spec, ..Schedule::default() };
         schedule.check(now_ms()).map_err(|error| error.to_string())?;
         Ok(schedule)
+    }
+
+    /// Checks that a command that begins with these two words does not begin with a user, as the
+    /// lines of `/etc/crontab` do.
+    fn check_no_user(&mut self, number: usize, first: &str, second: &str) -> Result<(), String> {
+        let is_name = first.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+        if !is_name || second.is_empty() {
+            return Ok(());
+        }
+        let is_user = COMMON_USERS.contains(&first) || self.users.iter().any(|it| it == first);
+        let is_command = self.is_command(first);
+        let has_user = if is_user {
+            !is_command || self.is_command(second)
+        } else {
+            !is_command && self.is_command(second)
+        };
+        if has_user {
+            return Err(format!(
+                "`{first}` looks like a user; use --system, or write the program with its path"
+            ));
+        }
+        if !is_command {
+            let advice = "if it is a user, use --system";
+            self.warnings.push(format!("line {number}: `{first}` is no program here; {advice}"));
+        }
+        Ok(())
+    }
+
+    /// Whether the shell of this machine knows this name.
+    fn is_command(&self, name: &str) -> bool {
+        let path = self.variables.get("PATH").map_or(DEFAULT_PATH, String::as_str);
+        let is_in = |directory| !name.contains('/') && Path::new(directory).join(name).is_file();
+        SHELL_WORDS.contains(&name) || path.split(':').any(is_in)
     }
 
     /// A name such as `cron-backup-3fa9c1` that stays the same when other lines change.
@@ -190,6 +248,18 @@ fn first_word(text: &str) -> (&str, &str) {
     (word, rest.trim_start_matches([' ', '\t']))
 }
 
+/// Whether a word such as `*/5`, `?` or `MON-FRI` can only be a field of a time.
+fn is_time_field(word: &str) -> bool {
+    const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
+    let is_value = |value: &str| {
+        let number = value.trim_end_matches(['L', 'W']);
+        number.chars().all(|it| it.is_ascii_digit()) || DAYS.contains(&&*value.to_lowercase())
+    };
+    !word.is_empty()
+        && !word.starts_with('/')
+        && word.split(['*', '?', '/', ',', '-', '#']).all(is_value)
+}
+
 /// Reads `NAME = VALUE`. Either may be in quotes, and nothing is expanded.
 fn assignment(line: &str) -> Option<(&str, &str)> {
     fn unquoted(text: &str) -> &str {
@@ -200,24 +270,27 @@ fn assignment(line: &str) -> Option<(&str, &str)> {
     is_variable(unquoted(name)).then(|| (unquoted(name), unquoted(value)))
 }
 
-/// Splits a job into its command and its input. The first `%` ends the command, each further one
-/// is a line break, and `\%` is a percent sign.
+/// Splits a job into its command and its input, at the first `%`. In the command, `\%` is a percent
+/// sign and `\\` a backslash.
 fn split_input(job: &str) -> (String, String) {
-    let (mut lines, mut line, mut characters) = (Vec::new(), String::new(), job.chars());
+    let (mut command, mut characters) = (String::new(), job.chars());
     while let Some(character) = characters.next() {
         match character {
-            '%' => lines.push(std::mem::take(&mut line)),
+            '%' => break,
             '\\' => match characters.next() {
-                Some('%') => line.push('%'),
-                next => line.extend(['\\'].into_iter().chain(next)),
+                Some(escaped @ ('%' | '\\')) => command.push(escaped),
+                next => command.extend(['\\'].into_iter().chain(next)),
             },
-            _ => line.push(character),
+            _ => command.push(character),
         }
     }
-    lines.push(line);
-    let command = lines.remove(0);
-    lines.pop_if(|last| last.is_empty());
-    (command, lines.into_iter().map(|line| line + "\n").collect())
+    // In the input, `%` is a line break, and a backslash escapes only a percent sign.
+    let parts = characters.as_str().split("\\%").map(|part| part.replace('%', "\n"));
+    let mut input = parts.collect::<Vec<_>>().join("%");
+    if !input.is_empty() && !input.ends_with('\n') {
+        input.push('\n');
+    }
+    (command, input)
 }
 
 /// The fuzz targets of the job runner.
@@ -273,11 +346,39 @@ CRON_TZ=Asia/Tokyo
         assert!(crontab.warnings[0].starts_with("line 3: no mail"));
         let (first, second) = (spec(&crontab, 0), spec(&crontab, 1));
         assert_eq!(first.cmd, "A=b $HOME/bin/daily.job  >> out # not a comment");
-        assert_eq!((&*crontab.schedules[0].cron, first.env.len()), ("5 0 * * *", 0));
+        assert_eq!(crontab.schedules[0].cron, "5 0 * * *");
+        assert_eq!(first.env, [("SHELL".into(), "/bin/sh".into())].into());
         assert_eq!(second.argv, ["/bin/bash", "-c", "date +%F"]);
         assert_eq!(second.input, "Ann,\n\nare 5% done?\n");
         assert_eq!(second.env["GREETING"], " hello ");
         assert_eq!(crontab.schedules[1].time_zone, "Asia/Tokyo");
+    }
+
+    #[test]
+    fn backslashes_mean_what_they_mean_to_cron() {
+        let (command, input) = split_input(r"printf '\%s\n' 'a\\b' \\%c\\d\%e%");
+        assert_eq!(command, r"printf '%s\n' 'a\b' \");
+        assert_eq!(input, "c\\\\d%e\n");
+    }
+
+    #[test]
+    fn line_that_may_mean_something_else_is_named() {
+        for (command, error, warning) in [
+            ("* * echo hello", "sixth time field", ""),
+            ("MON-FRI /bin/job", "sixth time field", ""),
+            ("2027 /bin/job", "sixth time field", ""),
+            ("ubuntu /opt/job", "looks like a user", ""),
+            ("no-such-name cd /", "looks like a user", ""),
+            ("no-such-name /opt/job", "", "no program here"),
+            ("echo echo", "", ""),
+            ("/1/2 echo", "", ""),
+        ] {
+            let crontab = read(&format!("0 3 1 1 * {command}"), false);
+            for (found, expected) in [(crontab.errors, error), (crontab.warnings, warning)] {
+                assert_eq!(found.is_empty(), expected.is_empty(), "{command}: {found:?}");
+                assert!(found.concat().contains(expected), "{command}: {found:?}");
+            }
+        }
     }
 
     #[test]

@@ -146,6 +146,7 @@ impl Sessions {
                 | Effect::Stop(..)
                 | Effect::Finished(_)
                 | Effect::Requeued { .. }
+                | Effect::SchedulerRan
                 | Effect::Backlog => (),
             }
         }

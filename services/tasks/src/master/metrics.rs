@@ -7,7 +7,7 @@ use std::time::Duration;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::{DEADLINE, Master};
 use crate::queue::{Counts, ScheduleStatistics};
@@ -29,6 +29,13 @@ const QUEUE: [Metric<Counts>; 5] = [
     ("notifications_pending", "Notifications to deliver.", |it| it.notifications as f64),
 ];
 
+/// The other metrics stand still while the database is silent. This one does not need it.
+const SCHEDULER: Metric<Duration> = (
+    "scheduler_age_seconds",
+    "How long ago this master last ran its scheduler.",
+    Duration::as_secs_f64,
+);
+
 const SCHEDULE: [Metric<ScheduleStatistics>; 6] = [
     (
         "schedule_last_success_timestamp_seconds",
@@ -47,8 +54,11 @@ fn seconds(ms: i64) -> f64 {
 }
 
 /// What a master has last read from the database. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Metrics(Arc<Mutex<(Counts, Vec<ScheduleStatistics>)>>);
+#[derive(Clone)]
+pub(crate) struct Metrics {
+    master: Master,
+    last_read: Arc<Mutex<(Counts, Vec<ScheduleStatistics>)>>,
+}
 
 /// One metric with these labels, and a series for each item and its values of the labels.
 fn family<'a, T: 'a>(
@@ -78,23 +88,43 @@ impl Collector for Metrics {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let (counts, schedules) = &*self.0.lock().expect("no holder panics");
+        let (counts, schedules) = &*self.last_read.lock().expect("no holder panics");
         let queue = QUEUE.map(|metric| family(metric, &[], [(counts, Vec::new())].into_iter()));
         let series = || schedules.iter().map(|it| (it, vec![&*it.name]));
         let schedules = SCHEDULE.map(|metric| family(metric, &["schedule"], series()));
-        queue.into_iter().chain(schedules).flatten().collect()
+        let age = self.master.0.health.scheduler_age();
+        let scheduler = family(SCHEDULER, &[], [(&age, Vec::new())].into_iter());
+        queue.into_iter().chain(schedules).chain([scheduler]).flatten().collect()
     }
 }
 
-impl Master {
-    /// Keeps the metrics and the counts in the view current, until the future is dropped.
-    pub(crate) async fn monitor(self, metrics: Metrics) -> Infallible {
+impl Metrics {
+    pub(crate) fn new(master: Master) -> Self {
+        Self { master, last_read: Arc::default() }
+    }
+
+    /// Keeps the metrics, the counts in the view and the readiness current, until the future is
+    /// dropped.
+    pub(crate) async fn monitor(self) -> Infallible {
+        let readiness = async {
+            loop {
+                sleep(REFRESH_INTERVAL).await;
+                self.master.0.health.update_readiness();
+            }
+        };
+        tokio::select! {
+            never = readiness => never,
+            never = self.refresh() => never,
+        }
+    }
+
+    async fn refresh(&self) -> Infallible {
         loop {
-            let (started, reader) = (Instant::now(), self.reader());
-            let reading = async { tokio::try_join!(reader.counts(), reader.statistics()) };
-            if let Ok(Ok((counts, schedules))) = timeout(DEADLINE, reading).await {
-                self.0.view.lock().expect("no holder panics").queue = counts;
-                *metrics.0.lock().expect("no holder panics") = (counts, schedules);
+            let (started, reader) = (Instant::now(), self.master.reader());
+            if let Ok((counts, schedules)) = tokio::try_join!(reader.counts(), reader.statistics())
+            {
+                self.master.0.view.lock().expect("no holder panics").queue = counts;
+                *self.last_read.lock().expect("no holder panics") = (counts, schedules);
             }
             // With many schedules, this takes at most a tenth of the time.
             sleep((10 * started.elapsed()).clamp(REFRESH_INTERVAL, DEADLINE)).await;

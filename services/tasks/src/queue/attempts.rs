@@ -78,6 +78,9 @@ impl Transaction<'_> {
         }
         // The new session is added first, so that subtasks for this worker keep waiting.
         for session in &heartbeat.ended_sessions {
+            if known.is_some() && !has_ended {
+                self.take_over(session, heartbeat).await?;
+            }
             self.end_session(session, "its worker stopped").await?;
         }
         let Some(known) = known.filter(|_| !has_ended) else { return Ok(None) };
@@ -91,6 +94,23 @@ impl Transaction<'_> {
         self.effects.push(Effect::LeaseRenewed { session, running, is_draining });
         let lease = Duration::from_millis(stored_ms.max(lease_ms) as u64);
         Ok(Some(Reconciliation { lease, ..reconciliation }))
+    }
+
+    /// Moves the attempts that a worker still has from its ended session to its new one. A worker
+    /// that has restarted brings their results, so they must not run again.
+    async fn take_over(&mut self, ended: &str, heartbeat: &Heartbeat) -> Result<()> {
+        if heartbeat.attempt_ids.is_empty() {
+            return Ok(());
+        }
+        let new = table("task BIGINT, number BIGINT");
+        let take_over = format_sql!(
+            "UPDATE tasks SET session = $3 FROM {new}
+             WHERE id = task AND attempt = number AND session = $2 AND state = 2",
+            rows(heartbeat.attempt_ids.iter().map(|it| (it.task, it.attempt))),
+            ended,
+            &*heartbeat.session
+        );
+        self.execute(take_over).await.map(drop)
     }
 
     /// Compares a worker's attempts with the database. Also returns how many it has.

@@ -10,7 +10,9 @@ use sqlx::{AnyPool, Row as _};
 use tasks_protocol::StoredSession;
 
 use super::filter::Selection;
+use super::pool::Pool;
 use super::{Error, IDS, KEPT_RUNS, Result, format_sql, list, parse_spec, sql};
+use crate::database::Database;
 use crate::schedule::{Run, RunState, Schedule};
 use crate::task::{
     Attempt, Chunk, Details, Filter, Labels, State, Target, Task, WORKER_LABEL, Worker, check_name,
@@ -55,14 +57,14 @@ pub(crate) struct ScheduleStatistics {
 /// Reads the database concurrently with the transactions that change it.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader {
-    pool: AnyPool,
+    pool: Pool,
     /// The sessions that have missed their last heartbeats. The database does not know that.
     silent: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Reader {
-    pub(crate) fn new(pool: AnyPool) -> Self {
-        Self { pool, silent: Arc::default() }
+    pub(crate) fn new(database: &Database) -> Self {
+        Self { pool: Pool::new(database), silent: Arc::default() }
     }
 
     pub(crate) fn set_silent(&self, sessions: BTreeSet<String>) {
@@ -72,7 +74,7 @@ impl Reader {
     /// A task.
     pub(crate) async fn task(&self, id: i64) -> Result<Task> {
         let select = format_sql!("SELECT {TASK} FROM tasks WHERE id = $1", id);
-        let row = select.fetch_optional(&self.pool).await?;
+        let row = self.pool.fetch(select).await?.pop();
         row.map_or_else(|| Err(Error::NotFound(format!("there is no task {id}"))), |row| task(&row))
     }
 
@@ -81,7 +83,7 @@ impl Reader {
         let task = self.task(id).await?;
         let attempts = "SELECT number, worker, exit_code, reason, started_at, finished_at
                         FROM attempts WHERE task = $1 ORDER BY number";
-        let attempts = sql!(attempts, id).fetch_all(&self.pool).await?;
+        let attempts = self.pool.fetch(sql!(attempts, id)).await?;
         let attempts = attempts.iter().map(|row| Attempt {
             number: row.get::<i64, _>(0) as u32,
             worker: row.get(1),
@@ -95,7 +97,7 @@ impl Reader {
             "SELECT {TASK} FROM tasks WHERE parent = $1 AND parent <> 0 ORDER BY id",
             id
         );
-        let subtasks = subtasks.fetch_all(&self.pool).await?;
+        let subtasks = self.pool.fetch(subtasks).await?;
         let mut tasks = subtasks.iter().map(self::task).collect::<Result<Vec<_>>>()?;
         tasks.push(task);
         self.explain(&mut tasks).await?;
@@ -121,7 +123,7 @@ impl Reader {
              FROM tasks WHERE id IN {IDS}",
             list(queued.keys())
         );
-        let (rows, workers) = (select.fetch_all(&self.pool).await?, self.workers().await?);
+        let (rows, workers) = (self.pool.fetch(select).await?, self.workers().await?);
         for row in rows {
             let task = queued.get_mut(&row.get(0)).expect("it was selected");
             let (key, limit) = (&task.spec.concurrency_key, task.spec.concurrency.max(1));
@@ -143,9 +145,10 @@ impl Reader {
     pub(crate) async fn list(&self, filter: &Filter, before: i64, limit: u32) -> Result<Vec<Task>> {
         let limit = page_size(limit)?;
         let selection = Selection::of(filter)?.before(before);
-        let mut connection = self.pool.acquire().await?;
-        let rows = selection.newest(&mut connection, TASK, limit as usize).await?;
-        drop(connection);
+        let newest = |pool: AnyPool| async move {
+            selection.newest(&mut *pool.acquire().await?, TASK, limit as usize).await
+        };
+        let rows = self.pool.read(newest).await?;
         let mut tasks = rows.iter().map(task).collect::<Result<Vec<_>>>()?;
         self.explain(&mut tasks).await?;
         Ok(tasks)
@@ -161,7 +164,7 @@ impl Reader {
         let chunks = "SELECT sequence, is_error, data FROM output
                       WHERE task = $1 AND attempt = $2 AND sequence > $3
                       ORDER BY sequence LIMIT 16";
-        let chunks = sql!(chunks, id, i64::from(attempt), after).fetch_all(&self.pool).await?;
+        let chunks = self.pool.fetch(sql!(chunks, id, i64::from(attempt), after)).await?;
         let chunk = |row: &AnyRow| {
             (row.get(0), Chunk { is_error: row.get::<i64, _>(1) != 0, data: row.get(2) })
         };
@@ -173,7 +176,7 @@ impl Reader {
         let workers = "SELECT name, labels, slots, is_draining, (SELECT count(*) FROM tasks
                            WHERE state = 2 AND tasks.session = workers.session), session
                        FROM workers ORDER BY name";
-        let workers = sql!(workers).fetch_all(&self.pool).await?;
+        let workers = self.pool.fetch(sql!(workers)).await?;
         let silent = self.silent.lock().expect("no holder panics");
         let worker = |row: &AnyRow| Worker {
             name: row.get(0),
@@ -199,7 +202,7 @@ impl Reader {
             let results = digits.chars().filter_map(|it| RunState::of(it.to_digit(10)?.into()));
             Ok(Schedule { results: results.collect(), ..schedule(row)? })
         };
-        select.fetch_all(&self.pool).await?.iter().map(with_results).collect()
+        self.pool.fetch(select).await?.iter().map(with_results).collect()
     }
 
     /// The runs of a schedule, the newest first.
@@ -207,7 +210,7 @@ impl Reader {
         let limit = i64::from(page_size(limit)?);
         check_name("name", name).map_err(|_| no_schedule(name))?;
         let exists = sql!("SELECT 1 FROM schedules WHERE name = $1", name);
-        exists.fetch_optional(&self.pool).await?.ok_or_else(|| no_schedule(name))?;
+        self.pool.fetch(exists).await?.pop().ok_or_else(|| no_schedule(name))?;
         let select = "SELECT number, planned_at, state, task, reason, duration_ms FROM runs
                       WHERE schedule = $1 ORDER BY number DESC LIMIT $2";
         let run = |row: &AnyRow| Run {
@@ -218,7 +221,7 @@ impl Reader {
             reason: row.get(4),
             duration_ms: row.get(5),
         };
-        Ok(sql!(select, name, limit).fetch_all(&self.pool).await?.iter().map(run).collect())
+        Ok(self.pool.fetch(sql!(select, name, limit)).await?.iter().map(run).collect())
     }
 
     /// The metrics of all schedules.
@@ -234,7 +237,7 @@ impl Reader {
             is_failing: row.get(5),
             is_late: row.get(6),
         };
-        Ok(sql!(select).fetch_all(&self.pool).await?.iter().map(statistics).collect())
+        Ok(self.pool.fetch(sql!(select)).await?.iter().map(statistics).collect())
     }
 
     /// The sessions of all workers. `lease` is the shortest that one may have.
@@ -244,13 +247,13 @@ impl Reader {
             (row.get(0), StoredSession { heartbeats: row.get(1), lease })
         };
         let select = sql!("SELECT session, renewals, lease_ms FROM workers");
-        Ok(select.fetch_all(&self.pool).await?.iter().map(session).collect())
+        Ok(self.pool.fetch(select).await?.iter().map(session).collect())
     }
 
     /// The time of a PostgreSQL server, in milliseconds since 1970.
     pub(crate) async fn server_time(&self) -> Result<i64> {
         let select = sql!("SELECT CAST(extract(epoch FROM clock_timestamp()) * 1000 AS BIGINT)");
-        Ok(select.fetch_one(&self.pool).await?.get(0))
+        Ok(self.pool.fetch(select).await?[0].get(0))
     }
 
     /// Counts the unfinished tasks.
@@ -266,7 +269,7 @@ impl Reader {
                 coalesce((SELECT run_at FROM tasks WHERE state < 2 AND +state = 1
                     ORDER BY id LIMIT 1), 0)"
         );
-        let row = select.fetch_one(&self.pool).await?;
+        let row = self.pool.fetch(select).await?.remove(0);
         let [waiting, ready, running, notifications, oldest_ms] =
             [0, 1, 2, 3, 4].map(|it| row.get(it));
         Ok(Counts { waiting, ready, running, oldest_ms, notifications })

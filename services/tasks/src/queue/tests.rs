@@ -64,7 +64,7 @@ impl Queue {
     async fn open(location: &str) -> Self {
         let database = Database::open(location).await.unwrap();
         let connection = database.connect().await.unwrap();
-        let (reader, is_shared) = (Reader::new(database.reader.clone()), database.is_shared);
+        let (reader, is_shared) = (Reader::new(&database), database.is_shared);
         Self { reader, connection, is_shared, now: now_ms() }
     }
 

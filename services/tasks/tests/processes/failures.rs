@@ -406,3 +406,33 @@ fn child_outside_the_process_group_ends_when_its_shim_is_killed() {
         assert_eq!(output_after_killed_shim(&script), "started\n", "{launcher}");
     }
 }
+
+#[tokio::test]
+async fn result_survives_the_end_of_its_worker_while_no_master_runs() {
+    for signal in [Signal::TERM, Signal::KILL] {
+        let mut cluster = Cluster::start(1, &[]);
+        let directory = cluster.directory.path().to_owned();
+        let line = format!(
+            "cd {}; touch started; until [ -e go ]; do sleep 0.1; done; echo end | tee -a ends",
+            directory.display()
+        );
+        let id = cluster.client().submit(shell_command(&line)).await.unwrap();
+        let mut worker = cluster.workers[0].take().unwrap();
+        wait::until(&worker, async || directory.join("started").exists().then_some(())).await;
+        cluster.masters[0] = None;
+        fs::write(directory.join("go"), "").unwrap();
+        let is_spool = |file: fs::DirEntry| file.path().extension() == Some("results".as_ref());
+        let has_spool = || fs::read_dir(&directory).unwrap().flatten().any(is_spool);
+        if signal == Signal::KILL {
+            wait::until(&worker, async || has_spool().then_some(())).await;
+        }
+        worker.signal(signal);
+        worker.wait_for_exit(DEADLINE).await;
+        cluster.start_worker(0);
+        cluster.start_master(0);
+        let task = cluster.until(id, |task| task.state == State::Succeeded).await;
+        assert_eq!(task.attempt, 1, "{signal:?}");
+        assert_eq!(fs::read_to_string(directory.join("ends")).unwrap(), "end\n");
+        assert_eq!(cluster.shell().succeed(&format!("output {id}")).await.text.trim(), "end");
+    }
+}

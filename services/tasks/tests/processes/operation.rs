@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ use tasks::task::{Filter, Spec, State};
 use testing::process::free_address;
 use testing::{http, wait};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -157,6 +159,50 @@ async fn commit_without_a_response_adds_no_task_twice() {
     let commands: BTreeSet<_> = tasks.iter().map(|task| &task.spec.cmd).collect();
     assert_eq!(commands.len(), tasks.len());
     assert!(errors.iter().any(|it| it.message().ends_with("may have been made")), "{errors:?}");
+}
+
+/// A proxy that passes all bytes on. At each `failover`, its open connections fall silent.
+async fn serve_with_failovers(
+    listener: TcpListener,
+    server: String,
+    failover: Arc<Notify>,
+) -> std::io::Result<()> {
+    let mut connections = JoinSet::new();
+    loop {
+        let (mut near, mut far) = (listener.accept().await?.0, TcpStream::connect(&server).await?);
+        let failover = failover.clone();
+        connections.spawn(async move {
+            tokio::select! {
+                _ = tokio::io::copy_bidirectional(&mut near, &mut far) => (),
+                () = failover.notified() => std::future::pending().await,
+            }
+        });
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL; run it with --ignored"]
+async fn schedules_run_again_after_all_connections_have_fallen_silent() {
+    let address = free_address();
+    let database = Postgres::start(&address).await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = database.url().replace(&address, &listener.local_addr().unwrap().to_string());
+    let failover = Arc::new(Notify::new());
+    tokio::spawn(serve_with_failovers(listener, address, failover.clone()));
+    let cluster = Cluster::start(1, &[("TASKS_DATABASE", &url)]);
+    let (client, ticks) = (cluster.client(), cluster.directory.path().join("ticks"));
+    let spec = Some(shell_command(&format!("echo >>{}", ticks.display())));
+    let schedule =
+        Schedule { name: "tick".into(), cron: "@every 1s".into(), spec, ..Schedule::default() };
+    client.put_schedule(schedule).await.unwrap();
+    // Concurrent reads open all connections of the pool.
+    let read = |client: Client| async move { client.workers().await.unwrap() };
+    JoinSet::from_iter(vec![client.clone(); 40].into_iter().map(read)).join_all().await;
+    failover.notify_waiters();
+    let count = || fs::read(&ticks).map_or(0, |lines| lines.len());
+    let (before, master) = (count(), cluster.masters[0].as_ref().unwrap());
+    wait::until(master, async || (before + 3 <= count()).then_some(())).await;
+    client.workers().await.unwrap();
 }
 
 #[tokio::test]

@@ -289,6 +289,8 @@ impl Protocol for TokenRing {
             Input::Start => self.on_start(out),
             Input::Message(from, message) => self.on_message(from, message, out),
             Input::Unreachable(peer) => self.suspect(peer, out),
+            // No message of the ring is long.
+            Input::Transferring(_) => (),
             Input::Timeout(Timer::Heartbeat) => self.on_heartbeat(out),
             Input::Timeout(Timer::Lock) => self.expire_lock(out),
             Input::Timeout(Timer::TokenLost) => self.on_token_lost(out),

@@ -699,7 +699,7 @@ impl Protocol for Transfer {
             (Input::Timeout(Timer::Ack), Phase::CompatReceiving(receiver)) => {
                 receiver.acknowledge(output);
             }
-            (Input::Timeout(_) | Input::Unreachable(_), _) => (),
+            (Input::Timeout(_) | Input::Unreachable(_) | Input::Transferring(_), _) => (),
         }
     }
 

@@ -378,7 +378,7 @@ impl Protocol for Node {
                 self.drive(now, id, Input::Timeout(timer), &[], out);
             }
             Input::Timeout(NodeTimer::Store(id)) => self.store(now, id, out),
-            Input::Unreachable(_) => (),
+            Input::Unreachable(_) | Input::Transferring(_) => (),
         }
     }
 

@@ -56,6 +56,7 @@ impl Protocol for Node {
                     Input::Start => Input::Start,
                     Input::Message(from, message) => Input::Message(from, message),
                     Input::Unreachable(node) => Input::Unreachable(node),
+                    Input::Transferring(node) => Input::Transferring(node),
                     Input::Timeout(timer) => Input::Timeout(timer),
                     Input::Request(request) => Input::Request(request),
                 };
@@ -116,7 +117,7 @@ impl ByzantineNode {
                 let body = self.body();
                 self.send(to, body, out);
             }
-            Input::Unreachable(_) | Input::Request(_) => (),
+            Input::Unreachable(_) | Input::Transferring(_) | Input::Request(_) => (),
         }
     }
 

@@ -7,10 +7,12 @@ mod event_counts;
 mod large;
 mod leaving;
 mod parameters;
+mod restarts;
 mod ring_checker;
 mod scenarios;
 mod simulation;
 mod single_node;
+mod slow_links;
 
 use std::time::Duration;
 

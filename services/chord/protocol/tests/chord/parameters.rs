@@ -81,7 +81,7 @@ pub(crate) const FAULT_PROFILES: [(&str, u64); 7] = [
     ("churn", 60),
     ("lossy", 40),
     ("partitioned", 40),
-    ("paused", 80),
+    ("paused", 90),
     ("harsh", 60),
     ("low-memory", 30),
     ("large-values", 20),

@@ -367,6 +367,7 @@ impl Simulation {
             Event::Elected { .. } => "elected",
             Event::Counted(_) => "counted",
             Event::OffRing => "off ring",
+            Event::KeysMayBeLost(_) => "keys may be lost",
             Event::Predecessor(_) | Event::Successor(_) => return,
         });
     }

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::client::inject::Injection;
 use chassis::platform::{Signal, send_signal};
 use command::{Frontend, Node, is_of_system};
-use fault_test::{Cluster, FaultKind, Work};
+use fault_test::{Cluster, Failure, FaultKind, Work};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -27,7 +27,7 @@ use crate::supervisor::Supervisor;
 use crate::supervisor::child::Launcher;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::preflight;
-use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::state::StateDirectory;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -175,7 +175,7 @@ impl Processes {
     ) -> Result<()> {
         let connector = self.terminal.connector();
         let is_requested =
-            |kind: &FaultKind| kind.is_network_fault() || *kind == FaultKind::PowerLoss;
+            |kind: &FaultKind| kind.is_applied_by_process() || *kind == FaultKind::PowerLoss;
         for Node { service, address, .. } in self.terminal.nodes(role) {
             // A process in a container receives no signals, so it has to inject the fault itself.
             let is_remote = !kinds.is_empty() && self.pid(&service).is_none();
@@ -219,14 +219,17 @@ impl Cluster for Processes {
             // cannot shut down gracefully.
             control::send(&directory, &Request::Stop(vec![service.clone()])).await?;
             send_signal(pid.context("the process has ended")?, Signal::Kill)?;
-            let is_stopped = |state: &State| {
-                state.service(&service).is_some_and(|service| service.state.is_over())
-            };
-            while !is_stopped(&directory.running()?.context("the processes have ended")?) {
-                sleep(POLL_INTERVAL).await;
-            }
-            Ok(())
+            wait_until_over(&directory, &[service]).await
         })
+    }
+
+    fn stop(&self, services: &[String]) -> Option<Work> {
+        self.pid(services.first()?)?;
+        let (directory, services) = (self.directory.clone(), services.to_vec());
+        Some(Box::pin(async move {
+            control::send(&directory, &Request::Stop(services.clone())).await?;
+            wait_until_over(&directory, &services).await
+        }))
     }
 
     fn wipe(&self, service: &str) -> Work {
@@ -244,6 +247,17 @@ impl Cluster for Processes {
         let (directory, request) =
             (self.directory.clone(), Request::Start(vec![service.to_owned()]));
         Box::pin(async move { Ok(control::send(&directory, &request).await?) })
+    }
+}
+
+/// Waits until these services have ended. The supervisor kills one that exceeds its grace period.
+async fn wait_until_over(directory: &StateDirectory, services: &[String]) -> Result<(), Failure> {
+    loop {
+        let state = directory.running()?.context("the processes have ended")?;
+        if state.only(services).services.iter().all(|service| service.state.is_over()) {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
     }
 }
 

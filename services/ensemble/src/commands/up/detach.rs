@@ -1,5 +1,6 @@
 //! `ensemble up --detach`: starts the supervisor in the background.
 
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::process::{ExitCode, Stdio};
@@ -19,6 +20,8 @@ use crate::supervisor::summary::summary;
 
 /// The default of `--timeout` in seconds.
 pub(crate) const DEFAULT_TIMEOUT_S: u64 = 60;
+/// Until then, services that wait for each other are not worth a message.
+const USUAL_START_TIME: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs this command again in the background and waits until all services are healthy. If this
@@ -68,9 +71,14 @@ pub(crate) async fn wait_until_healthy(
     seconds: u64,
     mut state: impl FnMut() -> Result<Option<State>>,
 ) -> Result<State> {
+    let mut explanations = Explanations::default();
     loop {
         let is_late = started.elapsed() >= Duration::from_secs(seconds);
-        match state()? {
+        let state = state()?;
+        if let Some(state) = &state {
+            explanations.print_new(state, started);
+        }
+        match state {
             Some(state) if state.all_healthy() => return Ok(state),
             Some(state) if is_late => bail!(
                 "not healthy after {seconds} s: {}; see `ensemble logs`, or stop it with `ensemble \
@@ -79,6 +87,27 @@ pub(crate) async fn wait_until_healthy(
             ),
             None if is_late => bail!("the processes do not start"),
             Some(_) | None => sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// Tells the user of a command that waits what the services wait for.
+#[derive(Default)]
+pub(crate) struct Explanations {
+    printed: BTreeSet<String>,
+}
+
+impl Explanations {
+    pub(crate) fn print_new(&mut self, state: &State, started: Instant) {
+        if started.elapsed() < USUAL_START_TIME {
+            return;
+        }
+        for service in &state.services {
+            let Some(waiting) = &service.waiting else { continue };
+            let line = format!("{} {waiting}", service.service);
+            if self.printed.insert(line.clone()) {
+                eprintln!("ensemble: {line}");
+            }
         }
     }
 }

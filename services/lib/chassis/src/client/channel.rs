@@ -18,6 +18,7 @@ use anyhow::Context as _;
 use http::Uri;
 use http::uri::Authority;
 use hyper_util::rt::TokioIo;
+use rustix::net::sockopt;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
@@ -40,6 +41,7 @@ use crate::telemetry::span;
 const WINDOW: u32 = 1 << 20;
 /// A connection with open calls is pinged after this time without data.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of one connection attempt of a lazy channel.
 const LAZY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an address of a name may be unresponsive before the next one is tried too.
@@ -155,7 +157,7 @@ fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(2 * WINDOW)
         .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(Duration::from_secs(5)))
+        .keep_alive_timeout(PING_TIMEOUT))
 }
 
 /// A connection to another process. Clones share it. Every call carries the current span.
@@ -256,7 +258,19 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 pub async fn connect_one(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(CAN_REUSE_ADDRESS)?;
-    socket.connect(address).await
+    let stream = socket.connect(address).await?;
+    keep_alive(&stream);
+    Ok(stream)
+}
+
+/// Makes the kernel close an idle connection about 25 s after its peer has fallen silent. Protocols
+/// without pings of their own, such as HTTP/1, would otherwise wait for ever.
+pub(crate) fn keep_alive(stream: &TcpStream) {
+    // The connection works without these options.
+    let _ = sockopt::set_socket_keepalive(stream, true);
+    let _ = sockopt::set_tcp_keepidle(stream, PING_INTERVAL);
+    let _ = sockopt::set_tcp_keepintvl(stream, PING_TIMEOUT);
+    let _ = sockopt::set_tcp_keepcnt(stream, 3);
 }
 
 fn boxed(stream: impl Stream + 'static) -> TokioIo<Box<dyn Stream>> {

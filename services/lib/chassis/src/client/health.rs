@@ -11,6 +11,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::Tls;
 use crate::client::channel::Connector;
+use crate::server::waiting::WAITING_KEY;
 
 /// The name of the health status that covers all services. It is the same for all systems, so that
 /// all pods have the same probes.
@@ -23,6 +24,15 @@ pub enum Status {
     Serving,
     /// It is starting or stopping.
     NotServing,
+}
+
+/// The response to a health check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// Whether it serves.
+    pub status: Status,
+    /// What the process waits for and how to end the wait, such as `waits for a majority; …`.
+    pub waiting: Option<String>,
 }
 
 /// Checks the process at `address`, or one of its services if `service` is not empty. If a server
@@ -38,13 +48,33 @@ pub async fn check(
     service: &str,
     deadline: Duration,
 ) -> anyhow::Result<Status> {
+    Ok(report(address, tls_dir, service, deadline).await?.status)
+}
+
+/// Like [`check`], with what the process waits for.
+pub async fn report(
+    address: SocketAddr,
+    tls_dir: Option<&Path>,
+    service: &str,
+    deadline: Duration,
+) -> anyhow::Result<Report> {
     let connector = Connector::new(tls_dir.map(Tls::read).transpose()?);
     // An unspecified address, such as 0.0.0.0, can be listened on but not connected to.
     let mut address = address;
     if address.ip().is_unspecified() {
         address.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
     }
-    let channel = connector.connect(&address.to_string(), deadline).await?;
+    report_through(&connector, &address.to_string(), service, deadline).await
+}
+
+/// Like [`report`], for a caller that has a connector.
+pub async fn report_through(
+    connector: &Connector,
+    address: &str,
+    service: &str,
+    deadline: Duration,
+) -> anyhow::Result<Report> {
+    let channel = connector.connect(address, deadline).await?;
     let mut request = tonic::Request::new(HealthCheckRequest { service: service.into() });
     request.set_timeout(deadline);
     let mut client = HealthClient::new(channel);
@@ -52,12 +82,15 @@ pub async fn check(
         .await
         .map_err(|_| anyhow::anyhow!("{address}: no response within {deadline:?}"))?;
     match response {
-        Ok(response) if response.get_ref().status() == ServingStatus::Serving => {
-            Ok(Status::Serving)
+        Ok(response) => {
+            let is_serving = response.get_ref().status() == ServingStatus::Serving;
+            let status = if is_serving { Status::Serving } else { Status::NotServing };
+            let text = response.metadata().get_bin(WAITING_KEY).and_then(|it| it.to_bytes().ok());
+            let printable = |text| String::from_utf8_lossy(text).replace(char::is_control, " ");
+            Ok(Report { status, waiting: text.as_deref().map(printable) })
         }
-        Ok(_) => Ok(Status::NotServing),
         Err(status) if status.code() == Code::NotFound && service == READINESS => {
-            Box::pin(check(address, tls_dir, "", deadline)).await
+            Box::pin(report_through(connector, address, "", deadline)).await
         }
         Err(status) if status.code() == Code::NotFound => {
             anyhow::bail!("{address}: has no service {service}")

@@ -52,6 +52,18 @@ pub enum Injection {
         /// 0 to 1.
         probability: f64,
     },
+    /// Limits the bandwidth of each link from a peer to the process.
+    Bandwidth {
+        /// At least 1.
+        kilobits_per_second: u32,
+    },
+    /// Makes every sync of the disk wait until this time has passed.
+    Stall {
+        /// 1 to 600,000 milliseconds.
+        for_ms: u32,
+    },
+    /// Shuts the process down gracefully.
+    Stop,
     /// Removes all faults.
     Heal,
 }
@@ -79,6 +91,9 @@ impl Injection {
             Self::Partition { .. } => "partition",
             Self::Delay { .. } => "delay",
             Self::Drop { .. } => "drop",
+            Self::Bandwidth { .. } => "bandwidth",
+            Self::Stall { .. } => "stall",
+            Self::Stop => "stop",
             Self::Heal => "heal",
         }
     }
@@ -117,6 +132,16 @@ impl Injection {
                 let message = pb::DropRequest { probability: *probability };
                 client.drop(request(message, TIMEOUT)).await.map(drop)
             }
+            Self::Bandwidth { kilobits_per_second } => {
+                let kilobits_per_second = *kilobits_per_second;
+                let message = pb::LimitBandwidthRequest { kilobits_per_second };
+                client.limit_bandwidth(request(message, TIMEOUT)).await.map(drop)
+            }
+            Self::Stall { for_ms } => {
+                let message = pb::StallDiskRequest { period_ms: *for_ms };
+                client.stall_disk(request(message, TIMEOUT)).await.map(drop)
+            }
+            Self::Stop => client.stop(request(pb::StopRequest {}, TIMEOUT)).await.map(drop),
             Self::Heal => client.heal(request(pb::HealRequest {}, TIMEOUT)).await.map(drop),
         };
         result.map_err(reason)

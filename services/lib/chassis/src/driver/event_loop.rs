@@ -324,7 +324,10 @@ mod tests {
                     out.persist(0);
                     out.notify(100 + self.flushes);
                 }
-                Input::Start | Input::Message(..) | Input::Unreachable(_) => (),
+                Input::Start
+                | Input::Message(..)
+                | Input::Unreachable(_)
+                | Input::Transferring(_) => (),
             }
         }
 

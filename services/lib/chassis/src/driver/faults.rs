@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::client::inject::Injection;
+use crate::disk;
 
 /// How many faults a process reports to observers.
 const INJECTIONS_LIMIT: usize = 64;
@@ -52,6 +53,8 @@ struct State {
     blocked_out: Blocked,
     delay: Option<RangeInclusive<Duration>>,
     drop_probability: f64,
+    /// The bandwidth of each link to this process.
+    kilobits_per_second: Option<u32>,
     random: Option<StdRng>,
     affected_messages: u64,
     /// The requests that have led to this state, for observers.
@@ -147,7 +150,30 @@ impl InjectedFaults {
         self.seeded_state().drop_probability = probability;
     }
 
-    /// Records a fault of the network for observers. A repeated one moves to the end.
+    /// Limits the bandwidth of each link from a peer.
+    pub(crate) fn set_bandwidth(&self, kilobits_per_second: u32) {
+        self.state().kilobits_per_second = Some(kilobits_per_second);
+    }
+
+    pub(crate) fn has_bandwidth_limit(&self) -> bool {
+        self.state().kilobits_per_second.is_some()
+    }
+
+    /// How long a message of this many bytes occupies its link, if the bandwidth is limited.
+    pub(crate) fn transfer_time(&self, bytes: usize) -> Option<Duration> {
+        let mut state = self.state();
+        let kilobits_per_second = u64::from(state.kilobits_per_second?);
+        state.affected_messages += 1;
+        Some(Duration::from_micros(8_000 * bytes as u64 / kilobits_per_second))
+    }
+
+    /// Whether a partition blocks the messages to or from this peer.
+    pub(crate) fn is_partitioned_from(&self, peer: NodeId) -> bool {
+        let state = self.state();
+        state.blocked_in.contains(peer) || state.blocked_out.contains(peer)
+    }
+
+    /// Records a lasting fault for observers. A repeated one moves to the end.
     pub(crate) fn record(&self, injection: Injection) {
         let injections = &mut self.state().injections;
         injections.retain(|earlier| *earlier != injection);
@@ -157,7 +183,9 @@ impl InjectedFaults {
 
     /// The recorded faults since the last heal, from the oldest to the newest.
     pub(crate) fn injections(&self) -> Vec<Injection> {
-        self.state().injections.clone()
+        let mut injections = self.state().injections.clone();
+        injections.retain(|it| !matches!(it, Injection::Stall { .. }) || disk::is_stalled());
+        injections
     }
 
     /// Removes all faults, and returns how many messages they have affected.

@@ -32,6 +32,11 @@ impl<P: Protocol> Inbox<P> {
         self.0.send(Item::Input(input)).await.is_ok()
     }
 
+    /// Whether the driver has taken all inputs.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.capacity() == INBOX_LIMIT
+    }
+
     /// Returns the view of the protocol, or `None` if it has ended.
     pub async fn view(&self) -> Option<P::View> {
         let (response, view) = oneshot::channel();

@@ -13,7 +13,7 @@ const DEPTH_LIMIT: usize = 96;
 /// Most messages fit into a buffer of this size.
 const INITIAL_CAPACITY: usize = 256;
 /// The first byte of a message that carries fingerprints. MessagePack never uses this byte.
-const FINGERPRINTS: u8 = 0xC1;
+pub(super) const FINGERPRINTS: u8 = 0xC1;
 
 pub(super) fn encode_fingerprints(fingerprints: &[u64]) -> Bytes {
     [FINGERPRINTS].into_iter().chain(fingerprints.iter().flat_map(|it| it.to_be_bytes())).collect()

@@ -100,7 +100,7 @@ pub(super) struct PeerLink {
     retry_at: Option<Instant>,
     backoff: Backoff,
     /// The reason of the last rejection.
-    rejection: String,
+    rejection: Option<String>,
 }
 
 impl PeerLink {
@@ -120,7 +120,7 @@ impl PeerLink {
             queue: Queue::new(sent),
             retry_at: None,
             backoff: reconnect::BACKOFF,
-            rejection: String::new(),
+            rejection: None,
         }
     }
 
@@ -192,12 +192,12 @@ impl PeerLink {
         self.state = State::Open(Instant::now());
         self.epoch = epoch;
         self.retry_at = None;
-        self.rejection.clear();
+        self.rejection = None;
     }
 
     /// Records a failed connection attempt. Returns `None` if the peer has opened a stream
     /// meanwhile, otherwise whether the reason is new.
-    pub(super) fn fail(&mut self, rejection: &str) -> Option<bool> {
+    pub(super) fn fail(&mut self, rejection: Option<&String>) -> Option<bool> {
         self.yield_to_peer();
         if self.is_open() {
             return None;
@@ -205,10 +205,17 @@ impl PeerLink {
         self.failures += 1;
         // The messages were meant for this attempt.
         self.queue.renew();
-        if !rejection.is_empty() {
+        if rejection.is_some() {
             self.retry_at = Some(Instant::now() + REJECTED_DELAY);
         }
-        Some(std::mem::replace(&mut self.rejection, rejection.to_owned()) != rejection)
+        let is_new = self.rejection.as_ref() != rejection;
+        self.rejection = rejection.cloned();
+        Some(is_new)
+    }
+
+    /// Why the peer has rejected the last connection attempt.
+    pub(super) fn rejection(&self) -> Option<&str> {
+        self.rejection.as_deref()
     }
 
     /// Abandons this node's connection attempt, and keeps the messages for the peer's stream.

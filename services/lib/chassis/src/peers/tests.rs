@@ -86,8 +86,15 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
         let listener = std::net::TcpListener::bind(&identity.me.address).unwrap();
         listener.set_nonblocking(true).unwrap();
         let hooks = TestHooks(inbox.clone());
-        let peers =
-            Peers::from_parts(Connector::new(None), Traffic::default(), identity, inbox, hooks);
+        let faults = InjectedFaults::default();
+        let peers = Peers::from_parts(
+            Connector::new(None),
+            Traffic::default(),
+            faults,
+            identity,
+            inbox,
+            hooks,
+        );
         let service = peers.service();
         runtime.spawn(async move {
             let listener = TcpListener::from_std(listener).unwrap();
@@ -108,6 +115,7 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
             Item::Input(Input::Message(from, message)) => Event::Message(from.0, message),
             Item::Input(Input::Unreachable(peer)) => Event::Unreachable(peer.0),
             Item::Input(Input::Request(peer)) => Event::WrongNode(peer),
+            Item::Input(Input::Transferring(_)) => Box::pin(self.next()).await,
             Item::Input(Input::Start | Input::Timeout(())) | Item::View(_) => unreachable!(),
         }
     }
@@ -331,8 +339,14 @@ async fn long_and_deep_messages_do_not_break_the_link() {
 async fn rejection_of(node: &Node<u32>, change: impl FnOnce(&mut Identity)) -> Status {
     let mut identity = identity(3, "127.0.0.1:3");
     change(&mut identity);
-    let unknown: Peers<Stub<u32>> =
-        Peers::from_parts(Connector::new(None), Traffic::default(), identity, Inbox::new().0, ());
+    let unknown: Peers<Stub<u32>> = Peers::from_parts(
+        Connector::new(None),
+        Traffic::default(),
+        InjectedFaults::default(),
+        identity,
+        Inbox::new().0,
+        (),
+    );
     let mut request = Request::new(tokio_stream::empty());
     attach_handshake(request.metadata_mut(), &unknown.handshake(NodeId(1), 1));
     let address = &node.peers.0.identity.me.address;
@@ -403,7 +417,8 @@ async fn protocol_learns_that_an_address_belongs_to_another_node() {
 async fn least_recently_used_link_is_replaced_at_the_limit() {
     let (inbox, _) = Inbox::new();
     let (connector, me) = (Connector::new(None), identity(0, "127.0.0.1:1"));
-    let peers: Peers<Stub<u32>> = Peers::from_parts(connector, Traffic::default(), me, inbox, ());
+    let peers: Peers<Stub<u32>> =
+        Peers::from_parts(connector, Traffic::default(), InjectedFaults::default(), me, inbox, ());
     let limit = LINKS_LIMIT as u64;
     for id in (1..=limit).chain([1, limit + 1]) {
         peers.add(peer(id, "127.0.0.1:1"));

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Hooks, Identity, Links, codec};
 use crate::client::channel::Connector;
-use crate::{Chassis, Inbox, Traffic};
+use crate::{Chassis, Inbox, InjectedFaults, Traffic};
 
 /// The [`Links`] of a node, for the messages of a protocol. Clones share them.
 pub struct Peers<P> {
@@ -46,7 +46,8 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
         hooks: impl Hooks,
     ) -> Self {
         let (connector, traffic) = (chassis.connector.clone(), chassis.traffic.clone());
-        let peers = Self::from_parts(connector, traffic, identity, inbox, hooks);
+        let peers =
+            Self::from_parts(connector, traffic, chassis.faults.clone(), identity, inbox, hooks);
         peers.close_at_shutdown(chassis.shutdown.clone());
         peers
     }
@@ -54,11 +55,13 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
     pub(super) fn from_parts(
         connector: Connector,
         traffic: Traffic,
+        faults: InjectedFaults,
         identity: Identity,
         inbox: Inbox<P>,
         hooks: impl Hooks,
     ) -> Self {
-        let links = Links::new(connector, traffic, identity, Box::new(inbox), Box::new(hooks));
+        let links =
+            Links::new(connector, traffic, faults, identity, Box::new(inbox), Box::new(hooks));
         Self { links, protocol: PhantomData }
     }
 
@@ -76,6 +79,10 @@ pub(super) trait AnyInbox: Send + Sync {
     async fn put_message(&self, from: NodeId, message: &[u8]) -> anyhow::Result<bool>;
 
     async fn put_unreachable(&self, peer: NodeId);
+
+    async fn put_transferring(&self, peer: NodeId);
+
+    fn is_empty(&self) -> bool;
 }
 
 #[tonic::async_trait]
@@ -86,5 +93,13 @@ impl<P: Protocol<Message: DeserializeOwned>> AnyInbox for Inbox<P> {
 
     async fn put_unreachable(&self, peer: NodeId) {
         self.put(Input::Unreachable(peer)).await;
+    }
+
+    async fn put_transferring(&self, peer: NodeId) {
+        self.put(Input::Transferring(peer)).await;
+    }
+
+    fn is_empty(&self) -> bool {
+        Self::is_empty(self)
     }
 }

@@ -143,6 +143,27 @@ pub fn is_own(file: &Metadata) -> bool {
     file.uid() == getuid().as_raw()
 }
 
+/// The name and the id of each user in `/etc/passwd`.
+fn users() -> Vec<(String, u32)> {
+    let user = |line: &str| {
+        let mut fields = line.split(':');
+        Some((fields.next()?.to_owned(), fields.nth(1)?.parse().ok()?))
+    };
+    std::fs::read_to_string("/etc/passwd").unwrap_or_default().lines().filter_map(user).collect()
+}
+
+/// The names of the users of this machine.
+pub fn user_names() -> Vec<String> {
+    users().into_iter().map(|(name, _)| name).collect()
+}
+
+/// The name of this process's user, or its id if it has no name.
+pub fn own_user_name() -> Option<String> {
+    let own = getuid().as_raw();
+    let user = users().into_iter().find(|(_, id)| *id == own);
+    Some(user.map_or_else(|| own.to_string(), |(name, _)| name))
+}
+
 /// Keeps other users out of a directory.
 pub fn make_private(directory: &Path) -> io::Result<()> {
     std::fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))

@@ -147,6 +147,16 @@ pub fn is_own(_: &Metadata) -> bool {
     true
 }
 
+/// Empty, because Windows has no `/etc/passwd`.
+pub fn user_names() -> Vec<String> {
+    Vec::new()
+}
+
+/// `None`, because Windows has no `/etc/passwd`.
+pub fn own_user_name() -> Option<String> {
+    None
+}
+
 /// Changes nothing: a directory inherits the rights of its parent, which are private in a user's
 /// profile.
 pub fn make_private(_: &Path) -> io::Result<()> {

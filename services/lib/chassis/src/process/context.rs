@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::client::channel::Connector;
+use crate::server::waiting::Waiting;
 use crate::telemetry::Telemetry;
 use crate::telemetry::log_stream::Logs;
 use crate::{CommonSettings, Environment, Events, InjectedFaults, Shutdown, Traffic};
@@ -30,6 +31,7 @@ pub struct Chassis {
     /// Message counts for observers.
     pub traffic: Traffic,
     pub(crate) logs: Logs,
+    pub(crate) waiting: Waiting,
     /// Injected faults.
     pub faults: InjectedFaults,
     /// Metrics and traces.

@@ -18,6 +18,7 @@ use crate::platform::shim;
 use crate::process::role::listen_address;
 use crate::process::settings::{CommonSettings, Environment, Settings};
 use crate::server::clear_text::reject_clear_text;
+use crate::server::waiting::Waiting;
 use crate::telemetry::log_stream::Logs;
 use crate::telemetry::{Telemetry, log_output};
 use crate::{
@@ -80,10 +81,12 @@ fn probe(role: &Role, environment: &Environment, service: &str) -> anyhow::Resul
     let address = listen_address(role, &common, environment)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let tls_dir = common.tls_dir.as_deref().map(Path::new);
-    let check = health::check(address, tls_dir, service, Duration::from_secs(2));
-    match runtime.block_on(check)? {
-        health::Status::Serving => Ok(()),
-        health::Status::NotServing => bail!("{address} reports that it is not serving"),
+    let report = health::report(address, tls_dir, service, Duration::from_secs(2));
+    let health::Report { status, waiting } = runtime.block_on(report)?;
+    match (status, waiting) {
+        (health::Status::Serving, _) => Ok(()),
+        (health::Status::NotServing, Some(waiting)) => bail!("{address} {waiting}"),
+        (health::Status::NotServing, None) => bail!("{address} reports that it is not serving"),
     }
 }
 
@@ -158,6 +161,7 @@ async fn start_role(
         events: Events::default(),
         traffic: Traffic::default(),
         logs,
+        waiting: Waiting::default(),
         faults: InjectedFaults::default(),
         telemetry: telemetry.clone(),
         shutdown,

@@ -109,7 +109,7 @@ settings! {
         faults: Switch = "off",
         /// Time for open requests to finish at shutdown, in milliseconds.
         grace_ms: u64 = "5000",
-        /// The maximum number of concurrent connections; more wait to be accepted.
+        /// The maximum number of concurrent connections; further clients get an error.
         connections: usize = "4096",
         /// `on` stops the process when standard input closes, which means that the parent exited.
         exit_with_parent: Switch = "off",

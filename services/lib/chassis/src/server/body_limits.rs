@@ -1,5 +1,6 @@
-//! Limits for the request bodies of unary calls: an idle timeout for each, and a limit on the bytes
-//! that all of them buffer. gRPC's own limits apply only to a complete message, which is too late.
+//! Limits for requests that have not arrived completely: an idle timeout for each, and a limit on
+//! the bytes that all of them buffer. gRPC's own limits apply only to a complete message, which is
+//! too late.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,40 +9,175 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Bytes;
-use hyper::body::{Body, Frame, Incoming};
+use hyper::body::{Body, Frame};
 use tokio::time::Sleep;
 use tonic::Status;
 
-/// Time without new data after which an incomplete body is rejected.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Limit for the incomplete bodies of a process, in bytes.
-const BUFFER_LIMIT: usize = 256 << 20;
+/// Time without new data after which an incomplete request is rejected.
+pub const INCOMPLETE_TIMEOUT: Duration =
+    Duration::from_millis(if cfg!(test) { 50 } else { 10_000 });
+/// The default size of a [`BufferPool`], in bytes.
+pub const BUFFER_LIMIT: usize = 256 << 20;
+/// Requests up to this size may use a quarter more than the pool has, so that clients that fill it
+/// with large ones do not shut out everyone else.
+const SMALL_BYTES: usize = 64 << 10;
+/// A message of gRPC begins with a flag and its length in four bytes.
+const PREFIX_BYTES: usize = 5;
 
-/// Bytes that all incomplete bodies of a process buffer.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct BufferedBytes(Arc<AtomicUsize>);
+/// The memory for the incomplete requests of a process. Clones share it.
+#[derive(Clone, Debug)]
+pub struct BufferPool {
+    limit: usize,
+    used: Arc<AtomicUsize>,
+}
 
-pub(crate) struct LimitedBody {
-    body: Incoming,
-    total: BufferedBytes,
-    buffered: usize,
+/// The share of one request or connection in a [`BufferPool`], which dropping it returns.
+#[derive(Debug, Default)]
+pub struct Reservation {
+    pool: BufferPool,
+    bytes: usize,
+}
+
+impl Default for BufferPool {
+    fn default() -> Self {
+        Self::new(BUFFER_LIMIT)
+    }
+}
+
+impl BufferPool {
+    /// Creates a pool of this many bytes.
+    pub fn new(limit: usize) -> Self {
+        Self { limit, used: Arc::default() }
+    }
+
+    /// Returns an empty reservation.
+    pub fn reservation(&self) -> Reservation {
+        Reservation { pool: self.clone(), bytes: 0 }
+    }
+
+    fn is_half_full(&self) -> bool {
+        self.limit / 2 < self.used.load(Ordering::Relaxed)
+    }
+}
+
+impl Reservation {
+    /// Makes the reservation at least this large. Returns false if the pool lacks the bytes.
+    pub fn grow_to(&mut self, bytes: usize) -> bool {
+        let Some(more @ 1..) = bytes.checked_sub(self.bytes) else { return true };
+        let BufferPool { limit, used } = &self.pool;
+        let limit = if bytes <= SMALL_BYTES { limit + limit / 4 } else { *limit };
+        let add = |used: usize| Some(used + more).filter(|sum| *sum <= limit);
+        let fits = used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
+        if fits {
+            self.bytes = bytes;
+        }
+        fits
+    }
+
+    /// Returns all bytes to the pool.
+    pub fn release(&mut self) {
+        self.pool.used.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
+
+/// The position of a body within its current message.
+#[derive(Debug, Default)]
+struct Position {
+    /// The bytes of the message that have arrived, with its prefix.
+    arrived: usize,
+    /// The length in the prefix, as far as that has arrived.
+    length: usize,
+}
+
+impl Position {
+    /// Advances over the next bytes of a stream. Returns the size of the largest message in them.
+    fn advance(&mut self, mut data: &[u8]) -> usize {
+        let mut largest = 0;
+        while let [byte, ..] = data {
+            let count = match self.arrived {
+                0 => 1,
+                1..PREFIX_BYTES => {
+                    self.length = self.length << 8 | usize::from(*byte);
+                    1
+                }
+                _ => data.len().min(PREFIX_BYTES + self.length - self.arrived),
+            };
+            data = &data[count..];
+            self.arrived += count;
+            largest = largest.max(self.arrived);
+            if self.arrived == PREFIX_BYTES + self.length {
+                *self = Self::default();
+            }
+        }
+        largest
+    }
+}
+
+/// A request body with the limits of this module.
+pub(crate) struct LimitedBody<B> {
+    body: B,
+    /// Whether it is a stream of gRPC messages. Any other body counts as one message.
+    is_stream: bool,
+    position: Position,
+    /// The size of the largest message, because gRPC keeps its buffer until the stream ends.
+    reservation: Reservation,
     /// Runs while the body waits for data.
     idle: Option<Pin<Box<Sleep>>>,
 }
 
-impl LimitedBody {
-    pub(crate) fn new(body: Incoming, total: BufferedBytes) -> Self {
-        Self { body, total, buffered: 0, idle: None }
+impl<B> LimitedBody<B> {
+    pub(crate) fn new(body: B, is_stream: bool, pool: &BufferPool) -> Self {
+        let reservation = pool.reservation();
+        Self { body, is_stream, position: Position::default(), reservation, idle: None }
+    }
+
+    fn is_incomplete(&self) -> bool {
+        !self.is_stream || 0 < self.position.arrived
+    }
+
+    fn count(&mut self, data: &[u8]) -> Result<(), Status> {
+        let bytes = if self.is_stream {
+            self.position.advance(data)
+        } else {
+            self.reservation.bytes + data.len()
+        };
+        if self.is_incomplete() || SMALL_BYTES < bytes {
+            self.idle = None;
+        }
+        if !self.reservation.grow_to(bytes) {
+            let reason = "too many request bytes are buffered; retry soon";
+            return Err(Status::resource_exhausted(reason));
+        }
+        Ok(())
+    }
+
+    /// Fails if the body holds memory for too long without using it.
+    fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<Status> {
+        while self.is_incomplete() || SMALL_BYTES < self.reservation.bytes {
+            let sleep = || Box::pin(tokio::time::sleep(INCOMPLETE_TIMEOUT));
+            ready!(self.idle.get_or_insert_with(sleep).as_mut().poll(context));
+            self.idle = None;
+            if self.is_incomplete() {
+                return Poll::Ready(Status::deadline_exceeded(format!(
+                    "the rest of the request did not arrive within {INCOMPLETE_TIMEOUT:?}"
+                )));
+            }
+            if self.reservation.pool.is_half_full() {
+                let reason = "other requests need the buffer of this stream; open a new one";
+                return Poll::Ready(Status::unavailable(reason));
+            }
+        }
+        Poll::Pending
     }
 }
 
-impl Drop for LimitedBody {
-    fn drop(&mut self) {
-        self.total.0.fetch_sub(self.buffered, Ordering::Relaxed);
-    }
-}
-
-impl Body for LimitedBody {
+impl<B: Body<Data = Bytes, Error: ToString> + Unpin> Body for LimitedBody<B> {
     type Data = Bytes;
     type Error = Status;
 
@@ -51,26 +187,83 @@ impl Body for LimitedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         match Pin::new(&mut self.body).poll_frame(context) {
             Poll::Ready(Some(Ok(frame))) => {
-                self.idle = None;
-                let length = frame.data_ref().map_or(0, Bytes::len);
-                self.buffered += length;
-                if self.total.0.fetch_add(length, Ordering::Relaxed) + length > BUFFER_LIMIT {
-                    let reason = "too many request bytes are buffered; retry soon";
-                    return Poll::Ready(Some(Err(Status::resource_exhausted(reason))));
-                }
-                Poll::Ready(Some(Ok(frame)))
+                let counted = frame.data_ref().map_or(Ok(()), |data| self.count(data));
+                Poll::Ready(Some(counted.map(|()| frame)))
             }
             Poll::Ready(Some(Err(error))) => {
                 Poll::Ready(Some(Err(Status::cancelled(error.to_string()))))
             }
             Poll::Ready(None) => Poll::Ready(None),
-            Poll::Pending => {
-                let sleep = || Box::pin(tokio::time::sleep(IDLE_TIMEOUT));
-                ready!(self.idle.get_or_insert_with(sleep).as_mut().poll(context));
-                let reason =
-                    format!("the rest of the request did not arrive within {IDLE_TIMEOUT:?}");
-                Poll::Ready(Some(Err(Status::deadline_exceeded(reason))))
-            }
+            Poll::Pending => self.poll_idle(context).map(|status| Some(Err(status))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use http_body_util::{BodyExt as _, StreamBody};
+    use tokio_stream::StreamExt as _;
+    use tonic::Code;
+
+    use super::*;
+
+    const LARGE: usize = 4 * SMALL_BYTES;
+
+    fn message(length: usize) -> Vec<u8> {
+        [&[0][..], &(length as u32).to_be_bytes(), &vec![7; length]].concat()
+    }
+
+    /// A stream that receives these bytes, and then nothing. The first frame ends in a prefix.
+    fn stream(bytes: &[u8], pool: &BufferPool) -> impl Body<Error = Status> + Unpin + use<> {
+        let frame = |data: &[u8]| Ok::<_, Status>(Frame::data(Bytes::from(data.to_vec())));
+        let frames = [frame(&bytes[..3]), frame(&bytes[3..])];
+        let frames = tokio_stream::iter(frames).chain(tokio_stream::pending());
+        LimitedBody::new(StreamBody::new(frames), true, pool)
+    }
+
+    /// Reads what has arrived, and returns the error if there is one.
+    async fn read(body: &mut (impl Body<Error = Status> + Unpin)) -> Option<Code> {
+        poll_fn(|context| {
+            while let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(context) {
+                if let Some(Err(status)) = frame {
+                    return Poll::Ready(Some(status.code()));
+                }
+            }
+            Poll::Ready(None)
+        })
+        .await
+    }
+
+    async fn next_error(body: &mut (impl Body<Error = Status> + Unpin)) -> Code {
+        let frame = tokio::time::timeout(Duration::from_secs(60), body.frame()).await;
+        frame.expect("in time").and_then(Result::err).expect("an error").code()
+    }
+
+    #[tokio::test]
+    async fn incomplete_messages_of_streams_share_a_limit_and_time_out() {
+        let pool = BufferPool::new(LARGE);
+        let incomplete = &message(LARGE)[..LARGE];
+        let mut first = stream(incomplete, &pool);
+        assert_eq!(read(&mut first).await, None);
+        assert_eq!(read(&mut stream(incomplete, &pool)).await, Some(Code::ResourceExhausted));
+        let small_messages = [message(0), message(1_000)].concat().repeat(1_000);
+        assert_eq!(read(&mut stream(&small_messages, &pool)).await, None);
+        assert_eq!(next_error(&mut first).await, Code::DeadlineExceeded);
+        drop(first);
+        assert_eq!(read(&mut stream(incomplete, &pool)).await, None);
+    }
+
+    #[tokio::test]
+    async fn idle_stream_loses_its_large_buffer_only_if_memory_is_short() {
+        let pool = BufferPool::new(3 * LARGE);
+        let mut first = stream(&message(LARGE), &pool);
+        assert_eq!(read(&mut first).await, None);
+        tokio::time::sleep(2 * INCOMPLETE_TIMEOUT).await;
+        assert_eq!(read(&mut first).await, None);
+        let mut second = stream(&message(LARGE), &pool);
+        assert_eq!(read(&mut second).await, None);
+        assert_eq!(next_error(&mut second).await, Code::Unavailable);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
-use http::{Request, header};
+use http::{HeaderMap, Request, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -22,8 +22,9 @@ use tracing::{debug, warn};
 use crate::client::channel::Stream;
 use crate::server::authority::LenientAuthority;
 use crate::server::health;
-use crate::server::listener::{KEEP_ALIVE_INTERVAL, accept};
+use crate::server::listener::accept;
 use crate::server::middleware::Calls;
+use crate::server::overload::PortKind;
 use crate::server::rights::{Rights, common_name, denial};
 use crate::server::routes::{ResponseFuture, Routes};
 use crate::telemetry::sampling::RequestRate;
@@ -31,8 +32,13 @@ use crate::{Shutdown, Tls};
 
 /// A connection is closed if its TLS handshake or first request takes longer.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most streaming calls of a connection. One more gets an error.
 const STREAM_LIMIT: u32 = 1024;
+/// The most calls of a connection. A client queues further ones without an error, so streams that
+/// never end must not reach this limit.
+const CALL_LIMIT: u32 = STREAM_LIMIT + 128;
 /// HTTP/2 flow control window of a stream, in bytes.
 const WINDOW: u32 = 1 << 20;
 
@@ -65,7 +71,7 @@ impl Port {
         grace: Duration,
     ) {
         let serve = |stream, peer| self.clone().serve(stream, peer);
-        accept(listener, limit, self.shutdown.clone(), grace, serve).await;
+        accept(listener, PortKind::Http, limit, self.shutdown.clone(), grace, serve).await;
     }
 
     async fn serve(mut self, stream: TcpStream, peer: SocketAddr) {
@@ -117,6 +123,7 @@ impl Port {
             let (closing, health) = (closing.clone(), self.health);
             let rights = self.rights.zip(client);
             let (has_pages, rate) = (self.pages.is_some(), RequestRate::default());
+            let slots = Arc::new(Semaphore::new(STREAM_LIMIT as usize));
             move |mut request: Request<Incoming>| {
                 if has_pages {
                     // Without TLS, a page can identify its client only by this address.
@@ -126,8 +133,8 @@ impl Port {
                 let call = calls.begin(request.uri().path(), &rate);
                 let closing = closing.clone();
                 let is_health = request.uri().path() == health::Page::PATH;
-                let health = is_health.then(|| health.respond(request.method()));
-                let immediate = health.or_else(|| {
+                let waiting = health.waiting.header_for(request.uri().path());
+                let immediate = is_health.then(|| health.respond(request.method())).or_else(|| {
                     let (check, client) = rights.as_ref()?;
                     Some(denial(request.headers(), check(client, request.uri().path()).err()?))
                 });
@@ -135,31 +142,29 @@ impl Port {
                     Some(response) => {
                         Box::pin(ready(call.record_response(response.map(Body::new))))
                     }
-                    None => call.handle(&routes, request),
+                    None => call.handle(&routes, &slots, request),
                 };
                 async move {
                     let mut response = response.await;
-                    let headers = response.headers_mut();
-                    if headers.get(header::CONNECTION).is_some_and(|value| value == "close") {
-                        // HTTP/2 has no such header, so the connection is closed instead.
-                        headers.remove(header::CONNECTION);
+                    response.headers_mut().extend(waiting);
+                    if take_close(response.headers_mut()) {
                         closing.notify_one();
                     }
                     Ok::<_, Infallible>(response)
                 }
             }
         });
-        let builder = http_builder();
-        let connection =
-            builder.serve_connection(TokioIo::new(LenientAuthority::new(stream)), service);
-        tokio::pin!(connection);
-        let mut shutdown = self.shutdown;
         let no_request = async {
             tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
             if has_request.load(Ordering::Relaxed) {
                 std::future::pending::<()>().await;
             }
         };
+        let mut shutdown = self.shutdown;
+        let builder = http_builder();
+        let connection =
+            builder.serve_connection(TokioIo::new(LenientAuthority::new(stream)), service);
+        tokio::pin!(connection);
         let result = tokio::select! {
             result = connection.as_mut() => Some(result),
             () = shutdown.requested() => None,
@@ -179,6 +184,15 @@ impl Port {
     }
 }
 
+/// Whether a response asks to close its connection. HTTP/2 has no such header, so it is removed.
+fn take_close(headers: &mut HeaderMap) -> bool {
+    let closes = headers.get(header::CONNECTION).is_some_and(|value| value == "close");
+    if closes {
+        headers.remove(header::CONNECTION);
+    }
+    closes
+}
+
 fn http_builder() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(FIRST_REQUEST_TIMEOUT);
@@ -189,7 +203,7 @@ fn http_builder() -> auto::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-        .max_concurrent_streams(STREAM_LIMIT)
+        .max_concurrent_streams(CALL_LIMIT)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(2 * WINDOW);
     builder

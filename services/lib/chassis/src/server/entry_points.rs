@@ -23,12 +23,13 @@ use crate::client::health::READINESS;
 use crate::server::clear_text::reject_clear_text;
 use crate::server::connection::Port;
 use crate::server::fault_service::{FaultInjector, PeerNames};
-use crate::server::health::{self, report_readiness};
+use crate::server::health::{self, report_health};
 use crate::server::listener::{listen, watch_address};
 use crate::server::middleware::Calls;
 use crate::server::observe::{Observer, ViewRequest};
 use crate::server::routes::{Routes, metrics_router};
 use crate::server::services::with_reflection;
+use crate::server::waiting::Explain;
 use crate::{Chassis, Inbox, Services, Switch, Tls};
 
 /// How often metrics are refreshed if they are pushed to a collector.
@@ -129,6 +130,7 @@ impl Chassis {
             traffic: self.traffic.clone(),
             logs: self.logs.clone(),
             faults: self.faults.clone(),
+            waiting: self.waiting.clone(),
             request_view,
             ready: services.ready.iter().map(|(_, ready)| ready.clone()).collect(),
             shutdown: self.shutdown.clone(),
@@ -156,9 +158,16 @@ impl Chassis {
         }
     }
 
-    /// Reloads certificates and refreshes pushed metrics, until the set is dropped.
-    fn start_background_tasks(&self, refresh: Option<ViewRequest>) -> JoinSet<()> {
+    /// Reloads certificates, refreshes pushed metrics and reports waits, until the set is dropped.
+    fn start_background_tasks(
+        &self,
+        refresh: Option<ViewRequest>,
+        explain: Option<Explain>,
+    ) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
+        if let Some(explain) = explain {
+            tasks.spawn(self.waiting.clone().track(explain, self.events.clone()));
+        }
         if let Some(tls) = self.connector.tls().cloned() {
             tasks.spawn(tls.reload_on_change());
         }
@@ -205,8 +214,12 @@ impl Chassis {
         let listener = self.take_listener().await?;
         let (tls, shutdown) = (self.connector.tls().cloned(), self.shutdown.clone());
         let (is_json, rights) = (services.has_json_health, services.rights);
-        let page =
-            health::Page { ready: ready.clone().into(), shutdown: shutdown.clone(), is_json };
+        let page = health::Page {
+            ready: ready.clone().into(),
+            waiting: self.waiting.clone(),
+            shutdown: shutdown.clone(),
+            is_json,
+        };
         let port = Port { tls, routes, pages, health: page, rights, calls, shutdown };
         let second = match second {
             Some((address, routes)) => {
@@ -215,16 +228,8 @@ impl Chassis {
             }
             None => None,
         };
-        let _background = self.start_background_tasks(refresh);
-        let mut reports = JoinSet::new();
-        for name in &names {
-            let relevant = ready.iter().filter(|(ready, _)| ready == name || *name == READINESS);
-            let ready = relevant.map(|(_, ready)| ready.clone()).collect::<Vec<_>>();
-            match ready.is_empty() {
-                true => health.set_service_status(*name, ServingStatus::Serving).await,
-                false => drop(reports.spawn(report_readiness(health.clone(), name, ready))),
-            }
-        }
+        let _background = self.start_background_tasks(refresh, services.explain);
+        let mut reports = report_health(&health, &names, &ready).await;
         info!(address = %self.address, version = env!("CARGO_PKG_VERSION"), "serving");
         let mut shutdown = self.shutdown.clone();
         let report_shutdown = async {

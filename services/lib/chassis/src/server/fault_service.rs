@@ -9,14 +9,16 @@ use proto::ensemble::faults::v1::fault_service_server::FaultService;
 use proto::ensemble::faults::v1::partition_request::Direction;
 use proto::ensemble::faults::v1::{
     CrashRequest, CrashResponse, DelayRequest, DelayResponse, DescribeRequest, DescribeResponse,
-    DropRequest, DropResponse, HealRequest, HealResponse, PartitionRequest, PartitionResponse,
-    SuspendRequest, SuspendResponse,
+    DropRequest, DropResponse, HealRequest, HealResponse, LimitBandwidthRequest,
+    LimitBandwidthResponse, PartitionRequest, PartitionResponse, StallDiskRequest,
+    StallDiskResponse, StopRequest, StopResponse, SuspendRequest, SuspendResponse,
 };
 use protocol::NodeId;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
 use crate::client::inject::{self, Injection};
+use crate::platform::{Signal, send_signal};
 use crate::server::status::invalid;
 use crate::{InjectedFaults, disk};
 
@@ -27,6 +29,13 @@ pub(crate) struct FaultInjector {
     pub(crate) faults: InjectedFaults,
     /// The name of this process and the ids of its peers, if it runs a protocol.
     pub(crate) names: Option<(String, PeerNames)>,
+}
+
+fn period(period_ms: u32) -> Result<Duration, Status> {
+    if !(1..=600_000).contains(&period_ms) {
+        return Err(invalid("period_ms", "1 to 600,000"));
+    }
+    Ok(Duration::from_millis(u64::from(period_ms)))
 }
 
 #[tonic::async_trait]
@@ -43,11 +52,7 @@ impl FaultService for FaultInjector {
         &self,
         request: Request<SuspendRequest>,
     ) -> Result<Response<SuspendResponse>, Status> {
-        let period_ms = request.get_ref().period_ms;
-        if !(1..=600_000).contains(&period_ms) {
-            return Err(invalid("period_ms", "1 to 600,000"));
-        }
-        self.faults.suspend(Duration::from_millis(u64::from(period_ms)));
+        self.faults.suspend(period(request.get_ref().period_ms)?);
         Ok(Response::new(SuspendResponse {}))
     }
 
@@ -104,9 +109,46 @@ impl FaultService for FaultInjector {
         Ok(Response::new(DropResponse {}))
     }
 
+    async fn limit_bandwidth(
+        &self,
+        request: Request<LimitBandwidthRequest>,
+    ) -> Result<Response<LimitBandwidthResponse>, Status> {
+        let kilobits_per_second = request.get_ref().kilobits_per_second;
+        if kilobits_per_second == 0 {
+            return Err(invalid("kilobits_per_second", "at least 1"));
+        }
+        if self.names.is_none() {
+            let reason = "only links between peers can be limited, and it has none; use a delay";
+            return Err(Status::failed_precondition(reason));
+        }
+        warn!(kilobits_per_second, "fault: limited bandwidth");
+        self.faults.set_bandwidth(kilobits_per_second);
+        self.faults.record(Injection::Bandwidth { kilobits_per_second });
+        Ok(Response::new(LimitBandwidthResponse {}))
+    }
+
+    async fn stall_disk(
+        &self,
+        request: Request<StallDiskRequest>,
+    ) -> Result<Response<StallDiskResponse>, Status> {
+        let for_ms = request.get_ref().period_ms;
+        disk::stall(period(for_ms)?);
+        warn!(for_ms, "fault: stalled disk");
+        self.faults.record(Injection::Stall { for_ms });
+        Ok(Response::new(StallDiskResponse {}))
+    }
+
+    async fn stop(&self, _: Request<StopRequest>) -> Result<Response<StopResponse>, Status> {
+        warn!("fault: stop");
+        let signalled = send_signal(process::id(), Signal::Terminate);
+        signalled.map_err(|error| Status::internal(format!("cannot signal itself: {error}")))?;
+        Ok(Response::new(StopResponse {}))
+    }
+
     async fn heal(&self, _: Request<HealRequest>) -> Result<Response<HealResponse>, Status> {
         warn!("fault: healed");
-        Ok(Response::new(HealResponse { affected_messages: self.faults.heal() }))
+        let affected_messages = self.faults.heal() + disk::heal_stall();
+        Ok(Response::new(HealResponse { affected_messages }))
     }
 
     async fn crash(

@@ -6,18 +6,22 @@ use axum::response::{IntoResponse as _, Response};
 use http::{Method, StatusCode, header};
 use serde_json::json;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{StreamExt as _, StreamMap};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use crate::Shutdown;
+use crate::client::health::READINESS;
+use crate::server::waiting::Waiting;
 
 /// The page `/health` of every HTTP port. It has the same status as the gRPC check `readiness`.
 #[derive(Clone)]
 pub(crate) struct Page {
     /// The services that can be alive without being ready.
     pub(crate) ready: Arc<[(&'static str, watch::Receiver<bool>)]>,
+    pub(crate) waiting: Waiting,
     pub(crate) shutdown: Shutdown,
     pub(crate) is_json: bool,
 }
@@ -35,7 +39,12 @@ impl Page {
             _ if self.shutdown.is_requested() => {
                 (StatusCode::SERVICE_UNAVAILABLE, "stopping\n".to_owned())
             }
-            Some((name, _)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{name} is not ready\n")),
+            Some((name, _)) => {
+                let waiting = self.waiting.text();
+                let separator = if waiting.is_empty() { "" } else { ": it " };
+                let text = format!("{name} is not ready{separator}{waiting}\n");
+                (StatusCode::SERVICE_UNAVAILABLE, text)
+            }
             None => (StatusCode::OK, "ready\n".to_owned()),
         };
         let (kind, text) = if self.is_json {
@@ -51,8 +60,27 @@ impl Page {
     }
 }
 
+/// Keeps the status of each of these services current, until the set is dropped.
+pub(super) async fn report_health(
+    health: &HealthReporter,
+    names: &[&'static str],
+    ready: &[(&'static str, watch::Receiver<bool>)],
+) -> JoinSet<()> {
+    let mut reports = JoinSet::new();
+    for name in names {
+        let relevant = ready.iter().filter(|(ready, _)| ready == name || *name == READINESS);
+        let ready = relevant.map(|(_, ready)| ready.clone()).collect::<Vec<_>>();
+        if ready.is_empty() {
+            health.set_service_status(*name, ServingStatus::Serving).await;
+        } else {
+            reports.spawn(report_readiness(health.clone(), name, ready));
+        }
+    }
+    reports
+}
+
 /// Updates the health status of a service whenever its readiness changes.
-pub(super) async fn report_readiness(
+async fn report_readiness(
     health: HealthReporter,
     name: &'static str,
     ready: Vec<watch::Receiver<bool>>,

@@ -6,17 +6,17 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
+use crate::client::channel::keep_alive;
 use crate::server::clear_text::{reject_clear_text, reject_public_address};
+use crate::server::overload::{PortKind, Rejections};
 use crate::{Chassis, Shutdown, platform};
 
-pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for an address that no interface has. The value exceeds 10 s because Docker
 /// then resets its restart backoff. Docker also needs time to restart a host: it does not restart a
@@ -27,8 +27,8 @@ const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 impl Chassis {
     /// Listens on a TCP port that speaks a protocol of its own. The returned future accepts
     /// connections until shutdown, at most `ENSEMBLE_CONNECTIONS` at once, and runs `serve` for
-    /// each. A connection that is still open after the grace period is closed. TCP keepalive closes
-    /// one with a dead peer after some minutes.
+    /// each. Further clients get a line with an error. A connection that is still open after the
+    /// grace period is closed, and TCP keepalive closes one whose peer is gone.
     ///
     /// # Errors
     ///
@@ -46,13 +46,7 @@ impl Chassis {
         let listener = listen(address, &self.shutdown).await?;
         let limit = Arc::new(Semaphore::new(self.common.connections));
         let grace = Duration::from_millis(self.common.grace_ms);
-        let serve = move |stream: TcpStream, peer| {
-            // Without this, an idle connection to a dead machine stays open for ever.
-            let _ = sockopt::set_socket_keepalive(&stream, true);
-            let _ = sockopt::set_tcp_keepidle(&stream, KEEP_ALIVE_INTERVAL);
-            serve(stream, peer)
-        };
-        let accepting = accept(listener, limit, self.shutdown.clone(), grace, serve);
+        let accepting = accept(listener, PortKind::Raw, limit, self.shutdown.clone(), grace, serve);
         Ok(async {
             accepting.await;
             Ok(())
@@ -146,6 +140,7 @@ pub(super) async fn watch_address(address: SocketAddr) -> anyhow::Error {
 /// Accepts connections until shutdown, then drains them for at most `grace`.
 pub(super) async fn accept<F>(
     listener: TcpListener,
+    kind: PortKind,
     limit: Arc<Semaphore>,
     mut shutdown: Shutdown,
     grace: Duration,
@@ -154,18 +149,19 @@ pub(super) async fn accept<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     let mut connections = JoinSet::new();
+    let mut rejections = Rejections::default();
     loop {
-        let permit = limit.clone().acquire_owned();
-        let accepted = async {
-            let permit = permit.await.expect("the limit is never closed");
-            (listener.accept().await, permit)
-        };
         tokio::select! {
             biased;
             () = shutdown.requested() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => (),
-            (accepted, permit) = accepted => match accepted {
+            accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
+                    let Ok(permit) = limit.clone().try_acquire_owned() else {
+                        rejections.reject(stream, kind);
+                        continue;
+                    };
+                    keep_alive(&stream);
                     let connection = serve(stream, peer);
                     connections.spawn(async move {
                         connection.await;

@@ -13,12 +13,12 @@ use hyper::body::Incoming;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Histogram;
 use prost::Message as _;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::server::body_limits::{BufferedBytes, LimitedBody};
+use crate::server::body_limits::{BufferPool, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
 use crate::server::routes::{ResponseFuture, Routes};
 use crate::telemetry::sampling::{Caller, RequestRate};
@@ -64,13 +64,15 @@ pub(crate) struct Calls {
     other: Arc<str>,
     telemetry: Arc<Telemetry>,
     duration: Histogram<f64>,
-    buffered: BufferedBytes,
+    buffers: BufferPool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct MethodKind {
     /// Whether the client sends a stream.
     is_streaming: bool,
+    /// Whether either side sends a stream, so that the call may last for ever.
+    is_long_lived: bool,
     /// Whether each call is a span: unary calls, except those of [`UNTRACED_SERVICES`].
     traced: bool,
 }
@@ -78,6 +80,10 @@ struct MethodKind {
 /// Services that are called periodically.
 const UNTRACED_SERVICES: [&str; 2] =
     ["grpc.health.v1.Health", "ensemble.observe.v1.ObserveService"];
+
+/// The link of a peer is exempt from the limits on bodies, so that clients cannot break it. The
+/// number of links and the size of their messages are limited.
+const PEER_LINK: &str = "ensemble.peers.v1.PeerService/Link";
 
 /// One call. It counts as cancelled if it is dropped before its status is known.
 pub(crate) struct Call {
@@ -88,6 +94,8 @@ pub(crate) struct Call {
     /// `None` if the call cannot be traced.
     caller: Option<Caller>,
     span: Span,
+    /// The place of a long-lived call among those of its connection.
+    slot: Option<OwnedSemaphorePermit>,
     ended: bool,
 }
 
@@ -106,10 +114,11 @@ impl Calls {
                     let untraced = UNTRACED_SERVICES.contains(&&*name);
                     known.extend(service.method.iter().map(|method| {
                         let is_streaming = method.client_streaming();
-                        let traced = !untraced && !is_streaming && !method.server_streaming();
+                        let is_long_lived = is_streaming || method.server_streaming();
+                        let traced = !untraced && !is_long_lived;
                         (
                             format!("{name}/{}", method.name()).into(),
-                            MethodKind { is_streaming, traced },
+                            MethodKind { is_streaming, is_long_lived, traced },
                         )
                     }));
                 }
@@ -126,13 +135,13 @@ impl Calls {
             ])
             .build();
         let (telemetry, other) = (telemetry.clone(), "_OTHER".into());
-        Ok(Self { known, other, telemetry, duration, buffered: BufferedBytes::default() })
+        Ok(Self { known, other, telemetry, duration, buffers: BufferPool::default() })
     }
 
     /// Unknown methods share one label, because the number of labels must be bounded.
     pub(crate) fn begin(self: &Arc<Self>, path: &str, connection: &RequestRate) -> Call {
         let known = self.known.get_key_value(path.trim_start_matches('/'));
-        let unknown = MethodKind { is_streaming: false, traced: false };
+        let unknown = MethodKind { is_streaming: false, is_long_lived: false, traced: false };
         let (method, kind) = known.unwrap_or((&self.other, &unknown));
         let started = Instant::now();
         Call {
@@ -142,6 +151,7 @@ impl Calls {
             started,
             caller: (kind.traced && self.telemetry.traces()).then(|| connection.count(started)),
             span: Span::default(),
+            slot: None,
             ended: false,
         }
     }
@@ -150,15 +160,31 @@ impl Calls {
 impl Call {
     /// The request is passed on before the future starts. That keeps the future small, which is
     /// copied several times on the way into its task.
-    pub(crate) fn handle(mut self, routes: &Routes, request: Request<Incoming>) -> ResponseFuture {
+    /// `slots` limits the long-lived calls of the connection.
+    pub(crate) fn handle(
+        mut self,
+        routes: &Routes,
+        slots: &Arc<Semaphore>,
+        request: Request<Incoming>,
+    ) -> ResponseFuture {
+        if self.kind.is_long_lived {
+            let Ok(slot) = slots.clone().try_acquire_owned() else {
+                let reason = "this connection has too many streams; close some, or open another";
+                let response = Status::resource_exhausted(reason).into_http();
+                return Box::pin(std::future::ready(self.record_response(response)));
+            };
+            self.slot = Some(slot);
+        }
         let deadline = time_left_in_headers(request.headers());
         if let Some(caller) = self.caller {
             let parent = Span::from_headers(request.headers());
             self.span = self.calls.telemetry.call_span(&self.method, parent, caller);
         }
-        let request = request.map(|body| match self.kind.is_streaming {
-            true => Body::new(body),
-            false => Body::new(LimitedBody::new(body, self.calls.buffered.clone())),
+        let request = request.map(|body| {
+            if *self.method == *PEER_LINK {
+                return Body::new(body);
+            }
+            Body::new(LimitedBody::new(body, self.kind.is_streaming, &self.calls.buffers))
         });
         let handling = self.span.scope(routes.handle(request));
         Box::pin(async move {

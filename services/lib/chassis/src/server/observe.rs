@@ -17,6 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::client::inject::Injection;
+use crate::server::waiting::Waiting;
 use crate::telemetry::log_stream::{LogSubscription, Logs};
 use crate::{Events, InjectedFaults, Shutdown, Traffic};
 
@@ -38,6 +39,7 @@ pub(crate) struct Observer {
     pub(crate) traffic: Traffic,
     pub(crate) logs: Logs,
     pub(crate) faults: InjectedFaults,
+    pub(crate) waiting: Waiting,
     pub(crate) request_view: ViewRequest,
     /// The readiness of each service that has one.
     pub(crate) ready: Vec<watch::Receiver<bool>>,
@@ -85,6 +87,7 @@ impl Observer {
             traffic: traffic.then(|| self.traffic.clone()),
             logs: (min_level != LogLevel::Unspecified).then(|| self.logs.watch(min_level)),
             last_ready: None,
+            last_waiting: String::new(),
             last_view: None,
             last_faults: Vec::new(),
             sent: TrafficReport::default(),
@@ -104,6 +107,8 @@ struct Watcher {
     logs: Option<LogSubscription>,
     /// The last readiness that was sent.
     last_ready: Option<bool>,
+    /// The last wait that was sent.
+    last_waiting: String,
     /// The last view that was sent.
     last_view: Option<serde_json::Value>,
     /// The last faults that were sent.
@@ -140,7 +145,9 @@ impl Watcher {
                         self.changed_view(view)
                     }
                 },
-                _ = ready_ticks.tick(), if has_readiness => self.changed_readiness(),
+                _ = ready_ticks.tick(), if has_readiness => {
+                    self.changed_readiness().or_else(|| self.changed_waiting())
+                }
                 _ = traffic_ticks.tick() => self.changed_traffic(),
                 line = next_log_line(&mut self.logs) => Some(line),
             };
@@ -173,6 +180,12 @@ impl Watcher {
     fn changed_readiness(&mut self) -> Option<Payload> {
         let ready = self.observer.ready.iter().all(|ready| *ready.borrow());
         (self.last_ready.replace(ready) != Some(ready)).then_some(Payload::Ready(ready))
+    }
+
+    fn changed_waiting(&mut self) -> Option<Payload> {
+        let waiting = Some(self.observer.waiting.text()).filter(|it| *it != self.last_waiting)?;
+        self.last_waiting.clone_from(&waiting);
+        Some(Payload::Waiting(waiting))
     }
 
     fn changed_traffic(&mut self) -> Option<Payload> {
@@ -209,6 +222,7 @@ mod tests {
             traffic: Traffic::default(),
             logs: Logs::default(),
             faults: InjectedFaults::default(),
+            waiting: Waiting::default(),
             request_view: Arc::new(|| Box::pin(async { Some(json!({ "idle": true })) })),
             ready: Vec::new(),
             shutdown: Shutdown::default(),

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use crate::server::rights::Rights;
 use crate::server::routes::{GrpcService, Routes, empty_router};
+use crate::server::waiting::Explain;
 
 /// The services that a role offers.
 #[derive(Clone, Default)]
@@ -17,6 +18,7 @@ pub struct Services {
     pub(crate) names: Vec<&'static str>,
     /// Services with a readiness of their own, and that readiness.
     pub(crate) ready: Vec<(&'static str, watch::Receiver<bool>)>,
+    pub(crate) explain: Option<Explain>,
     /// Web pages on the same port.
     pub(crate) pages: Option<Router>,
     /// HTTP routes on the same port. With TLS, they need a certificate.
@@ -44,11 +46,23 @@ impl Services {
         self.with(service)
     }
 
-    /// Reports the process as ready only while `ready` is true. `what` names the condition in
-    /// `/health`, such as `the connection to the broker`.
+    /// Reports the process as ready only while `ready` is true. Otherwise it reports `waiting`: see
+    /// [`Self::explained_by`].
     #[must_use]
-    pub fn ready_while(mut self, what: &'static str, ready: watch::Receiver<bool>) -> Self {
-        self.ready.push((what, ready));
+    pub fn ready_while(mut self, ready: watch::Receiver<bool>, waiting: String) -> Self {
+        self.ready.push(("the process", ready.clone()));
+        self.explained_by(move || std::future::ready((!*ready.borrow()).then(|| waiting.clone())))
+    }
+
+    /// Sets the function that says what the process waits for, and which command ends the wait,
+    /// such as ``waits for a master; start one with `ensemble start tasks-master` ``. It returns
+    /// `None` while the process does not wait, and is called every second.
+    #[must_use]
+    pub fn explained_by<F>(mut self, explain: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Option<String>> + Send + 'static,
+    {
+        self.explain = Some(Arc::new(move || Box::pin(explain())));
         self
     }
 

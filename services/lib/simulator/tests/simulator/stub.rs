@@ -37,7 +37,11 @@ impl Protocol for Stub {
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         match input {
             Input::Request(action) => action(out),
-            Input::Start | Input::Message(..) | Input::Unreachable(_) | Input::Timeout(_) => {
+            Input::Start
+            | Input::Message(..)
+            | Input::Unreachable(_)
+            | Input::Transferring(_)
+            | Input::Timeout(_) => {
                 self.inputs.push(format!("{} {input:?}", now.as_millis()));
             }
         }

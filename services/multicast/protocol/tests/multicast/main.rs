@@ -4,6 +4,7 @@ mod restarts;
 mod scaling;
 mod scripts;
 mod simulation;
+mod slow_links;
 
 use simulator::{FaultProfile, FaultRate};
 use std::time::Duration;

@@ -79,6 +79,7 @@ impl Protocol for ObservedRaft {
                 Input::Message(from, message)
             }
             Input::Unreachable(peer) => Input::Unreachable(peer),
+            Input::Transferring(peer) => Input::Transferring(peer),
             Input::Timeout(timer) => Input::Timeout(timer),
             Input::Request(request) => Input::Request(request),
         };

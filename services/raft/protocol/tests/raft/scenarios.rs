@@ -18,6 +18,8 @@ use simulator::{FaultProfile, Simulator};
 use crate::ms;
 use crate::simulation::initial_members;
 
+mod slow_links;
+
 const LEASE: LeaseId = LeaseId(1);
 
 struct Cluster {
@@ -26,6 +28,8 @@ struct Cluster {
     lost: Rc<RefCell<BTreeMap<NodeId, Range<usize>>>>,
     outcomes: BTreeMap<RequestId, Result<StoreResponse, Error>>,
     candidates: Vec<NodeId>,
+    /// How often a follower has lost its leader, or a leader has stepped down.
+    suspicions: u64,
     requests: u64,
 }
 
@@ -42,7 +46,14 @@ impl Cluster {
         };
         let mut simulator = Simulator::new(seed, (1..=voters).map(NodeId), make);
         simulator.set_fault_profile(FaultProfile::reliable());
-        Self { simulator, lost, outcomes: BTreeMap::new(), candidates: Vec::new(), requests: 0 }
+        Self {
+            simulator,
+            lost,
+            outcomes: BTreeMap::new(),
+            candidates: Vec::new(),
+            suspicions: 0,
+            requests: 0,
+        }
     }
 
     fn run(&mut self, duration: Duration) {
@@ -55,6 +66,11 @@ impl Cluster {
                     assert!(self.outcomes.insert(id, Err(error)).is_none());
                 } else if let Notification::Event(ServerEvent::BecameCandidate(_)) = notification {
                     self.candidates.push(step.node);
+                } else if let Notification::Event(
+                    ServerEvent::LostLeader(_) | ServerEvent::SteppedDown(_),
+                ) = notification
+                {
+                    self.suspicions += 1;
                 }
             }
         }

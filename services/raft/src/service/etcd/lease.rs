@@ -11,7 +11,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::service::store::{CallOptions, Routing, unpack};
+use crate::service::store::{CallOptions, Routing, requires_leader, unpack};
 use crate::service::{ResponseStream, Service, shutting_down, unexpected_response};
 
 /// The longest time to live in seconds, as in etcd.
@@ -30,6 +30,7 @@ impl Service {
         + 'static,
     ) -> ResponseStream<pb::LeaseKeepAliveResponse> {
         let (service, routing) = (self.clone(), Routing::of(metadata));
+        let is_leader_required = requires_leader(metadata);
         let (sender, renewals) = mpsc::channel(RENEWALS_LIMIT);
         tokio::spawn(async move {
             let mut shutdown = service.0.shutdown.clone();
@@ -37,6 +38,10 @@ impl Service {
                 let request = tokio::select! {
                     request = requests.next() => request,
                     () = shutdown.requested() => Some(Err(shutting_down())),
+                    // The client must move to another node before its next renewal is due.
+                    () = service.leader_lost(is_leader_required) => {
+                        Some(Err(service.cut_off_status(is_leader_required)))
+                    }
                     () = sender.closed() => None,
                 };
                 let Some(request) = request else { return };

@@ -3,15 +3,18 @@
 //! The node keeps the store's events in an [`EventLog`]. A watch is a position in that log, and the
 //! task of its stream reads on from there whenever the client has room. So a new watch, one that
 //! starts in the past and one with a slow client are the same thing. Each gets every change once
-//! and in order, in responses of whole revisions, until its position is compacted.
+//! and in order, in responses of whole revisions, until its position is compacted. A watch that has
+//! caught up sleeps until `index.rs` reports a change of its keys, and then skips to that change.
 //!
 //! A node without a leader applies no changes, and its clients could not tell that from a store
 //! without writes. So it ends their streams, and they continue on another node. Knowing a leader is
 //! not enough, because a node whose responses are lost receives heartbeats but no entries. So the
 //! node also confirms by a linearizable read every second that it is up to date.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+mod index;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use pb::watch_create_request::FilterType;
@@ -26,10 +29,11 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use self::index::{Index, Mailbox};
 use super::convert;
 use crate::service::error::{no_leader, status_with_reason};
 use crate::service::store::{ELECTION_WAIT, Routing, requires_leader};
-use crate::service::{POLL_INTERVAL, ResponseStream, Service, shutting_down};
+use crate::service::{POLL_INTERVAL, ResponseStream, Service, lock, shutting_down};
 
 /// A response ends with the revision that reaches this size, in bytes. Clients accept 4 MiB.
 const RESPONSE_BYTES: usize = 512 << 10;
@@ -53,7 +57,11 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 const NO_WATCH: i64 = -1;
 
 /// The events of the store, for the watches of this node.
-pub(in crate::service) struct EventLog(watch::Sender<Events>);
+pub(in crate::service) struct EventLog {
+    events: watch::Sender<Events>,
+    /// Locked only after `events`.
+    index: Mutex<Index>,
+}
 
 struct Events {
     events: VecDeque<Arc<Event>>,
@@ -73,23 +81,30 @@ impl Events {
 
 impl EventLog {
     pub(in crate::service) fn new(store: &Store) -> Self {
-        Self(watch::Sender::new(Events::of(store)))
+        Self { events: watch::Sender::new(Events::of(store)), index: Mutex::default() }
     }
 
     pub(in crate::service) fn replace(&self, store: &Store) {
-        self.0.send_replace(Events::of(store));
+        let events = Events::of(store);
+        self.events.send_modify(|log| {
+            lock(&self.index).wake_all(log.revision + 1);
+            *log = events;
+        });
     }
 
     pub(in crate::service) fn append(&self, Changes { events, revision, compacted }: Changes) {
-        self.0.send_if_modified(|log| {
+        self.events.send_if_modified(|log| {
+            let index = lock(&self.index);
             if events.last().map_or(log.revision, |event| event.revision) < revision {
                 // A restore has changed the store without events.
                 log.first = compacted;
+                index.wake_all(log.revision + 1);
             }
+            events.iter().for_each(|event| index.wake(&event.key, event.revision));
             log.events.extend(events);
             (log.revision, log.compacted) = (revision, compacted);
             // Notifying takes several locks, even without receivers.
-            self.0.receiver_count() > 0
+            self.events.receiver_count() > 0
         });
     }
 }
@@ -97,7 +112,7 @@ impl EventLog {
 /// One watch of a stream.
 struct Watcher {
     keys: KeyRange,
-    /// The first revision that it has not received.
+    /// The first revision that it has not received. It stands still while the watch sleeps.
     next: Revision,
     with_puts: bool,
     with_deletes: bool,
@@ -144,8 +159,20 @@ struct WatchStream {
     log: watch::Receiver<Events>,
     responses: mpsc::Sender<Result<pb::WatchResponse, Status>>,
     watchers: BTreeMap<i64, Watcher>,
+    /// The watches that may have events. The others sleep.
+    awake: BTreeSet<i64>,
+    mailbox: Arc<Mailbox>,
     next_id: i64,
     is_progress_requested: bool,
+    /// Whether a watch has ever asked for periodic progress.
+    wants_progress: bool,
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        let mut index = lock(&self.service.0.event_log.index);
+        self.watchers.iter().for_each(|(id, it)| index.remove(&it.keys, &self.mailbox, *id));
+    }
 }
 
 impl WatchStream {
@@ -158,12 +185,14 @@ impl WatchStream {
         let mut progress = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let is_behind = self.send_events().await?;
+            self.send_events().await?;
+            self.send_requested_progress().await?;
             tokio::select! {
                 Some(request) = requests.next() => self.on_request(request?).await?,
-                _ = progress.tick() => self.send_periodic_progress().await?,
-                _ = self.log.changed() => (),
-                () = tokio::task::yield_now(), if is_behind => (),
+                _ = progress.tick(), if self.wants_progress => self.send_periodic_progress().await?,
+                () = self.mailbox.notify.notified() => (),
+                _ = self.log.changed(), if self.is_progress_requested => (),
+                () = tokio::task::yield_now(), if !self.awake.is_empty() => (),
             }
         }
     }
@@ -217,12 +246,23 @@ impl WatchStream {
             wants_progress: request.progress_notify,
             is_idle: true,
         };
+        lock(&self.service.0.event_log.index).insert(&watcher.keys, &self.mailbox, id);
+        self.wants_progress |= watcher.wants_progress;
         self.watchers.insert(id, watcher);
+        self.awake.insert(id);
         Ok(())
     }
 
+    /// Returns false if there is no such watch.
+    fn remove(&mut self, id: i64) -> bool {
+        let Some(watcher) = self.watchers.remove(&id) else { return false };
+        lock(&self.service.0.event_log.index).remove(&watcher.keys, &self.mailbox, id);
+        self.awake.remove(&id);
+        true
+    }
+
     async fn cancel(&mut self, id: i64) -> Result<(), Status> {
-        if self.watchers.remove(&id).is_none() {
+        if !self.remove(id) {
             return Ok(());
         }
         self.send(pb::WatchResponse { canceled: true, ..self.response(id, self.revision()) }).await
@@ -234,16 +274,32 @@ impl WatchStream {
         self.next_id - 1
     }
 
-    /// Sends each watch at most one response, and then a requested progress if all have caught up.
-    /// Returns whether there are more events.
-    async fn send_events(&mut self) -> Result<bool, Status> {
-        let revision = self.log.borrow_and_update().revision;
-        let (mut from, mut is_behind) = (i64::MIN, false);
-        while let Some((&id, watcher)) =
-            self.watchers.range_mut(from..).find(|(_, it)| it.next <= revision)
-        {
-            let outcome = watcher.read(&self.log.borrow());
+    /// Wakes the watches that have events. Returns the revision up to which the others have none.
+    fn read_mailbox(&mut self) -> Revision {
+        let log = self.log.borrow_and_update();
+        for (id, revision) in self.mailbox.take() {
+            if let Some(watcher) = self.watchers.get_mut(&id)
+                && self.awake.insert(id)
+            {
+                watcher.next = watcher.next.max(revision);
+            }
+        }
+        log.revision
+    }
+
+    /// Sends each watch at most one response.
+    async fn send_events(&mut self) -> Result<(), Status> {
+        self.read_mailbox();
+        for id in std::mem::take(&mut self.awake) {
+            let watcher = self.watchers.get_mut(&id).expect("a removed watch is not awake");
+            let (outcome, is_behind) = {
+                let log = self.log.borrow();
+                (watcher.read(&log), watcher.next <= log.revision)
+            };
             let (read_until, with_previous) = (watcher.next - 1, watcher.with_previous);
+            if is_behind {
+                self.awake.insert(id);
+            }
             match outcome {
                 Ok(events) if events.is_empty() => (),
                 Ok(events) => {
@@ -254,32 +310,38 @@ impl WatchStream {
                         .await?;
                 }
                 Err(compacted) => {
-                    self.watchers.remove(&id);
+                    self.remove(id);
                     self.send_compacted(id, compacted).await?;
                 }
             }
-            if read_until < revision {
-                is_behind = true;
+            if is_behind {
                 tokio::task::yield_now().await;
             }
-            let Some(next) = id.checked_add(1) else { break };
-            from = next;
         }
+        Ok(())
+    }
+
+    /// Responds to a request for the progress, once all watches have caught up.
+    async fn send_requested_progress(&mut self) -> Result<(), Status> {
+        if !self.is_progress_requested {
+            return Ok(());
+        }
+        let revision = self.read_mailbox();
         // A client resumes after the announced revision. If a watch were beyond it, the client
         // would get some events twice.
-        let is_level = || self.watchers.values().all(|watcher| watcher.next == revision + 1);
-        if self.is_progress_requested && is_level() {
+        if self.awake.is_empty() && self.watchers.values().all(|it| it.next <= revision + 1) {
             self.is_progress_requested = false;
             self.send(self.response(NO_WATCH, revision)).await?;
         }
-        Ok(is_behind)
+        Ok(())
     }
 
     async fn send_periodic_progress(&mut self) -> Result<(), Status> {
-        let revision = self.revision();
+        let revision = self.read_mailbox();
         let idle = self.watchers.iter_mut().filter_map(|(id, watcher)| {
             let is_due = std::mem::replace(&mut watcher.is_idle, true) && watcher.wants_progress;
-            (is_due && watcher.next - 1 <= revision).then_some((*id, watcher.next - 1))
+            let read_until = if self.awake.contains(id) { watcher.next - 1 } else { revision };
+            (is_due && watcher.next - 1 <= revision).then_some((*id, read_until))
         });
         for (id, revision) in idle.collect::<Vec<_>>() {
             self.send(self.response(id, revision)).await?;
@@ -330,11 +392,14 @@ impl Service {
         let mut stream = WatchStream {
             service: self.clone(),
             routing,
-            log: self.0.event_log.0.subscribe(),
+            log: self.0.event_log.events.subscribe(),
             responses: responses.clone(),
             watchers: BTreeMap::new(),
+            awake: BTreeSet::new(),
+            mailbox: Arc::default(),
             next_id: 0,
             is_progress_requested: false,
+            wants_progress: false,
         };
         tokio::spawn(async move {
             let mut shutdown = service.0.shutdown.clone();
@@ -356,7 +421,7 @@ impl Service {
     }
 
     /// Waits until this node has had no leader for too long.
-    async fn leader_lost(&self, is_leader_required: bool) {
+    pub(super) async fn leader_lost(&self, is_leader_required: bool) {
         let limit = if is_leader_required { ELECTION_WAIT } else { LEADER_TIMEOUT };
         let mut leadership = self.0.leadership.subscribe();
         loop {
@@ -368,7 +433,7 @@ impl Service {
         }
     }
 
-    fn cut_off_status(&self, is_leader_required: bool) -> Status {
+    pub(super) fn cut_off_status(&self, is_leader_required: bool) -> Status {
         if let Some(status) = self.removal_status() {
             return status;
         }
@@ -403,9 +468,9 @@ impl Service {
     /// Removes the events that were compacted a while ago.
     pub(in crate::service) async fn trim_event_log(self) {
         loop {
-            let compacted = self.0.event_log.0.borrow().compacted;
+            let compacted = self.0.event_log.events.borrow().compacted;
             sleep(TRIM_INTERVAL).await;
-            self.0.event_log.0.send_if_modified(|log| {
+            self.0.event_log.events.send_if_modified(|log| {
                 log.events.drain(..log.events.partition_point(|it| it.revision < compacted));
                 log.first = log.first.max(compacted);
                 false

@@ -13,7 +13,7 @@ use proto::etcdserverpb::request_op::Request as Operation;
 use raft_protocol::store::{DEPTH_LIMIT, REQUEST_LIMIT};
 use tonic::{Code, Request, Status};
 
-use super::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, NODE, TEST_TIMEOUT, get, put};
+use super::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, NODE, get, put};
 use testing::process::{Process, free_address};
 use testing::wait::until;
 
@@ -185,19 +185,25 @@ async fn member_is_added_only_if_its_node_responds() {
     assert!(after.iter().map(|it| &it.member).eq(before.iter().map(|it| &it.member)));
 }
 
+/// The node that rejects it may be a stranger, so a node reports the reason and does not exit.
+async fn assert_waits(mut node: Process, reason: &str) {
+    let is_report = |line: &str| line.contains("waits, because") && line.contains(reason);
+    until(&node, async || node.log().lines().any(is_report).then_some(())).await;
+    assert_eq!(node.child.try_wait().unwrap(), None);
+}
+
 #[tokio::test]
-async fn second_node_with_the_same_id_does_not_start() {
+async fn second_node_with_the_same_id_is_rejected() {
     let cluster = Cluster::start(3, &[]).await;
     let mut variables = cluster.variables(1);
     let other = cluster.root.path().join("other");
     variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
     variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
-    let output = Process::start(NODE, &variables).expect_failure(TEST_TIMEOUT).await;
-    assert!(output.contains("claims to be node 1"), "{output}");
+    assert_waits(Process::start(NODE, &variables), "claims to be node 1").await;
 }
 
 #[tokio::test]
-async fn node_with_swapped_addresses_of_its_peers_does_not_start() {
+async fn node_with_swapped_addresses_of_its_peers_is_rejected() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.kill(1);
     let mut variables = cluster.variables(1);
@@ -206,8 +212,7 @@ async fn node_with_swapped_addresses_of_its_peers_does_not_start() {
     let other = cluster.root.path().join("other");
     variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
     variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
-    let output = Process::start(NODE, &variables).expect_failure(TEST_TIMEOUT).await;
-    assert!(output.contains("this is 2 (node 2), not node 3"), "{output}");
+    assert_waits(Process::start(NODE, &variables), "this is 3 (node 3), not node 2").await;
 }
 
 #[tokio::test]
@@ -228,7 +233,7 @@ async fn member_survives_another_cluster_at_the_addresses_of_its_peers() {
     }
     let foreign_nodes = foreign_nodes.iter().map(|it| Process::start(NODE, it)).collect::<Vec<_>>();
     let node = &cluster.nodes[&member];
-    let message = "is not ready, because most voters reject it: this node belongs to";
+    let message = "rejects it: this node belongs to";
     until(node, async || {
         (node.log().contains(message) && !cluster.is_ready(member).await).then_some(())
     })

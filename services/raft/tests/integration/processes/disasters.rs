@@ -24,14 +24,9 @@ async fn five_voters(initial_size: u64) -> Cluster {
 }
 
 /// Checks for a while that no node leads or is ready, because nothing signals that none ever will.
-/// A wiped node may also exit.
-async fn assert_no_cluster_forms(cluster: &mut Cluster) {
+async fn assert_no_cluster_forms(cluster: &Cluster) {
     for id in cluster.ids() {
-        while cluster.node(id).child.try_wait().unwrap().is_none()
-            && cluster.try_status(id).await.is_none()
-        {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        cluster.status(id).await;
     }
     let started = Instant::now();
     while started.elapsed() < OBSERVATION {
@@ -64,14 +59,14 @@ async fn wiped_majority_forms_no_new_cluster() {
     let mut cluster = five_voters(5).await;
     (4..=5).for_each(|id| cluster.kill(id));
     wipe_and_restart(&mut cluster, [1, 2, 3]).await;
-    assert_no_cluster_forms(&mut cluster).await;
+    assert_no_cluster_forms(&cluster).await;
     // A blank node must not claim that the key does not exist.
     let client = cluster.client();
     client.send_to(cluster.address(1), get_stale("precious")).await.unwrap_err();
     assert_ne!(cluster.status(1).await.problem, "");
     // Nor does it vote for a node with data, which may lack a committed entry.
     (4..=5).for_each(|id| cluster.run(id));
-    assert_no_cluster_forms(&mut cluster).await;
+    assert_no_cluster_forms(&cluster).await;
     assert_eq!(cluster.status(4).await.last_index, cluster.status(5).await.last_index);
 }
 
@@ -79,7 +74,7 @@ async fn wiped_majority_forms_no_new_cluster() {
 async fn wiped_initial_members_form_no_new_cluster_beside_later_members() {
     let mut cluster = five_voters(3).await;
     wipe_and_restart(&mut cluster, [1, 2, 3]).await;
-    assert_no_cluster_forms(&mut cluster).await;
+    assert_no_cluster_forms(&cluster).await;
     assert_has_the_key(&cluster, 4).await;
 }
 
@@ -87,7 +82,7 @@ async fn wiped_initial_members_form_no_new_cluster_beside_later_members() {
 async fn wiped_later_members_complete_no_majority() {
     let mut cluster = five_voters(3).await;
     wipe_and_restart(&mut cluster, [3, 4, 5]).await;
-    assert_no_cluster_forms(&mut cluster).await;
+    assert_no_cluster_forms(&cluster).await;
     assert_has_the_key(&cluster, 1).await;
 }
 

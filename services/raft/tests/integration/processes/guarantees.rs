@@ -9,6 +9,7 @@ use chassis::client::inject::{Direction, Injection};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::peer_service_client::PeerServiceClient;
 use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::lease_client::LeaseClient;
 use raft::client::{Client, Error, Options};
 use rustix::process::Signal;
 use testing::wait::until;
@@ -44,7 +45,6 @@ async fn restarts_lose_no_data() {
 #[tokio::test]
 async fn node_without_its_data_must_rejoin_as_a_new_member() {
     let mut cluster = Cluster::start(3, &[]).await;
-    let client = cluster.client();
     let load = Load::start(&cluster, 4);
     load.progress(50).await;
     let victim = cluster.leader().await;
@@ -52,22 +52,10 @@ async fn node_without_its_data_must_rejoin_as_a_new_member() {
     for _ in 0..2 {
         cluster.wipe(victim);
         cluster.run(victim);
-        let status = cluster.node(victim).wait_for_exit(TEST_TIMEOUT).await;
-        let log = cluster.node(victim).log();
-        assert!(!status.success(), "{log}");
-        assert!(log.contains("remove the member and add it again"), "{log}");
-        cluster.kill(victim);
+        let (node, remedy) = (&cluster.nodes[&victim], format!("member remove {victim}"));
+        until(node, async || node.log().contains(&remedy).then_some(())).await;
         load.progress(50).await;
-        // These are the steps from the error message.
         cluster.remove(victim).await;
-        cluster.run(victim);
-        let started = Instant::now();
-        let address = cluster.address(victim).to_owned();
-        let add = pb::AddMemberRequest { id: victim, address, ..<_>::default() };
-        while let Err(error) = client.send(add.clone()).await {
-            assert!(started.elapsed() < TEST_TIMEOUT, "{error}\n{}", cluster.node(victim).log());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
         cluster.wait_for_voter(victim).await;
         cluster.wait_for_replication().await;
     }
@@ -184,4 +172,46 @@ async fn request_waits_for_the_election_after_the_death_of_the_leader() {
     written.unwrap();
     assert_eq!(read.unwrap().get_ref().kvs[0].value, "1");
     assert_eq!(cluster.client().send(get("k")).await.unwrap().kvs[0].version, 1);
+}
+
+#[tokio::test]
+async fn leader_with_a_stalled_disk_is_replaced() {
+    let cluster = Cluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
+    cluster.wait_for_replication().await;
+    let (leader, follower) = cluster.leader_and_follower().await;
+    let stall = Injection::Stall { for_ms: 600_000 };
+    stall.inject(&Connector::new(None), cluster.address(leader)).await.unwrap();
+    // A node gives a request 7 s, and a leader keeps sending `Syncing` for 10 s.
+    KvClient::new(cluster.channel(follower).await).put(put("k", "1")).await.unwrap();
+    let node = &cluster.nodes[&leader];
+    until(node, async || node.log().contains("waits for its disk").then_some(())).await;
+    Injection::Heal.inject(&Connector::new(None), cluster.address(leader)).await.unwrap();
+    cluster.wait_for_replication().await;
+}
+
+#[tokio::test]
+async fn idle_stream_of_renewals_ends_when_the_leader_is_gone() {
+    let mut cluster = Cluster::start(2, &[]).await;
+    let (leader, follower) = cluster.leader_and_follower().await;
+    let mut leases = LeaseClient::new(cluster.channel(follower).await);
+    let mut renewals = leases.lease_keep_alive(tokio_stream::pending()).await.unwrap().into_inner();
+    cluster.kill(leader);
+    let end = tokio::time::timeout(TEST_TIMEOUT, renewals.message()).await.expect("in time");
+    assert_eq!(end.unwrap_err().code(), tonic::Code::Unavailable);
+}
+
+#[tokio::test]
+async fn stream_above_the_limit_of_a_connection_gets_an_error() {
+    let cluster = Cluster::start(1, &[]).await;
+    let channel = cluster.channel(1).await;
+    let (mut leases, mut streams) = (LeaseClient::new(channel.clone()), Vec::new());
+    let status = loop {
+        let opening = leases.lease_keep_alive(tokio_stream::pending());
+        match tokio::time::timeout(TEST_TIMEOUT, opening).await.expect("no call hangs") {
+            Ok(stream) => streams.push(stream),
+            Err(status) => break status,
+        }
+    };
+    assert_eq!((streams.len(), status.code()), (1024, tonic::Code::ResourceExhausted));
+    KvClient::new(channel).put(put("k", "1")).await.unwrap();
 }

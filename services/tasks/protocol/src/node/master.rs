@@ -144,7 +144,7 @@ impl Master {
             Input::Message(_, Message::Report(session, attempt, outcome)) => {
                 self.on_report(session, attempt, outcome);
             }
-            Input::Message(..) | Input::Unreachable(_) => (),
+            Input::Message(..) | Input::Unreachable(_) | Input::Transferring(_) => (),
             Input::Request(Request::Submit(id, task)) => {
                 let attempt = AttemptId { task: self.tasks.len() as i64 + 1, attempt: 0 };
                 self.change(Change::Task(Row {

@@ -52,7 +52,9 @@ impl Worker {
                 let attempt = self.running.keys().copied().find(|attempt| attempt.task == task);
                 attempt.into_iter().for_each(|it| self.end(it, Outcome::Succeeded, out));
             }
-            Input::Timeout(Timer::Lease | Timer::Check) | Input::Unreachable(_) => (),
+            Input::Timeout(Timer::Lease | Timer::Check)
+            | Input::Unreachable(_)
+            | Input::Transferring(_) => (),
             Input::Request(Request::Submit(id, _) | Request::SetLease(id, _)) => {
                 out.notify(Notification::Response(id, false));
             }

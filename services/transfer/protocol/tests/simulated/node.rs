@@ -374,7 +374,7 @@ impl Protocol for Node {
             Input::Timeout((local_id, timer)) => {
                 self.drive(now, local_id, Input::Timeout(timer), out)
             }
-            Input::Request(()) | Input::Unreachable(_) => (),
+            Input::Request(()) | Input::Unreachable(_) | Input::Transferring(_) => (),
         }
     }
 

@@ -40,7 +40,8 @@ use super::{
 /// The shell for command lines.
 pub const SHELL: &str = "/bin/sh";
 /// The variables that commands inherit.
-pub const INHERITED: &[&str] = &["HOME", "LANG", "LC_ALL", "PATH", "TMPDIR", "TZ", "USER"];
+pub const INHERITED: &[&str] =
+    &["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "TMPDIR", "TZ", "USER"];
 /// Whether [`Launch::memory`] and [`Launch::processes`] are enforced. macOS compares a limit of
 /// memory with the address space, of which every process reserves gigabytes.
 pub const HAS_LIMITS: bool = cfg!(target_os = "linux");

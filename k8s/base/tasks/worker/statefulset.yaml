@@ -1,10 +1,13 @@
 # Workers run the commands. A worker that stops has half of its grace period to finish its tasks,
-# and returns the others to the queue.
+# and returns the others to the queue. It keeps results on its volume while no master runs, so a
+# pod needs the name and the volume of the one that it replaces.
 apiVersion: apps/v1
-kind: Deployment
+kind: StatefulSet
 metadata:
   name: tasks-worker
 spec:
+  serviceName: tasks-workers
+  podManagementPolicy: Parallel
   template:
     metadata:
       labels:
@@ -41,7 +44,7 @@ spec:
                   optional: true
             - name: TASKS_SECRETS_DIRECTORY
               value: /secrets
-            # The volume outlives the container, which then releases its old lease at once.
+            # The volume outlives the pod, whose successor releases the old lease at once.
             - name: TASKS_SESSION_FILE
               value: /data/session
             - name: ENSEMBLE_GRACE_MS
@@ -71,9 +74,15 @@ spec:
       volumes:
         - name: tmp
           emptyDir: {}
-        - name: data
-          emptyDir: {}
         - name: secrets
           secret:
             secretName: tasks-secrets
             optional: true
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 1Gi

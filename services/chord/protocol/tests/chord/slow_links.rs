@@ -1,0 +1,51 @@
+//! A node that joins over slow links gets each key once, and no node suspects another.
+
+use chord_protocol::{Action, Chord, Config, Event, Id, Message, Mode, Notification, Request};
+use protocol::{NodeId, RequestId};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use simulator::{FaultProfile, Simulator};
+
+use crate::{ms, operation, peer};
+
+/// Returns a stable ring of these nodes on a circle of 32 ids, with a value at every id.
+pub(crate) fn full_ring(seed: u64, nodes: &[u64], value_bytes: usize) -> Simulator<Chord> {
+    let contacts: Vec<_> = nodes.iter().copied().map(peer).collect();
+    let mut ring = Simulator::new(seed, nodes.iter().copied().map(NodeId), move |me, _, seed| {
+        Chord::new(Config::new(peer(me.0), 5), contacts.clone(), StdRng::seed_from_u64(seed))
+    });
+    ring.run_until(ms(20_000), |_, _| ());
+    for id in 0..32 {
+        let save = operation(Id(id), b"key".as_slice(), Action::Save(vec![7; value_bytes].into()));
+        let save = Request::Execute(RequestId(id), save, Mode::Iterative, ms(5_000));
+        ring.request(NodeId(nodes[0]), save);
+    }
+    ring.run_until(ms(22_000), |_, _| ());
+    ring
+}
+
+#[test]
+fn hand_over_sends_each_key_once() {
+    const VALUE_BYTES: usize = 400_000;
+    for megabits in [10, 100] {
+        let mut ring = full_ring(megabits, &[2, 10, 18, 26], VALUE_BYTES);
+        ring.set_fault_profile(FaultProfile {
+            latency: ms(40)..=ms(40),
+            ..FaultProfile::reliable()
+        });
+        let size = |message: &Message| rmp_serde::to_vec_named(message).unwrap().len();
+        ring.set_bandwidth(megabits * 1_000_000, size);
+        ring.start(NodeId(24));
+        let mut is_ready = false;
+        while !is_ready {
+            let step = ring.step_until(ms(80_000)).expect("the node gets its keys in a minute");
+            for notification in step.notifications {
+                assert!(!matches!(notification, Notification::Event(Event::Suspected(_))));
+                is_ready |= matches!(notification, Notification::Ready);
+            }
+        }
+        // In a ring of five, every node has every key.
+        let sent = ring.counts().bytes as f64 / (32 * VALUE_BYTES) as f64;
+        assert!((1.0..1.3).contains(&sent), "the links carried {sent:.2} times the data");
+    }
+}

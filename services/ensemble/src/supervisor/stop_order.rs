@@ -1,0 +1,46 @@
+//! Stops services in the reverse order of their dependencies, as Docker Compose does. Otherwise a
+//! worker that finishes its last job would find no master to give the result to.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::state::ServiceState;
+use crate::compose::plan::Unit;
+
+#[derive(Default)]
+pub(super) struct StopOrder {
+    /// The services that each service depends on.
+    dependencies: BTreeMap<String, BTreeSet<String>>,
+    /// The services that must stop, or stay stopped.
+    requested: BTreeSet<String>,
+}
+
+impl StopOrder {
+    pub(super) fn add(&mut self, unit: &Unit) {
+        let dependencies = unit.after.iter().map(|(name, _)| name.clone()).collect();
+        self.dependencies.insert(unit.service.clone(), dependencies);
+    }
+
+    pub(super) fn request(&mut self, service: &str) {
+        self.requested.insert(service.to_owned());
+    }
+
+    pub(super) fn cancel(&mut self, service: &str) {
+        self.requested.remove(service);
+    }
+
+    /// The positions of the services that must stop, and that no other stopping service needs.
+    pub(super) fn due(&self, services: &[ServiceState]) -> Vec<usize> {
+        let is_requested = |it: &ServiceState| self.requested.contains(&it.service);
+        // Peers depend on each other only for the order of their start. One after the other, each
+        // would hand its data over to the rest.
+        let needs = |dependent: &ServiceState, other: &ServiceState| {
+            dependent.role != other.role
+                && self.dependencies[&dependent.service].contains(&other.service)
+        };
+        let stopping = || services.iter().filter(|it| is_requested(it) && !it.state.is_over());
+        let is_due = |it: &ServiceState| {
+            is_requested(it) && !stopping().any(|dependent| needs(dependent, it))
+        };
+        (0..services.len()).filter(|position| is_due(&services[*position])).collect()
+    }
+}

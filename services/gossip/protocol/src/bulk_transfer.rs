@@ -1,0 +1,74 @@
+//! Anti-entropy for a node that lacks many rumors, after a restart for example.
+//!
+//! With plain push-pull, every member that compares its checksum with such a node pushes the same
+//! rumors to it, and on a slow link they are all under way at once. So a large difference is only
+//! offered. The node that lacks the rumors pulls them from one member, a batch at a time, and takes
+//! part in no other exchange meanwhile. Demers et al. call that a connection limit of one.
+
+use std::time::Duration;
+
+use protocol::{NodeId, Outbox};
+
+use crate::{BATCH_LIMIT, Gossip, Message, PROTOCOL_PERIOD, Version};
+
+/// A difference of more rumors than this is transferred in bulk.
+pub(crate) const PUSH_LIMIT: usize = 16;
+
+/// The bulk transfer to this node.
+#[derive(Debug)]
+pub(crate) struct Pull {
+    from: NodeId,
+    /// The versions that are not requested yet, from the oldest to the newest.
+    remaining: Vec<Version>,
+    /// When it is given up, because a message may be lost.
+    deadline: Duration,
+}
+
+impl Gossip {
+    pub(crate) fn is_pulling(&self, now: Duration) -> bool {
+        self.pull.as_ref().is_some_and(|pull| now < pull.deadline)
+    }
+
+    /// Starts to pull these versions, unless this node pulls already.
+    pub(crate) fn start_pull(
+        &mut self,
+        now: Duration,
+        from: NodeId,
+        versions: Vec<Version>,
+        out: &mut Outbox<Self>,
+    ) {
+        if !self.is_pulling(now) {
+            self.pull = Some(Pull { from, remaining: versions, deadline: now });
+            self.continue_pull(now, from, out);
+        }
+    }
+
+    /// Requests the next batch, if this node pulls from that one. Returns whether it has.
+    pub(crate) fn continue_pull(
+        &mut self,
+        now: Duration,
+        from: NodeId,
+        out: &mut Outbox<Self>,
+    ) -> bool {
+        let Some(mut pull) = self.pull.take_if(|pull| pull.from == from) else { return false };
+        pull.remaining.retain(|version| self.store.get(*version).is_none());
+        // The newest come first: a batch of old versions may contain only writes that this node has
+        // replaced, and after a loss it would be pulled again and again.
+        let wanted = pull.remaining.split_off(pull.remaining.len().saturating_sub(BATCH_LIMIT));
+        if wanted.is_empty() {
+            return false;
+        }
+        out.send(from, Message::PushPull { rumors: Vec::new(), wanted });
+        self.pull = Some(Pull { deadline: now + PROTOCOL_PERIOD, ..pull });
+        true
+    }
+
+    /// The batch is not lost, but on a slow link.
+    pub(crate) fn on_transferring(&mut self, now: Duration, node: NodeId) {
+        if let Some(pull) = &mut self.pull
+            && pull.from == node
+        {
+            pull.deadline = now + PROTOCOL_PERIOD;
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Rejects the connections above the limit of a port. If they stayed in the backlog of the kernel,
+//! their clients would seem to be connected, and would wait for ever.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+
+const REASON: &str = "the server has too many connections; retry later, or raise its \
+                      ENSEMBLE_CONNECTIONS";
+/// How many clients get the reason at the same time. Further connections are only closed.
+const REJECTIONS_LIMIT: usize = 64;
+/// How long a client has to read the reason.
+const LINGER: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The protocol of a port, which decides the format of the error.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PortKind {
+    /// HTTP/1 or HTTP/2, perhaps within TLS.
+    Http,
+    /// A protocol of the role. Its clients get a line of text.
+    Raw,
+}
+
+/// The rejections of one port that are in progress.
+#[derive(Debug, Default)]
+pub(super) struct Rejections {
+    tasks: JoinSet<()>,
+    last_warning: Option<Instant>,
+}
+
+impl Rejections {
+    pub(super) fn reject(&mut self, stream: TcpStream, kind: PortKind) {
+        if self.last_warning.is_none_or(|at| WARNING_INTERVAL <= at.elapsed()) {
+            self.last_warning = Some(Instant::now());
+            warn!(reason = REASON, "rejecting connections");
+        }
+        while self.tasks.try_join_next().is_some() {}
+        if self.tasks.len() < REJECTIONS_LIMIT {
+            // The connection closes in any case.
+            self.tasks.spawn(async move { drop(timeout(LINGER, respond(stream, kind)).await) });
+        }
+    }
+}
+
+async fn respond(mut stream: TcpStream, kind: PortKind) -> io::Result<()> {
+    let response = match kind {
+        PortKind::Raw => format!("error: {REASON}\n").into_bytes(),
+        PortKind::Http => http_error(&mut stream).await?,
+    };
+    stream.write_all(&response).await?;
+    stream.shutdown().await?;
+    // Closing with unread input would reset the connection, which may discard the response.
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+}
+
+async fn http_error(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut start = [0; 3];
+    stream.read_exact(&mut start).await?;
+    Ok(match &start {
+        // The preface of HTTP/2 gets empty settings, and GOAWAY with ENHANCE_YOUR_CALM (RFC 9113).
+        b"PRI" => {
+            let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+            let header = [0, 0, 8 + REASON.len() as u8, 7, 0, 0, 0, 0, 0];
+            let last_stream_and_code = [0, 0, 0, 0, 0, 0, 0, 11];
+            [&settings[..], &header, &last_stream_and_code, REASON.as_bytes()].concat()
+        }
+        // A TLS handshake gets the fatal alert `internal_error`, which has no text (RFC 8446, 6).
+        [22, ..] => vec![21, 3, 3, 0, 2, 2, 80],
+        _ => {
+            let head = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1";
+            format!("{head}\r\n\r\n{REASON}\n").into_bytes()
+        }
+    })
+}

@@ -1,0 +1,67 @@
+//! Reports what a process waits for. A system that waits on purpose, for a majority for example,
+//! looks like one that hangs unless it says why, and how to end the wait.
+//!
+//! A role explains itself with [`Services::explained_by`](crate::Services::explained_by). The text
+//! goes to the log, to observers such as the console, to `/health`, and into the responses of
+//! `grpc.health.v1`, where `ensemble up` and `ensemble ps` read it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderName, HeaderValue};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::metadata::BinaryMetadataValue;
+
+use crate::Events;
+
+/// The metadata key of the text in the response to a health check.
+pub(crate) const WAITING_KEY: &str = "ensemble-waiting-bin";
+const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+const INTERVAL: Duration = Duration::from_secs(1);
+/// In bytes. A header has a limited size, and the text may quote a peer.
+const TEXT_LIMIT: usize = 1_000;
+
+/// Returns what the process waits for, if it waits.
+pub(crate) type Explain =
+    Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Option<String>> + Send>> + Send + Sync>;
+
+/// What the process waits for. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Waiting(watch::Sender<String>);
+
+impl Waiting {
+    /// Empty if the process does not wait.
+    pub(crate) fn text(&self) -> String {
+        self.0.borrow().clone()
+    }
+
+    /// The header to add to the response to a request with this path.
+    pub(crate) fn header_for(&self, path: &str) -> Option<(HeaderName, HeaderValue)> {
+        if path != HEALTH_CHECK || self.0.borrow().is_empty() {
+            return None;
+        }
+        let value = BinaryMetadataValue::from_bytes(self.text().as_bytes());
+        let value = HeaderValue::from_bytes(value.as_encoded_bytes()).ok()?;
+        Some((HeaderName::from_static(WAITING_KEY), value))
+    }
+
+    /// Keeps the text current. It reports a wait only after a whole interval, because each start
+    /// and each election has a short one.
+    pub(crate) async fn track(self, explain: Explain, events: Events) {
+        let mut previous = String::new();
+        loop {
+            sleep(INTERVAL).await;
+            let Ok(text) = timeout(INTERVAL, explain()).await else { continue };
+            let mut text = text.unwrap_or_default();
+            text.truncate(text.floor_char_boundary(TEXT_LIMIT));
+            let is_lasting = text.is_empty() || !previous.is_empty();
+            if is_lasting && text != *self.0.borrow() {
+                events.publish(if text.is_empty() { "no longer waits" } else { &text });
+                self.0.send_replace(text.clone());
+            }
+            previous = text;
+        }
+    }
+}

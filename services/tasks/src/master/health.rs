@@ -1,0 +1,75 @@
+//! Whether a master does its work. That it responds is not enough, because its scheduler may wait
+//! for a database that is silent, and then no transaction fails either.
+
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// The scheduler runs five times per second. Without a run for this long, the master is not ready.
+const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+pub(super) struct Health {
+    state: Mutex<State>,
+    ready: watch::Sender<bool>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The error of the last transaction, if it failed.
+    database_error: Option<String>,
+    /// When a transaction of the scheduler was last committed, or else when the master started.
+    scheduler_ran_at: Instant,
+}
+
+impl Default for Health {
+    fn default() -> Self {
+        let state = State { database_error: None, scheduler_ran_at: Instant::now() };
+        Self { state: Mutex::new(state), ready: watch::Sender::new(true) }
+    }
+}
+
+impl Health {
+    pub(super) fn readiness(&self) -> watch::Receiver<bool> {
+        self.ready.subscribe()
+    }
+
+    pub(super) fn set_database_error(&self, error: Option<String>) {
+        self.state().database_error = error;
+        self.update_readiness();
+    }
+
+    pub(super) fn on_scheduler_run(&self) {
+        self.state().scheduler_ran_at = Instant::now();
+        self.update_readiness();
+    }
+
+    /// The time since the scheduler last ran.
+    pub(super) fn scheduler_age(&self) -> Duration {
+        self.state().scheduler_ran_at.elapsed()
+    }
+
+    /// What the master waits for, and how to end the wait.
+    pub(super) fn waiting(&self) -> Option<String> {
+        let is_late = SCHEDULER_TIMEOUT < self.scheduler_age();
+        let error = self.state().database_error.clone();
+        let reason = error.or_else(|| is_late.then(|| "it does not respond".to_owned()))?;
+        Some(format!(
+            "waits for its database, and runs no schedule: {reason}; check TASKS_DATABASE"
+        ))
+    }
+
+    /// Call it about once per second, because time alone makes the scheduler late.
+    pub(super) fn update_readiness(&self) {
+        let is_ready = self.waiting().is_none();
+        if is_ready != *self.ready.borrow() {
+            self.ready.send_replace(is_ready);
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder panics")
+    }
+}
