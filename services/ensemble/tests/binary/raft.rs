@@ -11,11 +11,12 @@ use serde_json::{Value, json};
 use crate::raft_cluster::Cluster;
 use crate::sandbox::{Sandbox, eventually, send};
 
+/// Starts a cluster in which a busy machine causes no election, which would leave the outcome of a
+/// write unknown.
 fn start() -> Sandbox {
-    start_in(Sandbox::new())
-}
-
-fn start_in(mut sandbox: Sandbox) -> Sandbox {
+    let mut sandbox = Sandbox::new();
+    sandbox.variables.push(("RAFT_ELECTION_MIN_MS".into(), "4000".into()));
+    sandbox.variables.push(("RAFT_ELECTION_MAX_MS".into(), "5000".into()));
     sandbox.up(&["raft"]);
     sandbox
 }
@@ -72,11 +73,7 @@ fn ctrl_c_ends_a_watch_with_success() {
 
 #[test]
 fn shell_runs_the_commands_of_the_legacy_client() {
-    let mut sandbox = Sandbox::new();
-    // These commands are not retried, so a busy machine must not cause an election.
-    sandbox.variables.push(("RAFT_ELECTION_MIN_MS".into(), "4000".into()));
-    sandbox.variables.push(("RAFT_ELECTION_MAX_MS".into(), "5000".into()));
-    let sandbox = start_in(sandbox);
+    let sandbox = start();
     let leader = sandbox.succeed(&["raft", "leader", "--json"]);
     let leader: Value = serde_json::from_str(&leader).expect("JSON");
     let address = leader["address"].as_str().expect("text");
@@ -110,7 +107,8 @@ fn get(address: &str, path: &str) -> String {
 
 #[test]
 fn node_without_a_leader_is_not_healthy() {
-    let sandbox = start();
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["raft"]);
     let address = sandbox.service("raft-1")["address"].as_str().expect("text").to_owned();
     let responds = |path, status: &str| get(&address, path).split(' ').nth(1) == Some(status);
     eventually("200", || responds("/health", "200").then_some(()));
@@ -126,7 +124,7 @@ fn node_without_a_leader_is_not_healthy() {
 fn setting_that_running_nodes_lack_is_an_error() {
     let mut sandbox = Sandbox::new();
     sandbox.variables.push(("RAFT_STORE_MIB".into(), "7".into()));
-    let mut sandbox = start_in(sandbox);
+    sandbox.up(&["raft"]);
     assert!(sandbox.succeed(&["up", "raft"]).contains("already running"));
     sandbox.variables.push(("RAFT_STORE_MIB".into(), "8".into()));
     let error = sandbox.fail(&["up", "raft"], 1);
