@@ -452,6 +452,15 @@ impl Queue {
         requests.map(|(&id, request)| (id, &request.body[..]))
     }
 
+    /// A service that has requests, but no worker that makes progress.
+    pub(crate) fn service_without_worker(&self) -> Option<String> {
+        let has_worker =
+            |service| self.workers.values().any(|it| it.service == service && !it.is_stalled);
+        let mut services = self.waiting.iter().filter(|(_, queue)| !queue.requests.is_empty());
+        let (service, _) = services.find(|(service, _)| !has_worker(*service))?;
+        Some(service.escape_ascii().to_string())
+    }
+
     pub(crate) fn view(&self) -> View {
         let mut view = self.view.clone();
         view.waiting = self.waiting.values().map(|waiting| waiting.requests.len()).sum();

@@ -217,8 +217,10 @@ async fn broker(chassis: Chassis) -> anyhow::Result<()> {
         }
         Ok(())
     };
-    let view = move || broker.view();
-    chassis.serve_view_beside(&settings.id, Services::default(), view, work).await
+    let explained = broker.clone();
+    let services =
+        Services::default().explained_by(move || std::future::ready(explained.waiting()));
+    chassis.serve_view_beside(&settings.id, services, move || broker.view(), work).await
 }
 
 async fn work(chassis: Chassis, name: &str, handler: &'static Handler) -> anyhow::Result<()> {

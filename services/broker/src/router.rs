@@ -141,6 +141,12 @@ impl Router {
         }
     }
 
+    /// What the broker waits for, and how to end the wait.
+    pub(crate) fn waiting(&self) -> Option<String> {
+        let service = self.queue.service_without_worker()?;
+        Some(format!("waits for a worker of {service}; start one with `ensemble start broker`"))
+    }
+
     pub(crate) fn view(&self) -> View {
         let (mut sockets, mut clients) = (BTreeMap::new(), Vec::new());
         for (&(port, peer), connection) in &self.connections {

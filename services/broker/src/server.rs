@@ -49,6 +49,10 @@ impl Broker {
         self.router.lock().expect("no holder panics")
     }
 
+    pub(crate) fn waiting(&self) -> Option<String> {
+        self.router().waiting()
+    }
+
     pub(crate) fn view(&self) -> View {
         self.router().view()
     }

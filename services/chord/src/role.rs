@@ -93,8 +93,11 @@ async fn prepare(
         Source::Registry(registry) => {
             ensure_port_is_free(chassis.address)?;
             let registration = Registration::new(chassis.connector.clone(), registry, &address);
+            let registration = Arc::new(registration);
+            let explained = registration.clone();
+            let waiting = move || explained.waiting();
             let assigned = tokio::select! {
-                assigned = registration.obtain_id() => assigned?,
+                assigned = chassis.before_serving(registration.obtain_id(), waiting) => assigned?,
                 () = shutdown.requested() => return Ok(None),
             };
             let (id_space, id_scheme) = (assigned.id_space, IdScheme::Registry);
@@ -104,7 +107,7 @@ async fn prepare(
                 contacts: assigned.others,
                 // All nodes that the registry lists may have restarted.
                 create_after: Some(create_after),
-                registry: Some(Arc::new(registration)),
+                registry: Some(registration),
             }))
         }
         Source::Contacts { id_space, contacts, is_contact } => {

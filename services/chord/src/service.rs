@@ -44,7 +44,6 @@ use crate::id_scheme::RingConfig;
 const VERSION: u32 = 2;
 /// How long a stopping node waits for other nodes to take the keys.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
-/// How often a node warns that it has not joined yet.
 
 #[derive(Clone)]
 pub(crate) struct LocalNode {
@@ -137,13 +136,13 @@ impl Service {
             },
             "member" if !ids.is_empty() => format!(
                 "waits for the nodes {}, which had its keys; start them with `ensemble start \
-                 chord`, or give them up with `ensemble chord forget {}`",
+                 chord`, or if they are lost for good, run `ensemble chord forget {}`",
                 ids.join(", "),
                 ids.join(" ")
             ),
             "member" if view.ready.is_none() => format!(
-                "waits for its keys; if all nodes that had them have restarted, `ensemble chord \
-                 forget {}` continues without them",
+                "waits until its keys are copied; if that never ends, because all nodes that had \
+                 them have restarted, `ensemble chord forget {}` continues without them",
                 view.node.id
             ),
             "member" if !*self.0.ready.borrow() => {

@@ -89,6 +89,17 @@ pub(crate) struct View {
     rejected: u64,
     /// The last result that was reported.
     last: Option<Square>,
+    /// The role of which the active master needs a member, if none responds.
+    #[serde(skip)]
+    missing: Option<&'static str>,
+}
+
+impl View {
+    /// What the master waits for, and how to end the wait.
+    pub(crate) fn waiting(&self) -> Option<String> {
+        let role = self.missing?;
+        Some(format!("waits for a {role} that responds; start one with `ensemble start pipeline`"))
+    }
 }
 
 impl Master {
@@ -149,6 +160,9 @@ impl Master {
             }
             let role = if is_active { "active" } else { "standby" };
             self.view.send_modify(|view| (view.role, view.epoch) = (role, epoch));
+            if !is_active {
+                self.set_missing(None);
+            }
         }
     }
 
@@ -162,11 +176,13 @@ impl Master {
                 Ok(number) => {
                     self.traffic.to(&source.id).count();
                     self.view.send_modify(|view| view.received += 1);
+                    self.set_missing(None);
                     return Some(number);
                 }
                 Err(error) => warn!(source.id, %error, "no number"),
             }
         }
+        self.set_missing(Some("source"));
         None
     }
 
@@ -214,6 +230,7 @@ impl Master {
                                 worker.id
                             ));
                         }
+                        self.set_missing(None);
                         return (worker.id, square);
                     }
                     Err(error) => {
@@ -222,12 +239,17 @@ impl Master {
                     }
                 }
             }
+            self.set_missing(Some("worker"));
             sleep(RETRY_DELAY).await;
             // While the registry does not respond, the last list is good enough.
             if let Ok(members) = self.registry.members().await {
                 self.members = members;
             }
         }
+    }
+
+    fn set_missing(&self, role: Option<&'static str>) {
+        self.view.send_modify(|view| view.missing = role);
     }
 
     /// Passes a request and its response through the injected faults of this process.

@@ -16,7 +16,8 @@ use chassis::{Events, Flow, NetworkFaults, Shutdown};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{Mutex as AsyncMutex, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{error, warn};
 
@@ -49,6 +50,8 @@ pub(crate) struct Registry {
     /// Keeps a second registry out of the directory.
     _lock: Arc<fs::File>,
     storage: Arc<Mutex<Storage>>,
+    /// Held during a change, so that readers need not wait for the disk.
+    writer: Arc<AsyncMutex<()>>,
     /// Notifies watchers of changes.
     pub(crate) changes: watch::Sender<()>,
     pub(crate) shutdown: Shutdown,
@@ -99,6 +102,7 @@ impl Registry {
             file: file.into(),
             _lock: lock.into(),
             storage,
+            writer: Arc::default(),
             changes,
             shutdown,
             network,
@@ -111,12 +115,25 @@ impl Registry {
     /// # Errors
     ///
     /// The file cannot be written. Then nothing has changed.
-    pub(crate) fn update<A>(
+    pub(crate) async fn update<A: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut RegistryState, Instant) -> A + Send + 'static,
+    ) -> anyhow::Result<A> {
+        let (writer, registry) = (self.writer.clone().lock_owned().await, self.clone());
+        // On another thread, so that a slow disk does not silence the process. That thread keeps
+        // the lock even if the caller cancels its request.
+        let update = move || {
+            let _writer = writer;
+            registry.update_blocking(change)
+        };
+        spawn_blocking(update).await?
+    }
+
+    fn update_blocking<A>(
         &self,
         change: impl FnOnce(&mut RegistryState, Instant) -> A,
     ) -> anyhow::Result<A> {
-        let mut storage = self.storage.lock().expect("no holder panics");
-        let (mut next, now) = (storage.state.clone(), Instant::now());
+        let (mut next, now) = (self.read(RegistryState::clone), Instant::now());
         let result = change(&mut next, now);
         let mut events = Vec::new();
         for Member { id, state, ttl_ms, .. } in next.members.detect_failures(now) {
@@ -130,13 +147,12 @@ impl Registry {
             events.push(format!("elects {id} as the master of epoch {}", next.failover.epoch));
         }
         let text = serde_json::to_string(&next)?;
-        let changed = text != storage.json;
+        let changed = text != self.storage.lock().expect("no holder panics").json;
         if changed {
             write_durably(&self.file, &text)
                 .with_context(|| format!("cannot write {}", self.file.display()))?;
         }
-        *storage = Storage { state: next, json: text };
-        drop(storage);
+        *self.storage.lock().expect("no holder panics") = Storage { state: next, json: text };
         events.iter().for_each(|event| self.events.publish(event));
         if changed {
             self.changes.send_replace(());
@@ -154,7 +170,7 @@ impl Registry {
         let (mut shutdown, mut interval) =
             (self.shutdown.clone(), tokio::time::interval(DETECTION_INTERVAL));
         while !shutdown.is_requested() {
-            if let Err(error) = self.update(|_, _| ()) {
+            if let Err(error) = self.update(|_, _| ()).await {
                 error!(reason = format!("{error:#}"), "cannot update the registry");
             }
             tokio::select! {
@@ -177,7 +193,9 @@ impl Registry {
             let _ = timeout(IO_TIMEOUT, stream.write_all(response)).await;
             return;
         }
-        match self.update(|state, now| state.members.record_legacy_heartbeat(from.ip(), now)) {
+        let recorded =
+            self.update(move |state, now| state.members.record_legacy_heartbeat(from.ip(), now));
+        match recorded.await {
             Ok(true) => (),
             Ok(false) => warn!(%from, "too many members: its heartbeat is ignored"),
             Err(error) => warn!(%from, reason = format!("{error:#}"), "its heartbeat is lost"),
@@ -209,11 +227,11 @@ mod tests {
         let open = || try_open().expect("opened");
         let (id, role) = ("a".to_owned(), "master".to_owned());
         let master = Member { id, role, ttl_ms: 3_000, ..Member::default() };
-        let registered = open().update(|state, now| state.members.register(master, now));
+        let registered = open().update_blocking(|state, now| state.members.register(master, now));
         assert_eq!(registered.expect("written"), Ok(1));
         let square = Square { index: 1, epoch: 1, master: "a".into(), ..Square::default() };
         assert_eq!(
-            open().update(|state, _| state.failover.report(square)).expect("written"),
+            open().update_blocking(|state, _| state.failover.report(square)).expect("written"),
             Ok(())
         );
         let registry = open();

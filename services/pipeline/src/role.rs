@@ -233,6 +233,8 @@ async fn master(chassis: Chassis) -> anyhow::Result<()> {
     let period = Duration::from_millis(settings.interval_ms);
     let work = master.work(epoch.subscribe(), period, chassis.shutdown.clone());
     let (services, work) = send_during(work, registry, member, epoch);
+    let explained = view.clone();
+    let services = services.explained_by(move || std::future::ready(explained.borrow().waiting()));
     chassis.serve_view_beside(&id, services, move || view.borrow().clone(), work).await
 }
 

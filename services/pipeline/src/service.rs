@@ -38,12 +38,12 @@ impl Registry {
     }
 
     /// Changes the state. Injected faults can hold back the request and the response.
-    async fn write<A>(
+    async fn write<A: Send + 'static>(
         &self,
-        change: impl FnOnce(&mut RegistryState, Instant) -> A,
+        change: impl FnOnce(&mut RegistryState, Instant) -> A + Send + 'static,
     ) -> Result<A, Status> {
         self.network.transmit(Flow::Incoming).await;
-        let result = self.update(change);
+        let result = self.update(change).await;
         self.network.transmit(Flow::Outgoing).await;
         result.map_err(|error| Status::unavailable(format!("{error:#}")))
     }
@@ -94,7 +94,8 @@ impl MembershipService for Registry {
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
         let RenewRequest { id, registration } = request.into_inner();
-        if !self.write(|state, now| state.members.renew(&id, registration, now)).await? {
+        let renewed = id.clone();
+        if !self.write(move |state, now| state.members.renew(&renewed, registration, now)).await? {
             let reason = format!("{id} is not registered, or another process has its id: register");
             return Err(Status::not_found(reason));
         }
@@ -107,7 +108,7 @@ impl MembershipService for Registry {
         request: Request<DeregisterRequest>,
     ) -> Result<Response<DeregisterResponse>, Status> {
         let DeregisterRequest { id, registration } = request.into_inner();
-        self.write(|state, _| state.members.deregister(&id, registration)).await?;
+        self.write(move |state, _| state.members.deregister(&id, registration)).await?;
         Ok(Response::new(DeregisterResponse {}))
     }
 

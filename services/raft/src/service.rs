@@ -227,8 +227,7 @@ impl Service {
     /// What this node waits for, and how to end the wait.
     fn waiting(&self) -> Option<String> {
         if self.disks().is_stalled() {
-            let remedy = "`ensemble fault heal` ends an injected stall";
-            return Some(format!("waits for its disk, which does not respond; {remedy}"));
+            return Some("waits for its disk".to_owned());
         }
         if !self.has_leader() {
             return Some(self.0.membership.waiting(&self.0.peers));

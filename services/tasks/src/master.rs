@@ -37,6 +37,8 @@ use crate::queue::{
 };
 use crate::task::{AttemptId, Spec, State, now_ms};
 
+/// How long a task may be due while none runs, before the master reports that it waits.
+const UNASSIGNED_MS: i64 = 3_000;
 /// The capacity of the queue of requests. Senders wait when it is full.
 const QUEUE_LIMIT: usize = 4_096;
 /// The maximum number of requests in one transaction.
@@ -245,7 +247,11 @@ impl Master {
 
     /// What the master waits for, and how to end the wait.
     pub(crate) fn waiting(&self) -> Option<String> {
-        self.0.health.waiting()
+        let Counts { ready, running, oldest_ms, .. } = self.view().queue;
+        let is_stuck = 0 < ready && running == 0 && oldest_ms + UNASSIGNED_MS < now_ms();
+        let workers = "waits for a worker that may run its queued tasks; `ensemble tasks show ID` \
+                       says what one needs, and `ensemble start tasks` starts the workers";
+        self.0.health.waiting().or_else(|| is_stuck.then(|| workers.to_owned()))
     }
 
     pub(crate) fn view(&self) -> View {

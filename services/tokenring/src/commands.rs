@@ -1,5 +1,6 @@
 //! `ensemble tokenring …`, in the terminal, the shell and the console.
 
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,8 @@ pub static COMMANDS: Commands = Commands::of::<TokenRing>();
 const NOT_LOCKED: u8 = 3;
 /// How long `--try` waits for a response: enough to fail over from a paused node.
 const TRY_WAIT: Duration = Duration::from_secs(30);
+/// How often `lock` asks whether the ring itself waits.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Run a command while holding a lock that all machines share
 #[derive(Debug, Parser)]
@@ -125,7 +128,11 @@ impl Lock {
             }
             None => client.clone(),
         };
-        let locked = chosen.lock(&LockOptions { wait, ..options }).await;
+        let options = LockOptions { wait, ..options };
+        let locked = tokio::select! {
+            locked = chosen.lock(&options) => locked,
+            never = explain_wait(session) => match never {},
+        };
         let guard = locked.map_err(|error| match error {
             LockError::Failed(error) => error.into(),
             LockError::Taken | LockError::TimedOut => Failure::from(error).code(NOT_LOCKED),
@@ -165,6 +172,19 @@ fn lost(reason: &str) -> Failure {
 /// Returns when a program gets SIGKILL, so that it is dead when the lease ends.
 fn kill_time(lease: &Lease) -> Instant {
     (lease.valid_until - lease.length / 8).into_std()
+}
+
+/// Says once if a node waits for a majority, which may be why the lock is not granted.
+async fn explain_wait(session: &Session) -> Infallible {
+    let nodes = session.nodes("tokenring");
+    loop {
+        tokio::time::sleep(EXPLAIN_INTERVAL).await;
+        let waits = command::waits(session, &nodes).await;
+        if let Some((node, Some(waiting))) = waits.into_iter().find(|(_, it)| it.is_some()) {
+            session.progress(format!("{} {waiting}", node.service)).await;
+            return std::future::pending().await;
+        }
+    }
 }
 
 /// Runs a program while the lock is held. Returns its exit code as a failure, unless it is 0.

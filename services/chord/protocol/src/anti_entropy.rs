@@ -10,15 +10,19 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use protocol::Outbox;
 
 use crate::{
-    Chord, Fingerprint, Id, Interval, Key, Page, Peer, PeerRequest, PeerResponse, Proposal, Purpose,
+    Chord, Fingerprint, Id, Interval, Item, Key, Page, Peer, PeerRequest, PeerResponse, Proposal,
+    Purpose,
 };
 
 /// The maximum number of comparisons in one repair. The next maintenance round starts again.
 const ROUNDS_LIMIT: u32 = 8;
+/// A request that waits behind this many bytes of items gets one more timeout.
+const BYTES_PER_TIMEOUT: usize = 64 << 10;
 
 /// A comparison with one peer that is in progress.
 #[derive(Debug)]
@@ -34,6 +38,8 @@ pub(crate) struct Repair {
     up_to: Option<(Id, Key)>,
     resend: bool,
     rounds: u32,
+    /// The size of the items that the peer has not acknowledged yet.
+    bytes_in_flight: usize,
 }
 
 impl Chord {
@@ -50,6 +56,7 @@ impl Chord {
                 up_to: None,
                 resend: false,
                 rounds: 0,
+                bytes_in_flight: 0,
             });
             self.next_page(peer, out);
         }
@@ -174,6 +181,7 @@ impl Chord {
             return self.page_done(peer, out);
         }
         self.totals.repaired += items.len() as u64;
+        repair.bytes_in_flight = items.iter().map(Item::bytes).sum();
         let proposal = repair.proposal;
         self.send_request(
             peer,
@@ -185,6 +193,7 @@ impl Chord {
 
     fn page_done(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
         let Some(repair) = self.repairs.get_mut(&peer.id) else { return };
+        repair.bytes_in_flight = 0;
         if !std::mem::take(&mut repair.resend) {
             repair.after = repair.up_to.take();
             if repair.after.is_none() {
@@ -192,6 +201,14 @@ impl Chord {
             }
         }
         self.next_page(peer, out);
+    }
+
+    /// The timeout of a request to this peer. Several nodes copy items to one that joins, so on a
+    /// slow link a page may wait for long before its first byte arrives. A suspicion would then
+    /// start a new election, which copies everything again.
+    pub(crate) fn timeout_for(&self, peer: Id) -> Duration {
+        let bytes = self.repairs.get(&peer).map_or(0, |repair| repair.bytes_in_flight);
+        self.rpc_timeout() * (1 + (bytes / BYTES_PER_TIMEOUT) as u32)
     }
 
     /// A request has timed out. The next maintenance round starts the comparison again.

@@ -154,7 +154,7 @@ impl Chord {
     /// slow link would make the node a suspect, and no large item would ever arrive in time.
     pub(crate) fn on_transferring(&mut self, id: Id, out: &mut Outbox<Self>) {
         for (request_id, _) in self.pending.iter().filter(|(_, sent)| sent.peer.id == id) {
-            out.arm(Timer::Rpc(*request_id), self.rpc_timeout());
+            out.arm(Timer::Rpc(*request_id), self.timeout_for(id));
         }
         self.postpone_resending(id);
     }

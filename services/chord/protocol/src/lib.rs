@@ -427,7 +427,7 @@ impl Chord {
         let request_id = self.request_id();
         self.pending
             .insert(request_id, PendingRpc { peer: peer.clone(), purpose, since: self.now });
-        out.arm(Timer::Rpc(request_id), self.rpc_timeout());
+        out.arm(Timer::Rpc(request_id), self.timeout_for(peer.id));
         request_id
     }
 

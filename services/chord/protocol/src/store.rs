@@ -404,11 +404,7 @@ struct Items {
 impl Items {
     fn try_push(&mut self, item: Option<Item>) -> bool {
         let Some(item) = item else { return true };
-        let value = match &item.content {
-            Content::Value(value) => value.len(),
-            Content::Tombstone(_) => 0,
-        };
-        let bytes = item.key.len() + value;
+        let bytes = item.bytes();
         if !self.items.is_empty()
             && (ITEMS_BYTES < self.bytes + bytes || self.items.len() == PAGE_KEYS)
         {

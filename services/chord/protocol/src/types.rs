@@ -115,6 +115,16 @@ pub enum Content {
     Tombstone(Duration),
 }
 
+impl Item {
+    /// The size of its key and its value.
+    pub(crate) fn bytes(&self) -> usize {
+        match &self.content {
+            Content::Value(value) => self.key.len() + value.len(),
+            Content::Tombstone(_) => self.key.len(),
+        }
+    }
+}
+
 impl Debug for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{} {:?}", Text(&self.key), self.id, self.version)?;

@@ -66,6 +66,12 @@ impl Arguments {
                 doubts.push(format!("{} {waiting}", context.name(&state.node)));
             }
         }
+        // A node without an id is not on the ring, and can only say what it waits for.
+        let mut others = context.session.nodes("chord-node");
+        others.retain(|node| snapshot.states().all(|(address, _)| address != node.address));
+        for (node, waiting) in command::waits(context.session, &others).await {
+            doubts.extend(waiting.map(|waiting| format!("{} {waiting}", node.service)));
+        }
         let guarantees = self.guarantees(&snapshot);
         Ok((snapshot, guarantees, doubts))
     }

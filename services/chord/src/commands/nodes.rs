@@ -88,6 +88,7 @@ impl Forget {
         if waiting.is_empty() {
             return Err(Failure::new("every node serves its keys, so none has to be forgotten"));
         }
+        ensure_none_is_cut_off(&ids, &snapshot, context)?;
         for address in waiting {
             context.node_at(address)?.forget(&ids).await.map_err(explain("forget"))?;
         }
@@ -95,6 +96,23 @@ impl Forget {
         context.session.respond(text, json!({ "forgotten": ids })).await;
         Ok(())
     }
+}
+
+/// Fails if one of these nodes runs while the ring is partitioned. Both sides would then serve the
+/// same keys, and one would lose its writes.
+fn ensure_none_is_cut_off(
+    ids: &[Id],
+    snapshot: &RingSnapshot,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let states = || snapshot.states().map(|(_, state)| state);
+    let is_running = |peer: &Peer| states().any(|state| state.node == *peer);
+    let cut_off = states().find(|state| !state.ready && state.suspected.iter().any(is_running));
+    let running = states().find(|state| ids.contains(&state.node.id));
+    let (Some(cut_off), Some(running)) = (cut_off, running) else { return Ok(()) };
+    let (cut_off, running) = (context.name(&cut_off.node), context.name(&running.node));
+    let reason = format!("{running} runs and {cut_off} is cut off, so this would split the ring");
+    Err(Failure::new(reason).remedy("end the partition, as `ensemble fault heal` does"))
 }
 
 impl Info {

@@ -85,6 +85,8 @@ pub(crate) struct Registration {
     /// Whether the registry lists this node, as far as is known.
     registered: AtomicBool,
     rejected: AtomicBool,
+    /// Whether the registry has told this node that another one must register first.
+    is_early: AtomicBool,
     /// The nodes that the registry has listed, by id.
     known: Mutex<BTreeMap<Id, Arc<str>>>,
     last_query: AsyncMutex<Option<Query>>,
@@ -108,6 +110,7 @@ impl Registration {
             lease: Mutex::new(LONG_LEASE),
             registered: AtomicBool::new(false),
             rejected: AtomicBool::new(false),
+            is_early: AtomicBool::new(false),
             known: Mutex::default(),
             last_query: AsyncMutex::default(),
         }
@@ -121,21 +124,36 @@ impl Registration {
         self.registered.load(Ordering::Relaxed)
     }
 
+    /// What [`Self::obtain_id`] waits for, and how to end the wait.
+    pub(crate) fn waiting(&self) -> String {
+        if self.is_early.load(Ordering::Relaxed) {
+            return "waits for the previous node of CHORD_ORDER; start it with `ensemble start \
+                    chord`"
+                .to_owned();
+        }
+        format!(
+            "waits for an id from the registry at {}; start it with `ensemble start \
+             chord-registry`",
+            self.registry
+        )
+    }
+
     /// Registers this node, with retries.
     pub(crate) async fn obtain_id(&self) -> anyhow::Result<AssignedIdentity> {
-        let (mut backoff, mut is_waiting) = (BACKOFF, false);
+        let mut backoff = BACKOFF;
         loop {
             let delay = backoff.next_delay();
             match self.try_obtain_id().await {
                 Ok(assigned) => return Ok(assigned),
                 Err(Failure::Rejected(rejection)) if rejection.reason == OUT_OF_TURN => {
-                    if !std::mem::replace(&mut is_waiting, true) {
+                    if !self.is_early.swap(true, Ordering::Relaxed) {
                         info!("waiting for the previous node of the registry's CHORD_ORDER");
                     }
                     backoff.reset();
                 }
                 Err(Failure::Rejected(rejection)) => return Err(rejection.into()),
                 Err(Failure::Unreachable(reason)) => {
+                    self.is_early.store(false, Ordering::Relaxed);
                     let reason = format!("{reason:#}");
                     warn!(
                         registry = self.registry, reason, retry_in = ?delay,

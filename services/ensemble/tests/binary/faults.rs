@@ -56,3 +56,29 @@ fn heal_leaves_the_services_of_another_directory_alone() {
     ours.up(&["primes"]);
     assert_eq!(ours.succeed(&["fault", "heal"]), "primes: healed\n");
 }
+
+/// Waits until `ps` shows these words.
+fn wait_for_ps(sandbox: &Sandbox, words: &str) {
+    eventually(words, || sandbox.succeed(&["ps"]).contains(words).then_some(()));
+}
+
+#[test]
+fn chord_explains_its_waits_and_forgets_no_node_that_runs() {
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["chord"]);
+    sandbox.succeed(&["chord", "check", "--strict", "--within", "60"]);
+    sandbox.succeed(&["fault", "partition", "chord-1,chord-2"]);
+    wait_for_ps(&sandbox, "end its injected faults with `ensemble fault heal`");
+    wait_for_ps(&sandbox, "if they are lost for good");
+    // The id of chord-3.
+    let error = sandbox.fail(&["chord", "--timeout", "30", "forget", "2"], 1);
+    assert!(error.contains("would split the ring"), "{error}");
+    sandbox.succeed(&["fault", "heal"]);
+    sandbox.succeed(&["stop", "chord-registry"]);
+    sandbox.succeed(&["kill", "chord-2"]);
+    wait_for_ps(&sandbox, "start it with `ensemble start chord-registry`");
+    eventually("inconclusive", || {
+        let error = sandbox.run(&["chord", "check"]).stderr;
+        String::from_utf8_lossy(&error).contains("chord-2 waits for an id").then_some(())
+    });
+}

@@ -10,7 +10,7 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use std::{fs, process};
@@ -22,6 +22,9 @@ use crate::platform::{self, FileExt as _, OpenOptionsExt as _, open_directory};
 static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 /// A change holds this lock, so that none happens after a power loss.
 static UNDO_LOG: Mutex<UndoLog> = Mutex::new(UndoLog { next: 0, entries: Vec::new() });
+
+static SYNCS_STARTED: AtomicU64 = AtomicU64::new(0);
+static SYNCS_ENDED: AtomicU64 = AtomicU64::new(0);
 
 static STALL: Mutex<Stall> = Mutex::new(Stall { end: None, delayed_syncs: 0 });
 static STALL_HEALED: Condvar = Condvar::new();
@@ -189,8 +192,24 @@ pub(crate) fn is_stalled() -> bool {
 pub async fn wait_for_disk() {
     if is_stalled() {
         // This fails only if the process is ending.
-        let _ = tokio::task::spawn_blocking(block_while_stalled).await;
+        let _ = tokio::task::spawn_blocking(|| counted(|| Ok(()))).await;
     }
+}
+
+/// The number of syncs that have ended, if another one is in progress. While it stays the same, the
+/// disk makes no progress.
+pub(crate) fn progress() -> Option<u64> {
+    let ended = SYNCS_ENDED.load(Ordering::Relaxed);
+    (ended < SYNCS_STARTED.load(Ordering::Relaxed)).then_some(ended)
+}
+
+/// Performs a sync, after any injected stall.
+fn counted(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    SYNCS_STARTED.fetch_add(1, Ordering::Relaxed);
+    block_while_stalled();
+    let result = sync();
+    SYNCS_ENDED.fetch_add(1, Ordering::Relaxed);
+    result
 }
 
 fn block_while_stalled() {
@@ -215,8 +234,7 @@ fn sync(
     is_synced: impl Fn(&Undo) -> bool,
 ) -> io::Result<()> {
     let end = undo_log().map_or(0, |log| log.next);
-    block_while_stalled();
-    sync()?;
+    counted(sync)?;
     if let Some(mut log) = undo_log() {
         log.entries.retain(|(number, undo)| end <= *number || !is_synced(undo));
     }

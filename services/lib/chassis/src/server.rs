@@ -23,6 +23,7 @@
 //! - `clear_text.rs`: rejects unencrypted ports on public addresses.
 //! - `deadline.rs`: parses `grpc-timeout`.
 //! - `overload.rs`: the error for a connection above the limit.
+//! - `slow_start.rs`: explains a wait before the role serves.
 //! - `status.rs`: errors with machine-readable details.
 //! - `waiting.rs`: reports what a process waits for.
 
@@ -41,5 +42,6 @@ mod overload;
 mod rights;
 pub(crate) mod routes;
 pub(crate) mod services;
+mod slow_start;
 pub mod status;
 pub(crate) mod waiting;

@@ -25,6 +25,7 @@ pub const VIOLATED: u8 = 3;
 pub const INCONCLUSIVE: u8 = 4;
 /// The maximum number of observations that wait to be checked.
 const QUEUE_LIMIT: usize = 256;
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Observe the nodes and check the guarantees; exit with 3 if one fails, with 4 if a node waits
@@ -58,21 +59,21 @@ impl Check {
         }
         let nodes = session.nodes(panel.system);
         let (guarantees, mut unobserved) = self.watch_nodes(session, panel, &nodes).await;
-        if unobserved.len() == nodes.len() {
+        let mut doubts = Vec::new();
+        let mut is_silent = unobserved.len() == nodes.len();
+        for (Node { service, address, .. }, waiting) in waits(session, &nodes).await {
+            is_silent &= waiting.is_none();
+            let unchecked = |why| format!("was not checked: {why}; see `ensemble ps`");
+            let doubt = waiting.or_else(|| unobserved.get(address).map(unchecked));
+            doubts.extend(doubt.map(|doubt| format!("{service} {doubt}")));
+        }
+        if is_silent {
             let problem = unobserved.pop_first().map(|(address, why)| format!("{address}: {why}"));
             let problem = problem.unwrap_or_else(|| "none is known".to_owned());
             let remedy = "`check` observes Ensemble's own processes at the address that `ensemble \
                           ps` shows, which is the side port if the clients do not use gRPC";
             let failure = Failure::new(format!("no node reports its state: {problem}"));
             return Err(failure.remedy(remedy).unreachable());
-        }
-        let mut doubts = Vec::new();
-        for Node { service, address, .. } in &nodes {
-            let doubt = match unobserved.get(address) {
-                Some(why) => Some(format!("was not checked: {why}; see `ensemble ps`")),
-                None => waiting(session, address).await,
-            };
-            doubts.extend(doubt.map(|doubt| format!("{service} {doubt}")));
         }
         report(session, &guarantees, &doubts).await
     }
@@ -146,11 +147,24 @@ fn check(checker: &mut Checker, report: &Report) -> bool {
 }
 
 /// What the process at this address waits for, or that it is not ready.
-pub async fn waiting(session: &Session, address: &str) -> Option<String> {
-    let report =
-        health::report_through(session.connector(), address, READINESS, session.deadline());
-    let health::Report { status, waiting } = report.await.ok()?;
-    waiting.or_else(|| (status == Status::NotServing).then(|| "is not ready".to_owned()))
+pub fn waiting(session: &Session, address: &str) -> impl Future<Output = Option<String>> + use<> {
+    let (connector, address) = (session.connector().clone(), address.to_owned());
+    let deadline = session.deadline().min(HEALTH_TIMEOUT);
+    async move {
+        let report = health::report_through(&connector, &address, READINESS, deadline);
+        let health::Report { status, waiting } = report.await.ok()?;
+        waiting.or_else(|| (status == Status::NotServing).then(|| "is not ready".to_owned()))
+    }
+}
+
+/// What each of these nodes waits for. They are asked at once, because some may be silent.
+pub async fn waits<'a>(session: &Session, nodes: &'a [Node]) -> Vec<(&'a Node, Option<String>)> {
+    let ask = |node: &'a Node| (node, tokio::spawn(waiting(session, &node.address)));
+    let mut waits = Vec::new();
+    for (node, asking) in nodes.iter().map(ask).collect::<Vec<_>>() {
+        waits.push((node, asking.await.ok().flatten()));
+    }
+    waits
 }
 
 /// Responds with one row for each guarantee. `doubts` are the reasons why the result is

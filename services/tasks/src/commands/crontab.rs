@@ -77,7 +77,8 @@ impl Import {
             let kept = changes.extract_if(.., |it| matches!(it, Change::Remove(_))).count();
             if kept > 0 {
                 let note = format!("{kept} other schedules of the crontab `{name}` stay");
-                session.progress(format!("{note}; --prune removes them")).await;
+                let remedy = "--prune removes them, if all lines can be read";
+                session.progress(format!("{note}; {remedy}")).await;
             }
         }
         make_all(changes, self.dry_run, client, session).await?;
@@ -168,6 +169,9 @@ impl Crontab {
         let context = format!("{cron}\n{}\n{}", self.time_zone, label_text(&target));
         let name = self.new_name(rest, &context);
         let (command, input) = split_input(rest);
+        if command.trim_end().strip_suffix('&').is_some_and(|it| !it.ends_with('\\')) {
+            return Err("no process outlives its job, so remove the `&` at the end".into());
+        }
         let (cmd, argv) = match self.variables.get("SHELL").filter(|shell| *shell != DEFAULT_SHELL)
         {
             Some(shell) => (String::new(), vec![shell.clone(), "-c".into(), command]),
@@ -370,6 +374,7 @@ CRON_TZ=Asia/Tokyo
             ("ubuntu /opt/job", "looks like a user", ""),
             ("no-such-name cd /", "looks like a user", ""),
             ("no-such-name /opt/job", "", "no program here"),
+            ("/opt/job >/dev/null 2>&1 &", "remove the `&`", ""),
             ("echo echo", "", ""),
             ("/1/2 echo", "", ""),
         ] {

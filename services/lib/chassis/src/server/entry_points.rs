@@ -165,9 +165,7 @@ impl Chassis {
         explain: Option<Explain>,
     ) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
-        if let Some(explain) = explain {
-            tasks.spawn(self.waiting.clone().track(explain, self.events.clone()));
-        }
+        tasks.spawn(self.waiting.clone().track(explain, self.events.clone(), self.faults.clone()));
         if let Some(tls) = self.connector.tls().cloned() {
             tasks.spawn(tls.reload_on_change());
         }

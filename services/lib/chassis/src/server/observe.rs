@@ -145,8 +145,9 @@ impl Watcher {
                         self.changed_view(view)
                     }
                 },
-                _ = ready_ticks.tick(), if has_readiness => {
-                    self.changed_readiness().or_else(|| self.changed_waiting())
+                _ = ready_ticks.tick() => {
+                    let readiness = has_readiness.then(|| self.changed_readiness()).flatten();
+                    readiness.or_else(|| self.changed_waiting())
                 }
                 _ = traffic_ticks.tick() => self.changed_traffic(),
                 line = next_log_line(&mut self.logs) => Some(line),

@@ -54,15 +54,25 @@ impl Services {
         self.explained_by(move || std::future::ready((!*ready.borrow()).then(|| waiting.clone())))
     }
 
-    /// Sets the function that says what the process waits for, and which command ends the wait,
+    /// Adds a function that says what the process waits for, and which command ends the wait,
     /// such as ``waits for a master; start one with `ensemble start tasks-master` ``. It returns
-    /// `None` while the process does not wait, and is called every second.
+    /// `None` while the process does not wait, and is called every second. The first function that
+    /// returns a text counts.
     #[must_use]
     pub fn explained_by<F>(mut self, explain: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Option<String>> + Send + 'static,
     {
-        self.explain = Some(Arc::new(move || Box::pin(explain())));
+        let earlier = self.explain.take();
+        self.explain = Some(Arc::new(move || {
+            let (earlier, own) = (earlier.as_ref().map(|earlier| earlier()), explain());
+            Box::pin(async move {
+                match earlier {
+                    Some(earlier) => earlier.await.or(own.await),
+                    None => own.await,
+                }
+            })
+        }));
         self
     }
 

@@ -14,11 +14,14 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::metadata::BinaryMetadataValue;
 
-use crate::Events;
+use crate::{Events, InjectedFaults, disk};
 
 /// The metadata key of the text in the response to a health check.
 pub(crate) const WAITING_KEY: &str = "ensemble-waiting-bin";
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+const HEAL: &str = "`ensemble fault heal`";
+const DISK: &str =
+    "waits for its disk, which does not respond; `ensemble fault heal` ends an injected stall";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// In bytes. A header has a limited size, and the text may quote a peer.
 const TEXT_LIMIT: usize = 1_000;
@@ -49,13 +52,28 @@ impl Waiting {
 
     /// Keeps the text current. It reports a wait only after a whole interval, because each start
     /// and each election has a short one.
-    pub(crate) async fn track(self, explain: Explain, events: Events) {
-        let mut previous = String::new();
+    pub(crate) async fn track(
+        self,
+        explain: Option<Explain>,
+        events: Events,
+        faults: InjectedFaults,
+    ) {
+        let (mut previous, mut disk_progress) = (String::new(), None);
         loop {
             sleep(INTERVAL).await;
-            let Ok(text) = timeout(INTERVAL, explain()).await else { continue };
+            let before = std::mem::replace(&mut disk_progress, disk::progress());
+            let text = match &explain {
+                _ if before.is_some() && before == disk_progress => Ok(Some(DISK.to_owned())),
+                Some(explain) => timeout(INTERVAL, explain()).await,
+                None => Ok(None),
+            };
+            let Ok(text) = text else { continue };
             let mut text = text.unwrap_or_default();
             text.truncate(text.floor_char_boundary(TEXT_LIMIT));
+            // A role cannot tell an injected fault from a real one, so its remedy may not help.
+            if !text.is_empty() && !text.contains(HEAL) && !faults.injections().is_empty() {
+                text = format!("{text}; but first end its injected faults with {HEAL}");
+            }
             let is_lasting = text.is_empty() || !previous.is_empty();
             if is_lasting && text != *self.0.borrow() {
                 events.publish(if text.is_empty() { "no longer waits" } else { &text });
