@@ -20,6 +20,8 @@ use crate::topics::Topics;
 use crate::worker::{GCD, IS_PRIME};
 use crate::zmtp::{self, error_of, split_envelope};
 
+/// The error for the requests that a stopping broker still has.
+pub(crate) const SHUTTING_DOWN: &str = "the broker is shutting down; retry later";
 /// The id of the empty request to which a new worker replies with its service name. That reply does
 /// the job of READY in the Majordomo protocol.
 const READY_REQUEST: RequestId = 0;
@@ -200,7 +202,7 @@ impl Router {
 
     /// Fails all pending requests, because a REQ socket would wait forever.
     pub(crate) fn stop(&mut self) {
-        self.queue.fail_all("the broker is shutting down; retry later");
+        self.queue.fail_all(SHUTTING_DOWN);
         self.send_effects();
     }
 

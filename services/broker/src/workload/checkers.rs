@@ -1,6 +1,7 @@
 //! The checkers of `ensemble test broker`. They compute the expected replies themselves, by trial
 //! division and Euclid's algorithm.
 
+use crate::router::SHUTTING_DOWN;
 use fault_test::{CheckResult, History, Operation, Outcome, Violation};
 use serde_json::Value;
 
@@ -78,13 +79,13 @@ fn overtaking(history: &History, index: usize) -> Vec<usize> {
         .collect()
 }
 
-/// Whether a request was lost with a failed broker, or has waited for its whole timeout because of
-/// a fault or a slow worker.
+/// Whether a request has ended with a failed or stopped broker, or has waited for its whole timeout
+/// because of a fault or a slow worker.
 fn is_within_limit(history: &History, request: &Operation, reason: &str) -> bool {
     let mut faults = history.faults.iter().filter(|fault| {
         fault.began_us <= request.ended_us && request.began_us <= fault.recovered_us
     });
-    if reason.starts_with(DISCONNECTED) {
+    if reason.starts_with(DISCONNECTED) || reason.ends_with(SHUTTING_DOWN) {
         return faults.any(|fault| fault.nodes.iter().any(|node| node == "broker"));
     }
     let timeout = reason.split_once("BROKER_REQUEST_TIMEOUT_MS=").map(|(_, rest)| rest);
@@ -152,6 +153,8 @@ mod tests {
         for (outcome, ended, fault, verdict) in [
             (unknown(DISCONNECTED), 2, kill("broker", [2, 3]), Verdict::Passed),
             (unknown(DISCONNECTED), 2, kill("broker-prime", [2, 3]), Verdict::Failed),
+            (Outcome::Failed(SHUTTING_DOWN.into()), 2, kill("broker", [2, 3]), Verdict::Passed),
+            (Outcome::Failed(SHUTTING_DOWN.into()), 2, kill("broker-gcd", [2, 3]), Verdict::Failed),
             (unknown("the client stopped waiting"), 9, kill("broker", [2, 3]), Verdict::Failed),
             (Outcome::Failed(TIMED_OUT.into()), 6, kill("broker-prime", [1, 9]), Verdict::Passed),
             (Outcome::Failed(TIMED_OUT.into()), 3, kill("broker-prime", [1, 9]), Verdict::Failed),
