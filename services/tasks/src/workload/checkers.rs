@@ -11,13 +11,11 @@ use serde_json::Value;
 const RECOVERY_MARGIN_US: u64 = 1_000_000;
 /// An operation that takes this long shows that a process was starved.
 const SLOW_US: u64 = 900_000;
+/// The reason with which a stopping worker reports a command that has not finished in time.
+const INTERRUPTED: &str = "its worker was stopped";
 /// The reasons with which the master reports that an attempt has lost its worker.
-const LOSSES: [&str; 4] = [
-    "its worker was lost",
-    "its worker lost the master",
-    "its worker stopped",
-    "its worker was stopped",
-];
+const LOSSES: [&str; 4] =
+    ["its worker was lost", "its worker lost the master", "its worker stopped", INTERRUPTED];
 
 pub(super) fn check(history: &History) -> Vec<CheckResult> {
     let submissions = history.of("submit").map(|(index, it)| (name(&it.input), index)).collect();
@@ -36,6 +34,12 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
         tasks.check_no_overlap(),
         tasks.check_at_most_once(),
     ]
+}
+
+/// Whether a fault of its worker can end this attempt. An orderly restart ends only a command that
+/// still runs at the end of the grace period.
+fn ends(fault: &Fault, attempt: &Value) -> bool {
+    fault.kind.kills_process() || (fault.kind.ends_process() && attempt["reason"] == INTERRUPTED)
 }
 
 fn name(task: &Value) -> &str {
@@ -114,7 +118,7 @@ impl Tasks<'_> {
         let worker = task["worker"].as_str().unwrap_or_default();
         let was_killed = self.history.faults.iter().any(|fault| {
             let is_later = submission.began_us <= fault.recovered_us;
-            fault.kind.kills_process() && is_later && hits(fault, worker)
+            ends(fault, task) && is_later && hits(fault, worker)
         });
         let has_started = journal(task).next().is_some();
         let is_explained = self.was_lost(task, task) && (was_killed || !has_started);
@@ -225,8 +229,8 @@ impl Tasks<'_> {
         let hits_master = |fault: &Fault| fault.nodes.iter().any(|node| node.contains("master"));
         let period = |fault: &Fault| fault.began_us..fault.recovered_us;
         let faults = || self.history.faults.iter();
-        let was_killed = faults()
-            .any(|it| it.kind.kills_process() && hits_worker(it) && meets_task(&period(it)));
+        let was_killed =
+            faults().any(|it| ends(it, attempt) && hits_worker(it) && meets_task(&period(it)));
         let faulty = faults().filter(|it| hits_worker(it) || hits_master(it)).map(period);
         let disturbances: Vec<_> = faulty.chain(self.slow.iter().cloned()).collect();
         let was_disturbed = disturbances.iter().any(meets_task)
@@ -344,6 +348,18 @@ mod tests {
         let mut history = history(&json!({}));
         history.operations[1].input["at_most_once"] = true.into();
         assert_eq!(reasons(&history), "task b runs at most once, and started 2 times");
+    }
+
+    #[test]
+    fn orderly_restart_loses_only_a_task_that_it_interrupts() {
+        for (reason, is_explained) in [(INTERRUPTED, true), (LOSSES[0], false)] {
+            let mut history =
+                history(&json!({ "state": "lost", "attempt": 1, "worker": "worker-1",
+                                               "reason": reason, "journal": ["start 1"] }));
+            history.operations[1].input["at_most_once"] = true.into();
+            history.faults[0].kind = FaultKind::Restart;
+            assert_eq!(reasons(&history).is_empty(), is_explained, "{reason}");
+        }
     }
 
     #[test]
