@@ -29,6 +29,8 @@ pub(crate) struct PeerState {
     pub(crate) receives_from: BTreeSet<NodeId>,
     /// Its view.
     pub(crate) view: ViewId,
+    /// The latest view that it has promised, and since when this node knows that.
+    pub(crate) promised: (ViewId, Duration),
     pub(crate) is_joint: bool,
     pub(crate) is_leaving: bool,
     /// Its contact, unless it is an initial member.
@@ -45,6 +47,7 @@ impl Default for PeerState {
             busy_until: Duration::ZERO,
             receives_from: BTreeSet::new(),
             view: ViewId::NONE,
+            promised: (ViewId::NONE, Duration::ZERO),
             is_joint: false,
             is_leaving: false,
             contact: None,

@@ -259,6 +259,9 @@ impl Multicast {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         (peer.latest, peer.received_at) = (latest, Some(now));
         (peer.receives_from, peer.view) = (heartbeat.receives_from, heartbeat.view);
+        if peer.promised.0 != heartbeat.promised {
+            peer.promised = (heartbeat.promised, now);
+        }
         (peer.is_joint, peer.is_leaving) = (heartbeat.is_joint, heartbeat.is_leaving);
         self.merge_configuration(heartbeat.view, heartbeat.is_joint);
         if was_suspected {

@@ -82,6 +82,7 @@ impl Multicast {
         let is_current = self.is_active()
             && have_started
             && *members == group
+            && !members.iter().any(|member| self.is_stranded(now, *member))
             && self.next_configuration(now, &views, is_leaving) == self.configuration;
         if is_current || is_under_way && !is_timed_out {
             return;
@@ -90,6 +91,15 @@ impl Multicast {
         if !self.try_start_view(now, &required, out) {
             self.start_view_change(now, group, out);
         }
+    }
+
+    /// Whether a member has left this view for a view change that its leader has given up. It
+    /// acknowledges nothing until the next view, so without one no message is delivered again.
+    fn is_stranded(&self, now: Duration, member: NodeId) -> bool {
+        // Until then, the other leader may still complete its view change.
+        let patience = 2 * self.config.heartbeat * VIEW_CHANGE_HEARTBEATS;
+        let promise = self.peers.get(&member).map(|peer| peer.promised);
+        promise.is_some_and(|(view, since)| self.promised < view && since + patience <= now)
     }
 
     fn start_view_change(

@@ -5,6 +5,7 @@ mod scaling;
 mod scripts;
 mod simulation;
 mod slow_links;
+mod stranded;
 
 use simulator::{FaultProfile, FaultRate};
 use std::time::Duration;
