@@ -49,3 +49,21 @@ def test_command_with_the_generated_token_runs_in_an_unprivileged_shell(running)
         task = wait_until("the task finishes", finished)
         assert task["state"] == "succeeded", task
         assert call(token, f"{path}/output") == b"65532\nhello\n"
+
+
+def test_result_survives_an_orderly_restart_in_the_worst_order(running):
+    with running("tasks", *SERVICES):
+        token = generated_token()
+        body = {"cmd": "sleep 4", "at_most_once": True}
+        path = f"/tasks/{json.loads(call(token, '/tasks', body))['id']}"
+
+        def task_unless(*states: str) -> dict | None:
+            task = json.loads(call(token, path))
+            return None if task["state"] in states else task
+
+        wait_until("the task runs", lambda: task_unless("queued"))
+        topology.compose("--profile", "tasks", "stop", "tasks-master")
+        topology.compose("--profile", "tasks", "down")
+        topology.compose("--profile", "tasks", "up", "--detach", "--wait", *SERVICES)
+        task = wait_until("the task has ended", lambda: task_unless("running"))
+        assert (task["state"], task["attempt"]) == ("succeeded", 1)
