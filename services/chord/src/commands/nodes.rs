@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::snapshot::RingSnapshot;
 use super::{Context, explain, join_or_dash};
-use crate::client::Error;
+use crate::client::{Error, NodeState};
 
 /// List the registered nodes, in order of registration
 ///
@@ -107,10 +107,11 @@ fn ensure_none_is_cut_off(
 ) -> Result<(), Failure> {
     let states = || snapshot.states().map(|(_, state)| state);
     let is_running = |peer: &Peer| states().any(|state| state.node == *peer);
-    let cut_off = states().find(|state| !state.ready && state.suspected.iter().any(is_running));
-    let running = states().find(|state| ids.contains(&state.node.id));
-    let (Some(cut_off), Some(running)) = (cut_off, running) else { return Ok(()) };
-    let (cut_off, running) = (context.name(&cut_off.node), context.name(&running.node));
+    let is_cut_off = |state: &&NodeState| !state.ready && state.suspected.iter().any(is_running);
+    let Some(cut_off) = states().find(is_cut_off) else { return Ok(()) };
+    let Some(running) = states().find(|state| ids.contains(&state.node.id)) else { return Ok(()) };
+    let cut_off = context.name(&cut_off.node);
+    let running = context.name(&running.node);
     let reason = format!("{running} runs and {cut_off} is cut off, so this would split the ring");
     Err(Failure::new(reason).remedy("end the partition, as `ensemble fault heal` does"))
 }
