@@ -251,6 +251,17 @@ impl Links {
         }))
     }
 
+    /// Lets observers list the linked peers, so that they find members that no setting names.
+    fn report_to_observers(&self) {
+        let shared = Arc::downgrade(&self.0);
+        self.0.traffic.list_linked_by(Box::new(move || {
+            let Some(links) = shared.upgrade().map(Self) else { return Vec::new() };
+            let links = links.links();
+            let open = links.values().filter(|link| link.is_open());
+            open.map(|link| (link.peer.name.clone(), link.peer.address.clone())).collect()
+        }));
+    }
+
     /// Starts the task that closes idle links, and all links at shutdown.
     fn close_at_shutdown(&self, mut shutdown: Shutdown) {
         let links = self.clone();

@@ -12,7 +12,8 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
-pub use self::port_owner::{PortOwner, is_own_connection};
+pub(crate) use self::port_owner::is_own_connection;
+pub use self::port_owner::{PortOwner, lists_connections};
 #[cfg(unix)]
 pub use self::unix::*;
 #[cfg(windows)]

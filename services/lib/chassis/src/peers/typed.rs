@@ -49,6 +49,7 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
         let peers =
             Self::from_parts(connector, traffic, chassis.faults.clone(), identity, inbox, hooks);
         peers.close_at_shutdown(chassis.shutdown.clone());
+        peers.report_to_observers();
         peers
     }
 

@@ -3,6 +3,7 @@
 
 use std::fmt::{self, Display, Formatter};
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
 
 /// The owner of a TCP port. Its `Display` is a suffix for "the port is in use".
@@ -41,29 +42,54 @@ impl Display for PortOwner {
     }
 }
 
-/// Whether the connection from `client` to a local `port` belongs to the user of this process or to
-/// root. Returns `None` if the operating system does not list connections.
-pub fn is_own_connection(client: SocketAddr, port: u16) -> Option<bool> {
-    let table = if client.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" };
-    let table = cfg!(target_os = "linux").then(|| fs::read_to_string(table).unwrap_or_default())?;
-    let owner = table.lines().find_map(|line| connected_user(line, client, port));
-    Some(owner.is_some_and(|owner| owner == "0" || owner == super::user()))
+/// Whether the operating system lists the users of all local TCP connections. Linux does, except
+/// under WSL, where the connections of the user's own browser come from Windows.
+pub fn lists_connections() -> bool {
+    let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    cfg!(target_os = "linux") && !kernel.to_lowercase().contains("microsoft")
 }
 
-/// Returns the user id from a line of `/proc/net/tcp` if it is the client's end of this connection.
-fn connected_user(line: &str, client: SocketAddr, port: u16) -> Option<&str> {
-    let octets = match client.ip() {
+/// Whether the connection from `client` to a local `port` belongs to the user of this process or to
+/// root. It is false for a connection that is not listed. Blocks for some milliseconds.
+pub(crate) fn is_own_connection(client: SocketAddr, port: u16) -> bool {
+    let mut places = Vec::new();
+    match client.ip() {
+        // Java, for example, connects to IPv4 addresses with sockets of IPv6.
+        IpAddr::V4(ip) => places.extend([
+            ("/proc/net/tcp", client),
+            ("/proc/net/tcp6", (ip.to_ipv6_mapped(), client.port()).into()),
+        ]),
+        IpAddr::V6(_) => places.push(("/proc/net/tcp6", client)),
+    }
+    let find = |(table, client): &(&str, SocketAddr)| {
+        let mut lines = BufReader::new(fs::File::open(table).ok()?).lines().map_while(Result::ok);
+        let client = hexadecimal(*client);
+        lines.find_map(|line| connected_user(&line, &client, port))
+    };
+    // A table that changes while it is read may skip a line.
+    let owner = places.iter().cycle().take(3 * places.len()).find_map(find);
+    owner.is_some_and(|owner| owner == 0 || super::is_own_user(owner))
+}
+
+/// Formats an address as `/proc/net/tcp` does.
+fn hexadecimal(address: SocketAddr) -> String {
+    let octets = match address.ip() {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
     };
     let words =
         octets.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
-    let client = format!("{}:{:04X}", words.collect::<String>(), client.port());
+    format!("{}:{:04X}", words.collect::<String>(), address.port())
+}
+
+/// Returns the user id from a line of `/proc/net/tcp` if it is the client's end of this connection.
+fn connected_user(line: &str, client: &str, port: u16) -> Option<u32> {
     let mut columns = line.split_whitespace();
-    let (local, remote, state) = (columns.nth(1)?, columns.next()?, columns.next()?);
+    columns.nth(1).filter(|local| *local == client)?;
+    columns.next().filter(|remote| remote.ends_with(&format!(":{port:04X}")))?;
     // Only an established connection has an owner: a closed one is listed as root's.
-    let matches = local == client && remote.ends_with(&format!(":{port:04X}")) && state == "01";
-    columns.nth(3).filter(|_| matches)
+    columns.next().filter(|state| *state == "01")?;
+    columns.nth(3)?.parse().ok()
 }
 
 /// Returns the process that has opened a socket, such as `process 4121 (raft-node)`.
@@ -101,12 +127,12 @@ mod tests {
     fn user_is_found_only_for_the_open_connection_of_this_client() {
         let line = "   3: 0100007F:C383 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  \
                     1000        0 41234 1 0000000000000000 100 0 0 10 0";
-        let client = |address: &str| address.parse().expect("an address");
-        assert_eq!(connected_user(line, client("127.0.0.1:50051"), 8080), Some("1000"));
-        assert_eq!(connected_user(line, client("127.0.0.2:50051"), 8080), None);
-        assert_eq!(connected_user(line, client("127.0.0.1:50051"), 8081), None);
+        let client = |address: &str| hexadecimal(address.parse().expect("an address"));
+        assert_eq!(connected_user(line, &client("127.0.0.1:50051"), 8080), Some(1000));
+        assert_eq!(connected_user(line, &client("127.0.0.2:50051"), 8080), None);
+        assert_eq!(connected_user(line, &client("127.0.0.1:50051"), 8081), None);
         let closed = line.replace(" 01 ", " 05 ");
-        assert_eq!(connected_user(&closed, client("127.0.0.1:50051"), 8080), None);
+        assert_eq!(connected_user(&closed, &client("127.0.0.1:50051"), 8080), None);
     }
 
     #[test]

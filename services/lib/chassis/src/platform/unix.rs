@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 pub use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
 use rustix::fs::OFlags;
@@ -17,6 +17,7 @@ use tokio::net::TcpSocket;
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 
 use super::{Signal, StopSignal};
+use crate::process::settings::Environment;
 
 /// Receives the requests to stop this process.
 #[derive(Debug)]
@@ -133,14 +134,23 @@ pub fn reserve_port(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// A part of a file name that no other user of this machine has.
-pub fn user() -> String {
-    getuid().as_raw().to_string()
+/// Whether this is the id of this process's user.
+pub(super) fn is_own_user(id: u32) -> bool {
+    id == getuid().as_raw()
 }
 
 /// Whether a file belongs to this user.
 pub fn is_own(file: &Metadata) -> bool {
-    file.uid() == getuid().as_raw()
+    is_own_user(file.uid())
+}
+
+/// The directory in which this user's programs keep data between their runs.
+pub fn state_directory(environment: &Environment) -> Option<PathBuf> {
+    // The XDG specification ignores relative paths.
+    let chosen = environment.get("XDG_STATE_HOME").map(PathBuf::from).filter(|it| it.is_absolute());
+    let usual =
+        if cfg!(target_os = "macos") { "Library/Application Support" } else { ".local/state" };
+    chosen.or_else(|| Some(std::env::home_dir()?.join(usual)))
 }
 
 /// The name and the id of each user in `/etc/passwd`.

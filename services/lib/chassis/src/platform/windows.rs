@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
 use std::net::SocketAddr;
 use std::os::windows::fs::{FileExt as _, OpenOptionsExt as _};
 use std::os::windows::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use win32job::{ExtendedLimitInfo, Job};
 use winsafe::{HPROCESS, co};
 
 use super::{Signal, StopSignal};
+use crate::process::settings::Environment;
 
 /// The exit code of a killed process, as after SIGKILL on Linux.
 pub(super) const KILLED: i32 = 137;
@@ -137,14 +138,19 @@ pub fn reserve_port(_: SocketAddr) -> io::Result<TcpSocket> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// Returns the same name for all users, because each has a temporary directory of their own.
-pub fn user() -> String {
-    "user".to_owned()
+/// Never true, because Windows has no numbers for users.
+pub(super) fn is_own_user(_: u32) -> bool {
+    false
 }
 
-/// Always true, because each user has a temporary directory of their own.
+/// Always true, because the directories in a user's profile are private.
 pub fn is_own(_: &Metadata) -> bool {
     true
+}
+
+/// The directory in which this user's programs keep data between their runs.
+pub fn state_directory(environment: &Environment) -> Option<PathBuf> {
+    environment.get("LOCALAPPDATA").map(PathBuf::from)
 }
 
 /// Empty, because Windows has no `/etc/passwd`.

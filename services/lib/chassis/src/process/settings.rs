@@ -117,6 +117,16 @@ settings! {
 }
 
 impl CommonSettings {
+    /// Whether a variable has the prefix of these settings, but is meant for another program. A
+    /// role inherits such variables from its shell, and ignores them.
+    pub fn is_for_another_program(variable: &str) -> bool {
+        let Some(name) = variable.strip_prefix(Self::PREFIX) else { return false };
+        let of_a_lock = matches!(name, "FENCE" | "WATCHDOG");
+        let of_the_command_line = matches!(name, "HOME" | "NAME") || name.ends_with("_ADDRESS");
+        let of_the_images = matches!(name, "VERSION" | "REVISION" | "CREATED" | "SOURCE");
+        of_a_lock || of_the_command_line || of_the_images
+    }
+
     /// Returns the address to bind for a process with this address.
     pub(crate) fn bound(&self, address: SocketAddr) -> SocketAddr {
         let all: IpAddr = match address {
@@ -159,6 +169,11 @@ impl Environment {
         self.0.insert(name.into(), value);
     }
 
+    /// Unsets a variable.
+    pub fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
     /// Returns all variables, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
@@ -177,8 +192,7 @@ impl Environment {
             values.insert(full_name(variable), variable.default.into());
         }
         for (name, value) in self.iter().filter(|(name, _)| name.starts_with(S::PREFIX)) {
-            // These are not settings. A role inherits them if it runs under a lock or as a task.
-            if matches!(name, "ENSEMBLE_FENCE" | "ENSEMBLE_WATCHDOG") {
+            if CommonSettings::is_for_another_program(name) {
                 continue;
             }
             if !S::VARIABLES.iter().any(|variable| full_name(variable) == name) {

@@ -20,6 +20,7 @@ use tonic::body::Body;
 use tracing::{debug, warn};
 
 use crate::client::channel::Stream;
+use crate::platform::is_own_connection;
 use crate::server::authority::LenientAuthority;
 use crate::server::health;
 use crate::server::listener::accept;
@@ -28,7 +29,7 @@ use crate::server::overload::PortKind;
 use crate::server::rights::{Rights, common_name, denial};
 use crate::server::routes::{ResponseFuture, Routes};
 use crate::telemetry::sampling::RequestRate;
-use crate::{Shutdown, Tls};
+use crate::{OtherUser, Shutdown, Tls};
 
 /// A connection is closed if its TLS handshake or first request takes longer.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,6 +51,20 @@ async fn begins_in_clear_text(stream: &TcpStream) -> bool {
     matches!(peeked, Ok(Ok(1))) && first != [22]
 }
 
+/// Whether the client is a process of this user, or of root.
+async fn is_own_user(stream: &TcpStream, client: SocketAddr) -> bool {
+    let Ok(local) = stream.local_addr() else { return false };
+    let is_own = tokio::task::spawn_blocking(move || is_own_connection(client, local.port()));
+    is_own.await.unwrap_or(false)
+}
+
+/// What is known about the client of a connection.
+struct Client {
+    /// The name in its certificate; `None` without TLS.
+    name: Option<String>,
+    is_other_user: bool,
+}
+
 /// The state that all connections to a port share.
 #[derive(Clone)]
 pub(super) struct Port {
@@ -59,6 +74,7 @@ pub(super) struct Port {
     pub(super) pages: Option<Router>,
     pub(super) health: health::Page,
     pub(super) rights: Option<Rights>,
+    pub(super) marks_other_users: bool,
     pub(super) calls: Arc<Calls>,
     pub(super) shutdown: Shutdown,
 }
@@ -76,11 +92,12 @@ impl Port {
 
     async fn serve(mut self, stream: TcpStream, peer: SocketAddr) {
         let _ = stream.set_nodelay(true);
+        let is_other_user = self.marks_other_users && !is_own_user(&stream, peer).await;
         let optional = self.tls.as_ref().is_some_and(|tls| tls.optional);
         if optional && begins_in_clear_text(&stream).await {
             self.tls = None;
         }
-        let mut client = None;
+        let mut client = Client { name: None, is_other_user };
         let stream: Box<dyn Stream> = match &self.tls {
             None => Box::new(stream),
             Some(tls) => {
@@ -99,7 +116,7 @@ impl Port {
                             self.routes = Arc::new(Routes::new(pages));
                         }
                         let name = chain.and_then(|chain| common_name(chain.first()?));
-                        client = Some(name.unwrap_or_default());
+                        client.name = Some(name.unwrap_or_default());
                         Box::new(stream)
                     }
                     Ok(Err(error)) => {
@@ -113,21 +130,19 @@ impl Port {
         self.serve_http(stream, peer, client).await;
     }
 
-    /// `client` is the name in its certificate; `None` without TLS.
-    async fn serve_http(self, stream: Box<dyn Stream>, peer: SocketAddr, client: Option<String>) {
+    async fn serve_http(self, stream: Box<dyn Stream>, peer: SocketAddr, client: Client) {
         let has_request = Arc::new(AtomicBool::new(false));
         let closing = Arc::new(Notify::new());
         let service = service_fn({
             let (routes, calls, has_request) =
                 (self.routes, self.calls.clone(), has_request.clone());
             let (closing, health) = (closing.clone(), self.health);
-            let rights = self.rights.zip(client);
-            let (has_pages, rate) = (self.pages.is_some(), RequestRate::default());
+            let rights = self.rights.zip(client.name);
+            let rate = RequestRate::default();
             let slots = Arc::new(Semaphore::new(STREAM_LIMIT as usize));
             move |mut request: Request<Incoming>| {
-                if has_pages {
-                    // Without TLS, a page can identify its client only by this address.
-                    request.extensions_mut().insert(peer);
+                if client.is_other_user {
+                    request.extensions_mut().insert(OtherUser);
                 }
                 has_request.store(true, Ordering::Relaxed);
                 let call = calls.begin(request.uri().path(), &rate);

@@ -30,7 +30,7 @@ use crate::server::observe::{Observer, ViewRequest};
 use crate::server::routes::{Routes, metrics_router};
 use crate::server::services::with_reflection;
 use crate::server::waiting::Explain;
-use crate::{Chassis, Inbox, Services, Switch, Tls};
+use crate::{Chassis, Inbox, Services, Switch, Tls, platform};
 
 /// How often metrics are refreshed if they are pushed to a collector.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -218,7 +218,9 @@ impl Chassis {
             shutdown: shutdown.clone(),
             is_json,
         };
-        let port = Port { tls, routes, pages, health: page, rights, calls, shutdown };
+        let marks_other_users = services.marks_other_users && platform::lists_connections();
+        let port =
+            Port { tls, routes, pages, health: page, rights, marks_other_users, calls, shutdown };
         let second = match second {
             Some((address, routes)) => {
                 let listener = listen(address, &self.shutdown).await?;

@@ -190,7 +190,11 @@ impl Watcher {
     }
 
     fn changed_traffic(&mut self) -> Option<Payload> {
-        let sent = TrafficReport { sent: self.traffic.as_ref()?.sent().into_iter().collect() };
+        let traffic = self.traffic.as_ref()?;
+        let sent = TrafficReport {
+            sent: traffic.sent().into_iter().collect(),
+            linked: traffic.linked().collect(),
+        };
         if self.sent == sent {
             return None;
         }
@@ -251,8 +255,10 @@ mod tests {
         let mut watcher = observer.watcher(true, LogLevel::Unspecified, responses);
         assert_eq!(watcher.changed_traffic(), None, "there are no peers");
         let counter = observer.traffic.to("B");
-        let sent =
-            |count| Some(Payload::Traffic(TrafficReport { sent: [("B".into(), count)].into() }));
+        let sent = |count| {
+            let sent = [("B".into(), count)].into();
+            Some(Payload::Traffic(TrafficReport { sent, ..TrafficReport::default() }))
+        };
         assert_eq!(watcher.changed_traffic(), sent(0));
         assert_eq!(watcher.changed_traffic(), None);
         counter.count();

@@ -11,6 +11,11 @@ use crate::server::rights::Rights;
 use crate::server::routes::{GrpcService, Routes, empty_router};
 use crate::server::waiting::Explain;
 
+/// The extension of a request from another user of this machine, or from another machine. See
+/// [`Services::marking_other_users`].
+#[derive(Clone, Copy, Debug)]
+pub struct OtherUser;
+
 /// The services that a role offers.
 #[derive(Clone, Default)]
 pub struct Services {
@@ -25,6 +30,7 @@ pub struct Services {
     pub(crate) http: Option<Router>,
     pub(crate) has_json_health: bool,
     pub(crate) rights: Option<Rights>,
+    pub(crate) marks_other_users: bool,
     /// A second address and its routes. With TLS, all of them need a certificate.
     pub(crate) second_listener: Option<(SocketAddr, Routes)>,
 }
@@ -88,6 +94,15 @@ impl Services {
     #[must_use]
     pub fn with_http(mut self, routes: Router) -> Self {
         self.http = Some(routes);
+        self
+    }
+
+    /// Gives requests the extension [`OtherUser`], unless they come from the user of this process
+    /// or from root. No request has it where the operating system does not
+    /// [list connections](crate::platform::lists_connections).
+    #[must_use]
+    pub fn marking_other_users(mut self) -> Self {
+        self.marks_other_users = true;
         self
     }
 

@@ -1,14 +1,27 @@
-//! Counts the messages that this process has sent to each peer.
+//! Counts the messages that this process has sent to each peer, and lists the linked peers.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 const PEERS_LIMIT: usize = 256;
 
 /// Message counts by peer. Clones share them.
-#[derive(Clone, Debug, Default)]
-pub struct Traffic(Arc<Mutex<BTreeMap<String, Counter>>>);
+#[derive(Clone, Default)]
+pub struct Traffic {
+    counters: Arc<Mutex<BTreeMap<String, Counter>>>,
+    linked: Arc<OnceLock<Box<ListLinked>>>,
+}
+
+/// Returns the name and the address of each peer to which a link is open.
+type ListLinked = dyn Fn() -> Vec<(String, String)> + Send + Sync;
+
+impl fmt::Debug for Traffic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Traffic").field("counters", &self.counters).finish_non_exhaustive()
+    }
+}
 
 /// The number of messages sent to one peer. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +36,7 @@ impl Counter {
 
 impl Traffic {
     fn all(&self) -> MutexGuard<'_, BTreeMap<String, Counter>> {
-        self.0.lock().expect("not poisoned")
+        self.counters.lock().expect("not poisoned")
     }
 
     /// Returns the counter of a peer, which all links to this peer share. At the limit, peers
@@ -40,6 +53,16 @@ impl Traffic {
             return Counter::default();
         }
         all.entry(peer.to_owned()).or_default().clone()
+    }
+
+    /// Sets the source of [`Self::linked`]. A process has one.
+    pub(crate) fn list_linked_by(&self, list: Box<ListLinked>) {
+        let _ = self.linked.set(list);
+    }
+
+    /// Returns the name and the address of each peer to which a link is open.
+    pub(crate) fn linked(&self) -> impl Iterator<Item = (String, String)> {
+        self.linked.get().map(|list| list()).into_iter().flatten().take(PEERS_LIMIT)
     }
 
     pub(crate) fn sent(&self) -> BTreeMap<String, u64> {
