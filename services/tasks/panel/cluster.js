@@ -18,9 +18,9 @@ export class Cluster {
     this.wires = svg("g");
     this.glyphs = new Keyed(
       svg("g"),
-      (_key, { node }) =>
+      (_key, { node, isSmall }) =>
         new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: unit() * 1.65,
+          radius: unit() * (isSmall ? 0.85 : 1.65),
           label: false,
         }),
       (glyph, { node, spot }) => {
@@ -32,7 +32,7 @@ export class Cluster {
     walk(this.element, () => this.glyphs.elements.values());
   }
 
-  /** Each member is a `node` and its `spot`. Their wires meet at the point `hub`. */
+  /** Each member has a `node`, a `spot` and `isSmall`. Their wires meet at the point `hub`. */
   update(members, hub, now) {
     const wires = members.map(({ node, spot }) => {
       const isConnected = !isCut(node, now) && record(node.view).master !== null;
@@ -44,7 +44,8 @@ export class Cluster {
     // Where wires share a way, one that works covers one that is cut.
     wires.sort((a, b) => b.hasAttribute("data-cut") - a.hasAttribute("data-cut"));
     patch(this.wires, wires);
-    this.glyphs.show(members.map((member) => [member.node.key, member]));
+    // A glyph keeps the size that it was created with.
+    this.glyphs.show(members.map((each) => [`${each.node.key} ${Boolean(each.isSmall)}`, each]));
     enter(this.glyphs.elements.values());
   }
 }

@@ -16,6 +16,8 @@ import { ScheduleEditor, ScheduleList, SchedulePage } from "./schedules.js";
 import { LatestTasks, TaskList } from "./table.js";
 import { Timeline } from "./timeline.js";
 
+export const member = "worker";
+
 export const actions = [
   {
     label: "Submit",

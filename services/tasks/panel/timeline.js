@@ -20,6 +20,8 @@ const OUTCOMES = {
   unknown: "? not reported",
 };
 const SYMBOLS = { running: "", succeeded: "✓ ", failed: "✕ ", unknown: "? " };
+/** With more workers, their rows are lower and have one line of text. */
+const CROWD = 5;
 const ARROWS = { ArrowLeft: -1, ArrowUp: -1, ArrowRight: 1, ArrowDown: 1 };
 
 /** What is known about one worker. */
@@ -150,11 +152,12 @@ export class Timeline {
     // A narrow picture has the masters above the workers, and a status above the attempts.
     const isNarrow = width < size * 42;
     const [nodeX, left, top] = (isNarrow ? [2.6, 5, 4.2] : [7.8, 19.5, 0.1]).map((it) => it * size);
+    const isCrowded = !isNarrow && workers.length > CROWD;
     const height = isNarrow
       ? size * 6
-      : clamp((drawingHeight * 0.47) / workers.length, size * 4.1, size * 6);
+      : clamp((drawingHeight * 0.47) / workers.length, size * (isCrowded ? 1.9 : 4.1), size * 6);
     const x = (time) => left + clamp(1 + (time - now) / WINDOW_MS, 0, 1) * (width - left - 4);
-    const layout = { now, size, width, height, x, nodeX, isNarrow };
+    const layout = { now, size, width, height, x, nodeX, isNarrow, isCrowded };
     const lanes = workers.map((worker, at) => drawLane(worker, top + at * height, layout));
     const y = top + Math.max(workers.length, masters.length, 1) * height;
     if (lanes.length === 0)
@@ -169,6 +172,7 @@ export class Timeline {
       ...workers.map(({ node }, at) => ({
         node,
         spot: { x: nodeX, y: top + (at + 0.5) * height },
+        isSmall: isCrowded,
       })),
     ];
     this.cluster.update(
@@ -213,11 +217,12 @@ export class Timeline {
 function drawLane(worker, top, layout) {
   const [
     { name, node, bars, outages, expiresIn },
-    { now, size, width, height, x, nodeX, isNarrow },
+    { now, size, width, height, x, nodeX, isNarrow, isCrowded },
   ] = [worker, layout];
   const [status, outcome] = statusOf(worker, now);
   const lease = expiresIn !== null && `expires in ${age(expiresIn * 1000)}`;
-  const lines = [!node && short(name, 18), status, lease].filter(Boolean);
+  const all = [!node && short(name, 18), status, lease].filter(Boolean);
+  const lines = isCrowded ? all.slice(0, 1) : all;
   const captions = (isNarrow ? [lines.join(" · ")] : lines).map((line, at) => {
     const y = top + (isNarrow ? size : height / 2 + (at + 0.8 - lines.length / 2) * size);
     return svg("text", { x: nodeX + size * 2.4, y, "data-outcome": outcome }, line);

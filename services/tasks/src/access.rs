@@ -1,6 +1,6 @@
 //! Access control. A master runs commands for every client, so it needs a bearer token unless it
-//! listens on loopback only. A token that is set is always required. Workers and readers may have
-//! tokens of their own, which allow nothing else.
+//! listens on loopback only, where it can serve only its own user instead. A token that is set is
+//! always required. Workers and readers may have tokens of their own, which allow nothing else.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::Environment;
+use chassis::platform::lists_connections;
+use chassis::{Environment, OtherUser};
 use subtle::ConstantTimeEq as _;
 use tempfile::NamedTempFile;
 
@@ -159,12 +160,29 @@ impl Access {
     }
 }
 
-/// Returns the warning for a master that requires neither a token nor a certificate.
-pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
+/// Rejects a request that the chassis has marked as that of another user.
+pub(crate) fn check_user(other: Option<&OtherUser>) -> Result<(), Denial> {
+    match other {
+        Some(OtherUser) => Err(Denial::Forbidden(
+            "this master belongs to another user; `ensemble up tasks` starts your own, and with \
+             TASKS_TOKEN its user can share it",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Whether a master with these settings requires neither a token nor a certificate.
+pub(crate) fn is_open(settings: &Environment) -> bool {
     let has_token = settings.get("TASKS_TOKEN").or(settings.get("TASKS_TOKEN_FILE")).is_some();
     let has_tls = settings.get("ENSEMBLE_TLS_DIR").is_some()
         && settings.get("ENSEMBLE_TLS_OPTIONAL") != Some("on");
-    (!has_token && !has_tls).then_some(
+    !has_token && !has_tls
+}
+
+/// Returns the warning for a master that every local user can use.
+pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
+    let is_for_owner = settings.get("TASKS_OTHER_USERS") == Some("off") && lists_connections();
+    (is_open(settings) && !is_for_owner).then_some(
         "Every local user of this machine can run commands as you; set TASKS_TOKEN to prevent it",
     )
 }

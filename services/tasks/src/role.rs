@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::platform::{self, shim};
-use chassis::{Chassis, Environment, Role, Services, Settings as _};
+use chassis::{Chassis, Environment, Role, Services, Settings as _, Switch};
 use tokio::task::JoinSet;
 
 use crate::access::{self, Access, TokenSource};
@@ -47,6 +47,9 @@ chassis::settings! {
         read_token: Option<String> = "",
         /// A file with that token, like TASKS_TOKEN_FILE.
         read_token_file: Option<String> = "",
+        /// `off` rejects the other users of this machine if there is no token and no TLS, as under
+        /// `ensemble up`. Only Linux can tell them apart.
+        other_users: Switch = "on",
         /// How long a worker keeps running tasks without a master, in milliseconds. The tasks of a
         /// silent worker run elsewhere a little later. A shorter value applies to a worker after
         /// its restart.
@@ -192,15 +195,19 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     if let Some(notifier) = notifier {
         background.spawn(notifier.run(master.clone()));
     }
+    let is_for_owner = settings.other_users == Switch::Off && access::is_open(&chassis.environment);
     let access = Arc::new(access);
     let (shutdown, network) = (chassis.shutdown.clone(), chassis.faults.network());
     let service =
         Service { master: master.clone(), shutdown, network, traffic: chassis.traffic.clone() };
     let rest = rest::routes(master.clone(), access.clone(), chassis.shutdown.clone());
     let explained = master.clone();
-    let services = service
+    let mut services = service
         .services(access, rest_address, rest)
         .explained_by(move || std::future::ready(explained.waiting()));
+    if is_for_owner {
+        services = services.marking_other_users();
+    }
     tokio::select! {
         served = chassis.serve_view(&settings.id, services, move || master.view()) => served,
         // They stop only if they panic.

@@ -23,7 +23,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status};
 
 use self::faulty::FaultyService;
-use crate::access::{Access, Denial, Right};
+use crate::access::{Access, Denial, Right, check_user};
 use crate::client::wire;
 use crate::master::Master;
 use crate::network;
@@ -94,6 +94,7 @@ impl Service {
             move |mut request: Request<()>| {
                 let header = request.metadata().get("authorization");
                 let header = header.and_then(|header| header.to_str().ok());
+                check_user(request.extensions().get())?;
                 access.check(header, right)?;
                 let may_submit = MaySubmit(access.check(header, Right::Submit));
                 request.extensions_mut().insert(may_submit);
