@@ -32,6 +32,8 @@ const holdField = (value) => ({
   max: 600,
 });
 
+export const member = "node";
+
 export const actions = [
   {
     label: "Lock",
@@ -147,7 +149,9 @@ export class Drawing {
     this.marks.replaceChildren(svg("g", arrows, marks));
     const nodes = members.map(({ node }) => node);
     const room = app.drawingHeight - size * (8.6 + 1.55 * nodes.length);
-    this.holders.update(app, nodes, clamp(room, size * 8, size * 19));
+    set(this.element, { "data-crowded": room < size * 8 });
+    const least = size * clamp(1.3 + 1.1 * nodes.length, 8, 19);
+    this.holders.update(app, nodes, clamp(room, least, size * 19));
     this.leases.update(nodes, (node) => number(record(node.view).clock_ms));
     this.drawToken(members, jumped);
   }

@@ -29,7 +29,7 @@ const EXPLAIN_INTERVAL: Duration = Duration::from_secs(3);
     name = "tokenring",
     after_help = "Examples:
   ensemble tokenring lock --hold 1
-  ensemble tokenring lock --node l3 --label backup --hold 2
+  ensemble tokenring lock --node tokenring-3 --label backup --hold 2
   ensemble tokenring status
 
 In a terminal:
@@ -63,7 +63,7 @@ struct Lock {
     /// The purpose of the lock, shown to observers [default: the command]
     #[arg(long)]
     label: Option<String>,
-    /// Wait at this node only, such as l3 [default: any node that responds]
+    /// Wait at this node only, such as tokenring-3 [default: any node that responds]
     #[arg(long)]
     node: Option<String>,
     /// Release the lock after this time, instead of running a command
@@ -236,7 +236,7 @@ async fn unlock(session: &Session, guard: Guard) {
 
 /// Prints one row for each node.
 async fn status(session: &Session) -> Result<(), Failure> {
-    let nodes = session.views("tokenring").await;
+    let nodes = session.views("tokenring").await?;
     let mut table = Table::new(["NODE", "ADDRESS", "TOKEN", "FENCING TOKEN", "WAITING", "LOCK"]);
     for (node, view) in &nodes {
         let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);

@@ -31,7 +31,11 @@ impl Storage {
     ) -> anyhow::Result<(Self, Option<Record>)> {
         fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
         let path = directory.join(format!("{name}.round"));
-        let record = match fs::read_to_string(&path) {
+        let read = fs::read_to_string(&path).or_else(|error| match error.kind() {
+            io::ErrorKind::NotFound => read_under_former_name(directory, name).ok_or(error)?,
+            _ => Err(error),
+        });
+        let record = match read {
             Ok(text) => parse(&text, machines).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.into()),
@@ -46,6 +50,15 @@ impl Storage {
         write_durably(&self.path, &text)
             .with_context(|| format!("{}: cannot write the round", self.path.display()))
     }
+}
+
+/// Reads the file that a node of `compose.yaml` wrote when `tokenring-3` was called `l3`, with the
+/// present names in it. Without its round, the ring could use a fencing token twice.
+fn read_under_former_name(directory: &Path, name: &str) -> Option<io::Result<String>> {
+    let number = name.strip_prefix("tokenring-")?;
+    let text = fs::read_to_string(directory.join(format!("l{number}.round")));
+    let present = "tokenring-1,tokenring-2,tokenring-3,tokenring-4,tokenring-5";
+    Some(text.map(|text| text.replace("l1,l2,l3,l4,l5", present)))
 }
 
 fn parse(text: &str, machines: &str) -> anyhow::Result<Record> {
@@ -105,5 +118,16 @@ mod tests {
     #[test]
     fn file_with_only_a_round_is_read() {
         assert_eq!(parse("7\n", "l1,l2,l3").unwrap().round, 7);
+    }
+
+    #[test]
+    fn round_is_kept_when_a_node_of_the_topology_gets_its_present_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let record = Record { round: 7, ..Record::default() };
+        let (former, _) = Storage::open(directory.path(), "l3", "l1,l2,l3,l4,l5").unwrap();
+        former.write(record.clone()).unwrap();
+        let machines = "tokenring-1,tokenring-2,tokenring-3,tokenring-4,tokenring-5";
+        let (_, found) = Storage::open(directory.path(), "tokenring-3", machines).unwrap();
+        assert_eq!(found, Some(record));
     }
 }
