@@ -7,6 +7,8 @@ import { count, short, truncate } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { byName, list, number, record, text } from "/page/values.js";
 
+export const member = "worker";
+
 export const actions = [
   {
     label: "Send",
@@ -65,7 +67,12 @@ export class Drawing {
     const view = record(isDown(broker) ? null : broker.view);
     const sample = record(view.sample);
     const pending = list(sample.pending).map(record);
-    const workers = findWorkers(nodes, sample);
+    const found = findWorkers(nodes, sample);
+    const step = (diagram.isNarrow ? diagram.width : diagram.height) / found.length;
+    const workers = found.map((each, index) => ({
+      ...each,
+      ...diagram.fit(diagram.at(WORKER, each.across), index, step),
+    }));
     const queues = findQueues(workers, sample);
     const growth = diagram.growth("succeeded", view.succeeded);
     const completed = growth > 0 ? list(sample.completed).slice(-growth).map(record) : [];
@@ -81,7 +88,7 @@ export class Drawing {
     const counters = ["waiting", "assigned", "succeeded", "retried", "failed"];
     const glyphs = [
       { node: broker, at: diagram.at(0.25, 0.5), role: "serves clients", detail: "round robin" },
-      ...workers.map((each) => ({ ...describe(each), at: diagram.at(WORKER, each.across) })),
+      ...workers.map((each) => ({ ...describe(each), at: each.at, isSmall: each.isSmall })),
     ];
     diagram.show({
       figures: counters.map((name) => [isDown(broker) ? "–" : count(view[name]), name]),
@@ -123,9 +130,9 @@ export class Drawing {
     ];
   }
 
-  workerShapes({ node, state, service, across }, queues, broker, now) {
+  workerShapes({ node, state, service, across, at }, queues, broker, now) {
     const { diagram } = this;
-    const [bend, at] = [diagram.at(JOB - 0.045, across), diagram.at(WORKER, across)];
+    const bend = diagram.at(JOB - 0.045, across);
     const lane = queues.find((queue) => queue.service === service)?.across ?? across;
     const kind = wireKind(now, broker, node ?? broker) ?? (state ? null : "down");
     return [

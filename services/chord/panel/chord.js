@@ -4,7 +4,6 @@
 
 import { angle, arc, point, ring, spread } from "./geometry.js";
 import { drawFingers, drawHops, drawKey, fingerOf, fingerTable, listHops } from "./routing.js";
-import { control } from "/page/control.js";
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Flights } from "/page/flights.js";
 import { count, truncate, short, some } from "/page/format.js";
@@ -15,8 +14,8 @@ import { byName, clamp, list, number, place, record, text } from "/page/values.j
 const HOP_MS = 800;
 /** With more nodes, they are smaller and have no captions. */
 const CROWD = 16;
-/** The services of the profile `chord-spare`. */
-const SPARES = ["chord-7", "chord-8", "chord-9"];
+/** With more nodes, they are smaller still, and stand in two circles. */
+const ONE_CIRCLE = 28;
 
 const isRegistry = (node) => node.role.endsWith("registry");
 
@@ -32,6 +31,8 @@ const ENTRY = {
       .map((service) => [service, service]),
 };
 
+export const member = "node";
+
 export const actions = [
   {
     label: "Put",
@@ -43,25 +44,7 @@ export const actions = [
     fields: [KEY, ENTRY],
     words: ({ key, node }) => ["get", "--node", node, "--path", "--", key],
   },
-  { label: "Add a node", fields: [], run: (_values, app) => addNode(app.state) },
 ];
-
-async function addNode(state) {
-  const known = new Set(nodesOf(state, "chord").map((node) => node.service));
-  const spare = SPARES.find((service) => !known.has(service));
-  if (!spare) {
-    throw new Error(
-      `No spare node is left: ${SPARES.join(", ")} have been added. To see another join, stop a node and start it again.`,
-    );
-  }
-  if (!state.supervised) {
-    throw new Error(
-      `This page starts nodes only under "ensemble up". Run "docker compose up --detach ${spare}", or scale the StatefulSet in Kubernetes.`,
-    );
-  }
-  await control("up", spare);
-  return `${spare} has started. It takes over a part of the ids of its successor.`;
-}
 
 export class Drawing {
   constructor(app) {
@@ -153,18 +136,21 @@ export class Drawing {
     const side = Math.min(width, maxHeight);
     const crowded = layout.members.length > CROWD;
     this.middle = side / 2;
-    this.radius = size * (crowded ? 1.1 : 1.7);
-    const out = Math.min(this.middle - size * 2.3, width / 2 - size * 3.3) - this.radius;
-    this.rim = Math.max(40, out - this.radius - size * 0.9);
+    const circles = layout.members.length > ONE_CIRCLE ? 2 : 1;
+    this.radius = size * (circles > 1 ? 0.8 : crowded ? 1.1 : 1.7);
+    const margin = crowded ? 0.6 : 2.3;
+    const out = Math.min(this.middle - size * margin, width / 2 - size * (margin + 1)) - this.radius;
+    const inner = out - (circles - 1) * this.radius * 2.1;
+    this.rim = Math.max(40, inner - this.radius - size * 0.9);
     const left = (side - width) / 2;
     this.corner = { x: left + this.radius + size * 0.5, y: this.radius + size * 0.5 };
     const thetas = spread(
       layout.members.map((each) => each.angle),
-      (this.radius * 2 + size * 0.5) / out,
+      (this.radius * 2 + size * 0.5) / inner / circles,
     );
     layout.members.forEach((member, at) => {
       member.theta = thetas[at];
-      member.position = point(this.middle, out, thetas[at]);
+      member.position = point(this.middle, at % 2 ? inner : out, thetas[at]);
       member.dot = point(this.middle, this.rim, member.angle);
       const away = this.radius + size * (1.3 + 0.55 * Math.sqrt(Math.abs(Math.sin(thetas[at]))));
       member.label = point(this.middle, out + away, thetas[at]);

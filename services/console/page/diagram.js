@@ -8,6 +8,9 @@ import { list, number } from "./values.js";
 
 /** The duration of one hop of a message. */
 export const HOP_MS = 350;
+/** The room that a node needs with its two lines of text, and without them, in rem. */
+const NODE_ROOM = 5.2;
+const SMALL_NODE_ROOM = 1.9;
 
 export class Diagram {
   /** `legend` maps kinds to words. `narrowHeight` is the height on a narrow screen, in rem. */
@@ -34,7 +37,12 @@ export class Diagram {
     const choose = (key, byKeyboard) => app.choose(key, byKeyboard);
     this.glyphs = new Keyed(
       glyphs,
-      (_key, { node }) => new NodeGlyph(node, choose, { radius: unit() * 1.6, detail: true }),
+      (_key, { node, isSmall }) =>
+        new NodeGlyph(node, choose, {
+          radius: unit() * (isSmall ? 0.85 : 1.6),
+          label: !isSmall,
+          detail: true,
+        }),
       (glyph, { node, at, role, detail }) => {
         glyph.place(at);
         const lines = isDown(node) ? { role: "down", detail: "" } : { role, detail };
@@ -79,6 +87,17 @@ export class Diagram {
     return { x: Math.round(x * this.width), y: Math.round(y * this.height) };
   }
 
+  /**
+   * Fits nodes that stand `step` px apart in a line across the flow. If they lack room, they are
+   * small and stand in several lines. Returns the `at` and `isSmall` of the one with this index.
+   */
+  fit(at, index, step, isRow = this.isNarrow) {
+    const isSmall = step < NODE_ROOM * this.rem;
+    const lines = isSmall ? Math.ceil((SMALL_NODE_ROOM * this.rem) / step) : 1;
+    const offset = ((index % lines) - (lines - 1) / 2) * SMALL_NODE_ROOM;
+    return { at: isRow ? shift(at, 0, offset) : shift(at, offset, 0), isSmall };
+  }
+
   /** The points for the chips of a queue, from its head to its tail. */
   queue(head, tail, across) {
     const step = this.rem * (this.isNarrow ? 1.8 / this.height : 2.6 / this.width);
@@ -87,14 +106,16 @@ export class Diagram {
   }
 
   /**
-   * Draws `figures` [value, words] in the heading, `shapes`, `nodes` {node, at, role, detail}, and
-   * `chips` {key, at, from, kind, text}. A chip is a request, which glides to each new position.
+   * Draws `figures` [value, words] in the heading, `shapes`, `nodes` {node, at, role, detail,
+   * isSmall}, and `chips` {key, at, from, kind, text}. A chip is a request, which glides to each
+   * new position.
    */
   show({ figures, shapes, nodes, chips = [] }) {
     const items = figures.map(([value, words]) => element("li", element("b", value), " ", words));
     patch(this.figures, items);
     patch(this.shapes, shapes);
-    this.glyphs.show(nodes.map((each) => [each.node.key, each]));
+    // A glyph keeps the size that it was created with.
+    this.glyphs.show(nodes.map((each) => [`${each.node.key} ${Boolean(each.isSmall)}`, each]));
     enter(this.glyphs.elements.values());
     this.chips.show(chips.filter((each) => each.at).map((each) => [each.key, each]));
   }

@@ -6,10 +6,14 @@ import { truncate, short, words } from "./format.js";
 import { conditionOf, leads, activeFaults, roleOf } from "./state.js";
 
 export class NodeGlyph {
-  /** `open(key)` is called when the node is selected; `gap` is the distance of the text in rem. */
+  /**
+   * `open(key)` is called when the node is selected; `gap` is the distance of the text in rem. A
+   * glyph with a radius below 1 rem has room only for the number of its node, or three letters.
+   */
   constructor(node, open, { radius, label = true, detail = false, gap = 0 }) {
     this.radius = radius;
     const size = unit();
+    this.isSmall = radius < size;
     const below = radius + size * gap;
     const scale = size / 15;
     this.name = svg("text.glyph-name", { "text-anchor": "middle", dy: "0.35em" });
@@ -55,7 +59,7 @@ export class NodeGlyph {
     );
     this.node = svg(
       "g.glyph",
-      { role: "button", tabindex: -1, "data-node": node.key },
+      { role: "button", tabindex: -1, "data-node": node.key, "data-small": this.isSmall },
       this.title,
       this.group,
     );
@@ -91,7 +95,8 @@ export class NodeGlyph {
     this.chosen = chosen;
     this.roleText = role;
     this.detailText = detail;
-    const label = node.label ?? node.name;
+    const whole = node.label ?? node.name;
+    const label = this.isSmall ? (/\d+$/.exec(whole)?.[0] ?? whole.slice(0, 3)) : whole;
     setText(this.name, short(label, 8));
     set(this.name, { "data-long": [...label].length > 3 ? "" : null });
     setText(this.role, short(words(role), 16));

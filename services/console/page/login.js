@@ -1,6 +1,6 @@
 // Prompts for the token when the console requires one.
 
-import { postJson } from "./http.js";
+import { fetchJson, postJson } from "./http.js";
 import { byId, setText } from "./dom.js";
 
 /** The login dialog; `done` is called after a successful login. */
@@ -36,8 +36,15 @@ export function login(done) {
 
   return {
     takeFromAddress,
-    open() {
-      if (!dialog.open) dialog.showModal();
+    async open() {
+      if (dialog.open) return;
+      dialog.showModal();
+      const session = await fetchJson("/session").catch(() => null);
+      const isForeign = session?.of_another_user === true;
+      byId("login-other-user").hidden = !isForeign;
+      setText(byId("login-title"), isForeign ? "Not your cluster" : "Log in");
+      for (const part of [byId("login-hint"), token.parentElement, byId("login-submit")])
+        part.hidden = isForeign;
     },
   };
 }

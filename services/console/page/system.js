@@ -8,6 +8,8 @@
 //     more                  optional: an element that is shown below the screen
 //     update(app, jumped)   draws `app.state`; `jumped` is true after a jump in time
 //     close()               optional
+//
+// If `ensemble scale` can change its size, it also exports `member`: "node" or "worker".
 
 import { ActionForm } from "./actions.js";
 import { Commands } from "./commands.js";
@@ -18,6 +20,7 @@ import { Feed } from "./feed.js";
 import { truncate, title } from "./format.js";
 import { Guarantees } from "./guarantees.js";
 import { Nemesis } from "./nemesis.js";
+import { SizeButtons } from "./size.js";
 import { Starter } from "./starter.js";
 import { nodesOf } from "./state.js";
 import { Table } from "./table.js";
@@ -77,7 +80,7 @@ export class SystemView {
 
   /** Loads the system's drawing and styles, and creates its forms. */
   async load(definition) {
-    const { Drawing, actions = [] } = await this.app.history.stream.retry(
+    const { Drawing, actions = [], member } = await this.app.history.stream.retry(
       () => loadPanel(this.system, definition),
       () => setText(this.about, "The drawing has not arrived. The page tries again."),
     );
@@ -98,6 +101,10 @@ export class SystemView {
     this.actions = actions.map((action) => new ActionForm(this.commands, action));
     this.actionList.append(...this.actions.map((action) => action.element));
     this.use.append(this.commands.element);
+    if (member) {
+      this.size = new SizeButtons(this.terminal, this.system, member);
+      this.use.append(this.size.element);
+    }
     this.toggle.hidden = actions.length === 0;
     this.showCommands(actions.length === 0);
     set(setText(this.about, text(definition.about)), { title: text(definition.about) });
@@ -126,6 +133,7 @@ export class SystemView {
     this.starter.update(app);
     app.drawingHeight = Math.max(22 * unit(), WIDE.matches ? heightOf(this.drawn) : 34 * unit());
     for (const action of this.actions) action.update(app);
+    this.size?.update(app);
     this.nemesis.update(nodes);
     this.feed.update(this.system);
     this.guarantees.update(app, (each) => each.system === this.system);

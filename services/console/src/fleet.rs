@@ -1,5 +1,8 @@
-//! Watches the processes of the cluster. Host names are resolved repeatedly, so that the console
-//! finds new processes without configuration.
+//! Watches the processes of the cluster. The console learns of them in three ways:
+//!
+//! - `CONSOLE_NODES` lists them. Host names are resolved repeatedly, so new pods are found.
+//! - The supervisor of `ensemble up` lists its services.
+//! - A node reports a link to a peer that is in neither list, because it was started by hand.
 
 mod watch;
 
@@ -16,7 +19,9 @@ use tokio::time::Instant;
 use tracing::debug;
 
 pub(crate) use self::watch::Report;
-use crate::state::Update;
+use self::watch::Watcher;
+use crate::state::{Target, Update};
+use crate::supervisor::Service;
 
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Time until a name that cannot be resolved is tried again.
@@ -31,21 +36,86 @@ const ADDRESSES_LIMIT: usize = 256;
 /// The capacity of the report channel: watchers wait when it is full.
 const REPORTS_LIMIT: usize = 256;
 
-/// One entry of `CONSOLE_NODES`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
-    /// The service name. It identifies processes that cannot be observed.
-    pub(crate) service: Arc<str>,
-    /// `host:port`.
-    pub(crate) address: Arc<str>,
+/// The watchers of all processes.
+pub(crate) struct Fleet {
+    connector: Connector,
+    reports: mpsc::Sender<Report>,
+    /// The addresses in `CONSOLE_NODES`.
+    configured: BTreeSet<Arc<str>>,
+    /// The watchers of the supervisor's services, by address.
+    supervised: BTreeMap<Arc<str>, JoinHandle<()>>,
+    /// The watchers of the peers that nodes have reported, by address.
+    discovered: BTreeMap<Arc<str>, JoinHandle<()>>,
 }
 
-pub(crate) fn watch(connector: &Connector, targets: &[Target]) -> mpsc::Receiver<Report> {
-    let (reports, receiver) = mpsc::channel(REPORTS_LIMIT);
-    for target in targets {
-        tokio::spawn(watch_target(connector.clone(), target.clone(), reports.clone()));
+impl Fleet {
+    /// Starts to watch the entries of `CONSOLE_NODES`. Returns the reports of all watchers.
+    pub(crate) fn new(connector: &Connector, targets: &[Target]) -> (Self, mpsc::Receiver<Report>) {
+        let (reports, receiver) = mpsc::channel(REPORTS_LIMIT);
+        for target in targets {
+            tokio::spawn(watch_target(connector.clone(), target.clone(), reports.clone()));
+        }
+        let fleet = Self {
+            connector: connector.clone(),
+            reports,
+            configured: targets.iter().map(|target| target.address.clone()).collect(),
+            supervised: BTreeMap::new(),
+            discovered: BTreeMap::new(),
+        };
+        (fleet, receiver)
     }
-    receiver
+
+    /// Watches exactly these services of the supervisor. The port of a removed service is not
+    /// watched any longer, because the cluster of another user may take it.
+    pub(crate) fn follow(&mut self, services: &[Service]) {
+        let address_of = |service: &Service| Arc::<str>::from(service.address.to_string());
+        let addresses: BTreeSet<_> = services.iter().map(address_of).collect();
+        let gone = self.supervised.extract_if(.., |address, _| !addresses.contains(address));
+        for (address, watcher) in gone {
+            watcher.abort();
+            let reports = self.reports.clone();
+            let report = Report { address, update: Update::Removed };
+            tokio::spawn(async move { reports.send(report).await });
+        }
+        for service in services {
+            let address = address_of(service);
+            if self.configured.contains(&address) || self.supervised.contains_key(&address) {
+                continue;
+            }
+            self.discovered.remove(&address).inspect(JoinHandle::abort);
+            let target = Target { service: service.name.as_str().into(), address };
+            let watcher = self.watcher(&target, services.len());
+            self.supervised.insert(target.address, spawn(watcher.run()));
+        }
+    }
+
+    /// Whether [`Self::discover`] would watch a peer at this address.
+    pub(crate) fn lacks(&self, address: &str) -> bool {
+        let is_watched = self.supervised.contains_key(address)
+            || self.configured.contains(address)
+            || self.discovered.get(address).is_some_and(|watcher| !watcher.is_finished());
+        // A process in a container has a host name, and is watched at one of its IP addresses.
+        !is_watched && (address.parse::<SocketAddr>().is_ok() || address.starts_with("localhost:"))
+    }
+
+    /// Watches a peer of a node for one connection. After that, only a new report proves that the
+    /// process at its address still belongs to this cluster.
+    pub(crate) fn discover(&mut self, target: Target) {
+        self.discovered.retain(|_, watcher| !watcher.is_finished());
+        if self.lacks(&target.address) && self.discovered.len() < ADDRESSES_LIMIT {
+            let watcher = self.watcher(&target, self.supervised.len() + self.discovered.len());
+            self.discovered.insert(target.address, spawn(watcher.run_once()));
+        }
+    }
+
+    fn watcher(&self, Target { service, address }: &Target, processes: usize) -> Watcher {
+        Watcher::new(&self.connector, service, address.clone(), &self.reports).among(processes)
+    }
+}
+
+/// Runs a watcher without traces, which its endless connection attempts would fill.
+fn spawn(watcher: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    tokio::spawn(Span::unsampled().scope(watcher))
 }
 
 /// Runs one watcher for each address of a target.
@@ -76,9 +146,7 @@ async fn watch_target(connector: Connector, target: Target, reports: mpsc::Sende
                 if is_name {
                     connector.expect_host_name(&address, host);
                 }
-                let watcher = watch::Watcher::new(&connector, &target.service, address, &reports);
-                // Connection attempts repeat forever and would fill the traces.
-                tokio::spawn(Span::unsampled().scope(watcher.run()))
+                spawn(Watcher::new(&connector, &target.service, address, &reports).run())
             });
         }
         if !is_name {

@@ -11,10 +11,11 @@ use chassis::{Chassis, Environment, Role, Services, Settings as _};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use crate::fleet::{self, Report, Target};
+use crate::fleet::{Fleet, Report};
+use crate::state::{Target, Update};
 use crate::supervisor::{self, Request, Status};
 use crate::traces::{DEADLINE, Forwarder};
-use crate::web::{self, Console, Session};
+use crate::web::{self, Console, Login, Session};
 
 /// How long the console forwards queued spans during shutdown.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,14 +33,16 @@ chassis::settings! {
         address: String = "127.0.0.1:8080",
         /// The observed processes, `service=host:port,service=host:port,…`. A name with several
         /// addresses stands for several processes. Stopped processes are retried in the background.
-        nodes: String = "",
+        /// Their peers and the services of `ensemble up` are observed too.
+        nodes: Option<String> = "",
         /// The address that receives spans over OTLP/gRPC, `host:port`. Empty disables it.
         traces: Option<String> = "127.0.0.1:4317",
         /// Another collector that receives a copy of all spans over OTLP/gRPC: `http://host:port`,
         /// or `https://host:port` for mutual TLS.
         forward: Option<String> = "",
         /// The token to log in with. If unset, each start generates one and logs it, except on
-        /// loopback without TLS and without the token or key of a system.
+        /// loopback without TLS and without the token or key of a system. There, a console of
+        /// `ensemble up` serves only its own user.
         token: Option<String> = "",
         /// Memory for the history, in mebibytes. It covers at most the last ten minutes.
         history_mib: usize = "8",
@@ -96,7 +99,8 @@ impl Config {
             );
         }
         let forward = settings.forward;
-        let names = settings.nodes.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let nodes = settings.nodes.unwrap_or_default();
+        let names = nodes.split(',').map(str::trim).filter(|name| !name.is_empty());
         let targets = names.map(parse_target).collect::<anyhow::Result<_>>()?;
         let token = settings.token;
         if let Some(token) = &token {
@@ -144,15 +148,15 @@ fn has_secret(settings: &Environment) -> bool {
     settings.get("ENSEMBLE_TLS_DIR").is_some() || names.any(|name| settings.get(&name).is_some())
 }
 
-/// Returns the token to log in with, and the hint that is logged after the page's URL.
-fn login(given: Option<String>, address: SocketAddr, has_secret: bool) -> (Option<String>, String) {
-    match given {
-        Some(token) => (Some(token), "; log in with CONSOLE_TOKEN".to_owned()),
-        None if address.ip().is_loopback() && !has_secret => (None, String::new()),
-        None => {
-            let token = chassis::secret();
-            (Some(token.clone()), format!("#token={token}"))
-        }
+/// Returns who must log in.
+fn login(config: &Config, address: SocketAddr, has_secret: bool) -> Login {
+    if config.token.is_some() || has_secret || !address.ip().is_loopback() {
+        Login::Everybody
+    } else if config.supervisor.is_some() {
+        // A visitor could start tasks, and so run commands as the user of `ensemble up`.
+        Login::OtherUsers
+    } else {
+        Login::Nobody
     }
 }
 
@@ -167,15 +171,23 @@ pub fn warnings(role: &str, settings: &Environment) -> Vec<&'static str> {
 
 async fn start(chassis: Chassis) -> anyhow::Result<()> {
     let config = Config::new(chassis.environment.read()?)?;
-    let reports = fleet::watch(&chassis.connector, &config.targets);
     let secure = chassis.connector.is_secure();
     // Not `config.address`, because ENSEMBLE_LISTEN replaces it.
-    let (token, hint) = login(config.token, chassis.address, has_secret(&chassis.environment));
-    if token.is_some() {
+    let login = login(&config, chassis.address, has_secret(&chassis.environment));
+    let token = config.token.clone().unwrap_or_else(chassis::secret);
+    let page = page_url(chassis.address, secure);
+    match (login, &config.token) {
+        // The log may be on a projector, so other users get in only with CONSOLE_TOKEN.
+        (Login::Nobody | Login::OtherUsers, _) => tracing::info!("the page is at {page}"),
+        (Login::Everybody, None) => tracing::info!("the page is at {page}#token={token}"),
+        (Login::Everybody, Some(_)) => {
+            tracing::info!("the page is at {page}; log in with CONSOLE_TOKEN");
+        }
+    }
+    if login == Login::Everybody {
         chassis::platform::shim::hide_from_children();
     }
-    tracing::info!("the page is at {}{hint}", page_url(chassis.address, secure));
-    let session = Session::new(token, secure);
+    let session = Session::new(login, token, secure);
     let connect = |url: String| chassis.connector.connect_lazily(&url, DEADLINE);
     let forward = config.forward.map(connect).transpose().context("CONSOLE_FORWARD")?;
     let forwarder = forward.map(Forwarder::start);
@@ -186,14 +198,19 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
         forwarder.clone(),
         config.supervisor.clone(),
     );
+    let (statuses, received) = mpsc::channel(1);
     if let Some(file) = config.supervisor {
-        tokio::spawn(watch_supervisor(console.clone(), file));
+        tokio::spawn(watch_supervisor(file, statuses));
     }
     let mut services = Services::default().with_pages(web::pages(&console));
+    if login == Login::OtherUsers {
+        services = services.marking_other_users();
+    }
     if let Some(address) = config.traces {
         services = services.with_second_listener(address, console.receiver());
     }
-    let served = chassis.serve(services, publish_frames(console, reports)).await;
+    let (fleet, reports) = Fleet::new(&chassis.connector, &config.targets);
+    let served = chassis.serve(services, publish_frames(console, fleet, reports, received)).await;
     if let Some(forwarder) = forwarder {
         forwarder.finish(FORWARD_TIMEOUT).await;
     }
@@ -209,13 +226,14 @@ fn page_url(address: SocketAddr, secure: bool) -> String {
     }
 }
 
-async fn watch_supervisor(console: Console, file: PathBuf) {
+async fn watch_supervisor(file: PathBuf, statuses: mpsc::Sender<Status>) {
     let mut after = 0;
     loop {
         match supervisor::send::<Status>(&file, Request::Status { after }).await {
             Ok(status) => {
                 after = status.events.last().map_or(after, |event| event.number);
-                console.apply_status(status);
+                // An error means that the console is shutting down.
+                let _ = statuses.send(status).await;
             }
             Err(reason) => tracing::debug!(reason, "the status of the processes is unknown"),
         }
@@ -226,13 +244,26 @@ async fn watch_supervisor(console: Console, file: PathBuf) {
 /// Applies reports to the cluster state, and publishes its changes.
 async fn publish_frames(
     console: Console,
+    mut fleet: Fleet,
     mut reports: mpsc::Receiver<Report>,
+    mut statuses: mpsc::Receiver<Status>,
 ) -> anyhow::Result<Infallible> {
     let mut frames = tokio::time::interval(FRAME_INTERVAL);
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            Some(report) = reports.recv() => console.apply(report),
+            Some(report) = reports.recv() => match report.update {
+                Update::Linked(mut linked) => {
+                    linked.retain(|_, address| fleet.lacks(address));
+                    let peers = console.state().unwatched_peers(&report.address, &linked);
+                    peers.into_iter().for_each(|peer| fleet.discover(peer));
+                }
+                _ => console.apply(report),
+            },
+            Some(status) = statuses.recv() => {
+                fleet.follow(&status.services);
+                console.apply_status(status);
+            }
             _ = frames.tick() => console.publish_frame(),
         }
     }
@@ -243,13 +274,12 @@ mod tests {
     use super::*;
 
     fn settings(address: &str) -> ConsoleSettings {
-        let (address, nodes, token) = (address.into(), String::new(), None);
         ConsoleSettings {
-            address,
-            nodes,
+            address: address.into(),
+            nodes: None,
             traces: None,
             forward: None,
-            token,
+            token: None,
             history_mib: 8,
             supervisor: None,
         }
@@ -257,19 +287,20 @@ mod tests {
 
     #[test]
     fn token_is_required_outside_loopback_and_with_a_secret() {
-        let token = |address: &str, variable: &str| {
-            let settings = [(variable.to_owned(), "x".to_owned())].into_iter().collect();
-            login(None, address.parse().expect("an address"), has_secret(&settings)).0
+        let who = |address: &str, variable: &str, supervisor: Option<&str>| {
+            let variables = [(variable.to_owned(), "x".to_owned())].into_iter().collect();
+            let supervisor = supervisor.map(str::to_owned);
+            let config = Config::new(ConsoleSettings { supervisor, ..settings(address) }).unwrap();
+            login(&config, config.address, has_secret(&variables))
         };
-        assert_eq!(token("127.0.0.1:8080", "GITHUB_TOKEN"), None);
+        assert_eq!(who("127.0.0.1:8080", "GITHUB_TOKEN", None), Login::Nobody);
+        assert_eq!(who("127.0.0.1:8080", "HOME", Some("control")), Login::OtherUsers);
         for variable in ["TASKS_TOKEN", "TASKS_TOKEN_FILE", "TRANSFER_KEY", "ENSEMBLE_TLS_DIR"] {
-            assert!(token("127.0.0.1:8080", variable).is_some(), "{variable}");
+            assert_eq!(who("127.0.0.1:8080", variable, Some("control")), Login::Everybody);
         }
-        let generated = ["0.0.0.0:8080", "10.0.0.1:8080"].map(|address| token(address, "HOME"));
-        let [Some(one), Some(other)] = generated else {
-            panic!("the console accepts requests without a token: {generated:?}");
-        };
-        assert!(one.len() == 32 && one != other, "{one} {other}");
+        for address in ["0.0.0.0:8080", "10.0.0.1:8080"] {
+            assert_eq!(who(address, "HOME", None), Login::Everybody, "{address}");
+        }
         let short = ConsoleSettings { token: Some("short".into()), ..settings("0.0.0.0:8080") };
         let error = Config::new(short).expect_err("a short token");
         assert!(error.to_string().contains("at least 16"), "{error}");
@@ -311,7 +342,7 @@ mod tests {
     #[test]
     fn nodes_are_parsed_as_a_list_of_services() {
         let targets = |nodes: &str| {
-            let nodes = nodes.to_owned();
+            let nodes = Some(nodes.to_owned());
             Config::new(ConsoleSettings { nodes, ..settings("127.0.0.1:1") }).map(|it| it.targets)
         };
         let parse_target = |(service, address): (&str, &str)| Target {

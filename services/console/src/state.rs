@@ -43,6 +43,15 @@ const CHECK_INTERVAL_MS: u64 = 250;
 /// A viewer that lags by more than this many frames (at least ten seconds) receives a snapshot.
 const LAG_LIMIT: u64 = 300;
 
+/// A process to watch, or a host name that stands for several.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Target {
+    /// The service name. It identifies processes that cannot be observed.
+    pub(crate) service: Arc<str>,
+    /// `host:port`.
+    pub(crate) address: Arc<str>,
+}
+
 /// A change of the process at an address.
 #[derive(Clone, Debug)]
 pub(crate) enum Update {
@@ -62,10 +71,12 @@ pub(crate) enum Update {
     Event(String),
     /// The uptime in microseconds, and the messages sent since the start by peer.
     Traffic(u64, BTreeMap<String, u64>),
+    /// The addresses of the peers to which a link is open, by name.
+    Linked(BTreeMap<String, String>),
     Log(LogLine),
     /// The number of log lines that the console missed.
     MissedLogs(u64),
-    /// The name no longer resolves to this address.
+    /// The name no longer resolves to this address, or the supervisor has removed its service.
     Removed,
 }
 
@@ -168,10 +179,45 @@ impl ClusterState {
             }
             Update::Log(line) => return self.logs.add(&key, line),
             Update::MissedLogs(count) => return self.logs.add_missed(at, &key, count),
-            Update::Health(_) | Update::Identity(_) | Update::Removed => return,
+            Update::Health(_) | Update::Identity(_) | Update::Linked(_) | Update::Removed => return,
         }
         self.check_guarantees(at, &key, new_view);
         self.changed.insert(key);
+    }
+
+    /// Returns the peers of the node at `address` that no watcher reaches.
+    pub(crate) fn unwatched_peers(
+        &self,
+        address: &str,
+        linked: &BTreeMap<String, String>,
+    ) -> Vec<Target> {
+        let Some(node) = self.keys.get(address).and_then(|key| self.nodes.get(key)) else {
+            return Vec::new();
+        };
+        let is_watched = |name: &str| {
+            let peer = self.nodes.get(&format!("{}/{name}", node.system));
+            peer.is_some_and(|peer| peer.health != Health::Unreachable)
+        };
+        let unwatched = linked.iter().filter(|(name, _)| !is_watched(name));
+        let target = |(name, address): (&String, &String)| Target {
+            service: truncate_text(self.service_of_peer(node, name, address), NAME_LIMIT).into(),
+            address: address.as_str().into(),
+        };
+        unwatched.map(target).collect()
+    }
+
+    /// Names a peer that has no service. Node 6 beside `raft-1` is `raft-6`. The names of Chord's
+    /// nodes are ids and would be mistaken for services, so such a peer is named by its port.
+    fn service_of_peer(&self, node: &Node, name: &str, address: &str) -> String {
+        let system = &node.system;
+        let service =
+            |name: &str| format!("{system}-{}", name.trim_start_matches(&format!("{system}-")));
+        let mut peers = self.nodes.values().filter(|other| other.role == node.role);
+        if peers.all(|peer| peer.service == service(&peer.name)) {
+            service(name)
+        } else {
+            service(address.rsplit(':').next().unwrap_or_default())
+        }
     }
 
     fn update_traffic(

@@ -35,7 +35,7 @@ pub enum Request {
 pub struct Control {
     /// What to do.
     pub verb: Verb,
-    /// A service. For [`Verb::Up`] it may be a system.
+    /// A service. For [`Verb::Up`] it may be a system, and for the sizes it is one.
     pub name: String,
 }
 
@@ -53,12 +53,16 @@ pub enum Verb {
     Kill,
     /// Resumes a service after `ensemble fault freeze`.
     Resume,
+    /// Adds a node to a system, and waits until it is healthy.
+    Grow,
+    /// Removes the last node of a system.
+    Shrink,
 }
 
 /// The services of a supervisor, and what has happened to them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Status {
-    /// All services, also those that do not run now.
+    /// All services but the console, also those that do not run now.
     pub services: Vec<Service>,
     /// From the oldest to the newest.
     pub events: Vec<Event>,
@@ -69,6 +73,8 @@ pub struct Status {
 pub struct Service {
     /// Its name in compose.yaml.
     pub name: String,
+    /// The address of its gRPC port.
+    pub address: SocketAddr,
     /// The state of its process.
     pub process: Process,
 }

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::{Semaphore, watch};
 
-pub(crate) use self::session::Session;
+pub(crate) use self::session::{Login, Session};
 use crate::fleet::Report;
 use crate::state::ClusterState;
 use crate::supervisor::Status;
@@ -60,8 +60,6 @@ struct Shared {
     /// Clients that commands reuse.
     cache: Cache,
     session: Session,
-    /// The port of the page.
-    port: u16,
     /// The control file of `ensemble up`.
     supervisor: Option<PathBuf>,
     state: Mutex<ClusterState>,
@@ -90,7 +88,6 @@ impl Console {
             environment: chassis.environment.clone(),
             cache: Cache::default(),
             session,
-            port: chassis.address.port(),
             supervisor,
             state: Mutex::new(state),
             telemetry: chassis.telemetry.clone(),
@@ -103,7 +100,7 @@ impl Console {
         }))
     }
 
-    fn state(&self) -> MutexGuard<'_, ClusterState> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, ClusterState> {
         self.0.state.lock().expect("the lock is not poisoned")
     }
 
@@ -153,7 +150,7 @@ impl Console {
 
 /// All routes. Those of the page itself and of the login work without a token.
 pub(crate) fn pages(console: &Console) -> Router {
-    let has_token = console.0.session.has_token();
+    let has_token = console.0.session.login == Login::Everybody;
     let guarded = Router::new()
         .route("/events", get(stream::events))
         .route("/history", get(history))

@@ -1,7 +1,7 @@
-// Draws the group as a circle, and how the latest rumor spread: the sender and the round for each
-// node.
+// Draws the group as a circle, or a large one as a grid, and how the latest rumor spread: the
+// sender and the round for each node.
 
-import { Curve, Paths, describeArrival, summarise } from "./spread.js";
+import { CROWD, Curve, Paths, describeArrival, summarise } from "./spread.js";
 import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { Flights, edge } from "/page/flights.js";
 import { truncate, some, span } from "/page/format.js";
@@ -18,6 +18,8 @@ const running = (app) =>
 
 const KEY = { name: "key", label: "Key", value: "motd" };
 const NODE = { name: "node", label: "At node", options: running };
+
+export const member = "node";
 
 export const actions = [
   {
@@ -57,7 +59,8 @@ export class Drawing {
       this.glyphs,
       (_key, node) =>
         new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: unit() * 1.5,
+          radius: this.radius,
+          label: this.hasCaptions,
         }),
       (glyph, node) => {
         glyph.place(this.positions.get(node.name));
@@ -73,7 +76,8 @@ export class Drawing {
     const head = headings.map((name) => element("th", { scope: "col" }, name));
     const table = element("table.small", element("thead", element("tr", head)), this.rows);
     this.latest = element("ul#gossip-latest");
-    this.reports = element("div", this.title, table);
+    const scroll = { "aria-label": "Reports", tabindex: 0 };
+    this.reports = element("div", this.title, element("section.scroll", scroll, table));
     this.element = element(
       "div.halves.gossip",
       this.frame,
@@ -91,13 +95,15 @@ export class Drawing {
     if (key !== this.layoutKey) {
       this.layoutKey = key;
       this.layOut(nodes, Math.min(width, app.drawingHeight));
+      // Glyphs keep the size that they were created with.
+      this.keyed.reset();
       this.version = null;
       this.drawnNodes = null;
     }
     if (app.state.nodes !== this.drawnNodes) {
       this.drawnNodes = app.state.nodes;
       this.summary = summarise(nodes.filter((it) => it.health !== "unreachable").map(reportOf));
-      this.paths.update(this.summary, (id) => this.positions.get(id), unit() * 2.1);
+      this.paths.update(this.summary, (id) => this.positions.get(id), this.radius * 1.4);
       this.draw(
         nodes.map((node) => record(node.view)),
         jumped,
@@ -114,11 +120,20 @@ export class Drawing {
 
   layOut(nodes, size) {
     const radius = size / 2 - unit() * 3.8;
-    const position = (_node, at) => {
+    const onCircle = (at) => {
       const angle = (at / nodes.length) * 2 * Math.PI;
       return { x: size / 2 + Math.sin(angle) * radius, y: size / 2 - Math.cos(angle) * radius };
     };
-    this.positions = new Map(nodes.map((node, at) => [node.name, position(node, at)]));
+    const columns = Math.ceil(Math.sqrt(nodes.length));
+    const step = size / columns;
+    const inGrid = (at) => ({
+      x: ((at % columns) + 0.5) * step,
+      y: (Math.floor(at / columns) + 0.5) * step,
+    });
+    const position = nodes.length > CROWD ? inGrid : onCircle;
+    this.hasCaptions = nodes.length <= CROWD || step >= unit() * 4.6;
+    this.radius = unit() * (nodes.length <= 10 ? 1.5 : this.hasCaptions ? 1.1 : 0.85);
+    this.positions = new Map(nodes.map((node, at) => [node.name, position(at)]));
     set(this.picture, { viewBox: `0 0 ${size} ${size}`, width: size, height: size });
   }
 
@@ -162,9 +177,10 @@ export class Drawing {
   }
 
   show(spread, entries, moving) {
+    const margin = this.radius * 1.33;
     const endpoints = ([name, receipt]) => {
       const [from, to] = [this.positions.get(text(receipt.from)), this.positions.get(name)];
-      return from && to ? [edge(from, to, unit() * 2), edge(to, from, unit() * 2)] : null;
+      return from && to ? [edge(from, to, margin), edge(to, from, margin)] : null;
     };
     for (const entry of moving.filter(([, receipt]) => number(receipt.round) > 0)) {
       const [from, to] = endpoints(entry) ?? [];

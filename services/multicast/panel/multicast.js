@@ -12,6 +12,8 @@ import { clamp, list, number, record, text } from "/page/values.js";
 const MESSAGES_LIMIT = 200;
 /** The most messages that the diagram shows. It shows fewer if their clocks would overlap. */
 const DRAWN = 10;
+/** With more nodes, their lines are closer together. */
+const CROWD = 10;
 
 const running = (app) =>
   nodesOf(app.state, "multicast")
@@ -19,6 +21,8 @@ const running = (app) =>
     .map((node) => [node.name, node.label]);
 
 const send = ({ message, name, node }) => ["send", "--node", node, "--name", name, "--", message];
+
+export const member = "node";
 
 export const actions = [
   {
@@ -65,9 +69,9 @@ export class Drawing {
     );
     this.keyed = new Keyed(
       this.glyphs,
-      (_key, { node }) =>
+      (_key, { node, radius }) =>
         new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: unit(),
+          radius,
           label: false,
         }),
       (glyph, { node, spot }) => {
@@ -148,7 +152,9 @@ export class Drawing {
   draw(nodes, width) {
     const size = unit();
     // Each node also has a row of 2.7 rem in the table of queues.
-    const gap = size * clamp((this.app.drawingHeight / size - 2.4) / nodes.length - 2.7, 2.1, 4.5);
+    const room = (this.app.drawingHeight / size - 2.4) / nodes.length - 2.7;
+    const radius = size * (nodes.length > CROWD ? 0.75 : 1);
+    const gap = clamp(size * room, radius * 2.1, size * 4.5);
     const [left, top, height] = [size * 3.4, gap / 2 + size * 0.3, gap * nodes.length + size * 0.6];
     const rows = new Map(nodes.map((node, at) => [node.key, top + at * gap]));
     const { messages, clocks } = latestThatFit(
@@ -158,9 +164,9 @@ export class Drawing {
     const step = (width - left - size * 3.5) / Math.max(1, clocks.length - 1);
     const x = new Map(clocks.map((clock, at) => [clock, left + size + at * step]));
     set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
-    this.keyed.show(
-      nodes.map((node) => [node.key, { node, spot: { x: size * 1.8, y: rows.get(node.key) } }]),
-    );
+    const glyph = (node) => ({ node, radius, spot: { x: size * 1.8, y: rows.get(node.key) } });
+    // A glyph keeps the radius that it was created with.
+    this.keyed.show(nodes.map((node) => [`${node.key} ${radius}`, glyph(node)]));
     enter(this.keyed.elements.values());
     const drawn = [...rows.values()].map((y) =>
       svg("line.tick", { x1: left, x2: width, y1: y, y2: y }),

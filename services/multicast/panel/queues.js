@@ -40,7 +40,7 @@ function drawRow(row, node) {
   const more = number(view.pending) - queued.length;
   const cells = (some) => some.map((batch) => drawBatch(batch, list(view.members)));
   row.replaceChildren(
-    element("th", { scope: "row" }, `n${idOf(node)}`),
+    element("th", { scope: "row" }, node.label),
     element("td", shown ? text(view.clock) : "down"),
     element("td", element("div", cells(delivered))),
     element("td", element("div", cells(queued), more > 0 && `+${more}`)),
@@ -56,7 +56,7 @@ function drawBatch(batch, members) {
       "i",
       {
         "data-missing": missing.has(member),
-        title: `${missing.has(member) ? "Waits for" : "Acknowledged by"} n${text(member)}`,
+        title: `${missing.has(member) ? "Waits for" : "Acknowledged by"} node ${text(member)}`,
       },
       text(member),
     );

@@ -7,6 +7,8 @@ import { count, truncate } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { list, number, record, text } from "/page/values.js";
 
+export const member = "worker";
+
 export const actions = [
   {
     label: "Square",
@@ -77,7 +79,8 @@ export class Drawing {
     const masters = withRole(app.state, "master");
     const registry = record(withRole(app.state, "registry")[0]?.view);
     const timelineTop = diagram.height - (masters.length * 1.7 + 2) * diagram.rem;
-    const places = this.layOut(nodes, timelineTop);
+    const layout = this.layOut(nodes, timelineTop);
+    const places = new Map(nodes.map((node) => [node, layout.get(node).at]));
     const wires = masters.flatMap((master) => {
       const isActive = master.name === registry.active;
       // A standby only sends heartbeats.
@@ -102,7 +105,7 @@ export class Drawing {
         ...(own ? [[equation(own.response), "by hand"]] : []),
       ],
       shapes: [wires, this.timeline(app, masters, timelineTop)],
-      nodes: nodes.map((node) => ({ node, at: places.get(node), ...describe(node, registry) })),
+      nodes: nodes.map((node) => ({ node, ...layout.get(node), ...describe(node, registry) })),
     });
     this.element.toggleAttribute("data-served", Boolean(own));
     for (const master of masters) this.animate(master, nodes, places);
@@ -115,8 +118,14 @@ export class Drawing {
     const places = nodes.map((node) => {
       const column = nodes.filter((each) => columnOf(each) === columnOf(node));
       if (columnOf(node) === 0) column.reverse();
-      const y = ((column.indexOf(node) + 0.5) / column.length) * height - rem;
-      return [node, { x: (0.14 + 0.36 * columnOf(node)) * width, y }];
+      const index = column.indexOf(node);
+      const step = height / column.length;
+      const at = {
+        x: (0.14 + 0.36 * columnOf(node)) * width,
+        y: (index + 0.5) * step - (column.length > 3 ? 0 : rem),
+      };
+      // The columns stand upright on a narrow screen too.
+      return [node, column.length > 3 ? this.diagram.fit(at, index, step, false) : { at }];
     });
     return new Map(places);
   }

@@ -23,6 +23,8 @@ const [LEGEND_HEIGHT, TEXT_HEIGHT] = [3, 12.5];
 
 const KEY = { name: "key", label: "Key", value: "greeting" };
 
+export const member = "node";
+
 export const actions = [
   {
     label: "Put",
@@ -70,7 +72,7 @@ export class Drawing {
       (_key, node) =>
         new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
           radius: this.radius,
-          detail: !this.crowded,
+          detail: this.hasDetails,
           gap: 0.55,
         }),
       (glyph, node) => {
@@ -114,7 +116,8 @@ export class Drawing {
   /** Places the nodes on a circle. Many nodes are smaller and have less text. */
   layOut(nodes, width, height, size) {
     this.crowded = nodes.length > 12;
-    this.radius = size * (this.crowded ? 1.2 : 1.8);
+    this.hasDetails = nodes.length <= 7;
+    this.radius = size * (this.crowded ? 1.2 : this.hasDetails ? 1.8 : 1.4);
     const side = Math.min(width + size * 2, height - size * LEGEND_HEIGHT);
     const ringRadius = Math.min(
       side / 2 - size * (this.crowded ? 2.5 : 4.9),

@@ -31,6 +31,8 @@ const SHORT_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const LONG_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest time between two views of a node.
 const VIEW_INTERVAL_MS: u32 = 50;
+/// The longest such time, in a large cluster.
+const LONG_VIEW_INTERVAL_MS: u32 = 2_000;
 /// The largest view in bytes: ten times that of a node with hundreds of peers.
 const VIEW_LIMIT: usize = 64 << 10;
 /// The largest message in bytes. The console stops observing a process that exceeds it.
@@ -49,6 +51,7 @@ pub(super) struct Watcher {
     service: Arc<str>,
     address: Arc<str>,
     reports: mpsc::Sender<Report>,
+    view_interval_ms: u32,
     /// Notified when the process is identified. Earlier health reports would be ignored.
     identified: Notify,
     state: Mutex<HealthState>,
@@ -77,22 +80,52 @@ impl Watcher {
         address: Arc<str>,
         reports: &mpsc::Sender<Report>,
     ) -> Self {
-        let (connector, service) = (connector.clone(), service.clone());
-        let reports = reports.clone();
-        let state = Mutex::default();
-        Self { connector, service, address, reports, identified: Notify::new(), state }
+        Self {
+            connector: connector.clone(),
+            service: service.clone(),
+            address,
+            reports: reports.clone(),
+            view_interval_ms: VIEW_INTERVAL_MS,
+            identified: Notify::new(),
+            state: Mutex::default(),
+        }
     }
 
+    /// Requests fewer views if so many processes are watched. The view of a node grows with its
+    /// peers, so the cost of all views grows with the square of their number.
+    pub(super) fn among(self, processes: usize) -> Self {
+        let interval_ms = (processes as u32).saturating_pow(2) / 4;
+        Self {
+            view_interval_ms: interval_ms.clamp(VIEW_INTERVAL_MS, LONG_VIEW_INTERVAL_MS),
+            ..self
+        }
+    }
+
+    /// Watches the process, and connects again whenever the connection ends.
     pub(super) async fn run(self) {
         let mut lost = None;
         loop {
-            if let Ok(channel) = self.connector.connect(&self.address, TIMEOUT).await {
-                self.watch_connection(channel).await;
+            if self.connect_and_watch().await {
                 lost = Some(Instant::now());
             }
-            self.report(Update::Health(Health::Unreachable)).await;
             tokio::time::sleep(retry_interval(lost.map(|lost| lost.elapsed()))).await;
         }
+    }
+
+    /// Watches the process until the connection ends.
+    pub(super) async fn run_once(self) {
+        self.connect_and_watch().await;
+    }
+
+    /// Returns whether there was a connection.
+    async fn connect_and_watch(&self) -> bool {
+        let connection = self.connector.connect(&self.address, TIMEOUT).await;
+        let is_connected = connection.is_ok();
+        if let Ok(channel) = connection {
+            self.watch_connection(channel).await;
+        }
+        self.report(Update::Health(Health::Unreachable)).await;
+        is_connected
     }
 
     async fn update_health(&self, change: impl FnOnce(&mut HealthState)) {
@@ -141,8 +174,8 @@ impl Watcher {
     async fn observe(&self, channel: Channel) -> Result<(), Status> {
         let mut client =
             ObserveServiceClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT);
-        let (interval_ms, logs) = (Some(VIEW_INTERVAL_MS), LogLevel::Debug.into());
-        let request = WatchRequest { interval_ms, traffic: true, logs };
+        let interval_ms = Some(self.view_interval_ms);
+        let request = WatchRequest { interval_ms, traffic: true, logs: LogLevel::Debug.into() };
         let mut responses = client.watch(request).await?.into_inner();
         let mut is_identified = false;
         while let Some(response) = responses.next().await {
@@ -159,6 +192,7 @@ impl Watcher {
                 Some(Payload::View(view)) => Update::View(view),
                 Some(Payload::Event(event)) => Update::Event(truncate_text(event, EVENT_LIMIT)),
                 Some(Payload::Traffic(traffic)) => {
+                    self.report(Update::Linked(traffic.linked.into_iter().collect())).await;
                     Update::Traffic(response.since_start_us, traffic.sent.into_iter().collect())
                 }
                 Some(Payload::Faults(faults)) => {

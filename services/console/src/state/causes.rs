@@ -3,7 +3,7 @@
 use chassis::client::inject::{Direction, Injection};
 
 use super::ClusterState;
-use crate::messages::{ActiveFaults, Health, Partition};
+use crate::messages::{ActiveFaults, Partition};
 use crate::supervisor::Status;
 
 impl ClusterState {
@@ -46,28 +46,20 @@ impl ClusterState {
                 self.add_cause(event.at, &key, event.text);
             }
         }
-        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let mut added = Vec::new();
         for node in self.nodes.values_mut() {
             let service = status.services.iter().find(|service| service.name == node.service);
-            match service.map(|service| service.process) {
-                process if process == node.process => (),
-                None if node.health == Health::Unreachable => removed.push(node.key.clone()),
-                None => (),
-                process => {
-                    if node.process.is_none() {
-                        added.push((node.started.unwrap_or(at), node.key.clone()));
-                    }
-                    node.process = process;
-                    self.changed.insert(node.key.clone());
-                }
+            let Some(process) = service.map(|service| service.process) else { continue };
+            if node.process.is_none() {
+                added.push((node.started.unwrap_or(at), node.key.clone()));
+            }
+            if node.process.replace(process) != Some(process) {
+                self.changed.insert(node.key.clone());
             }
         }
         // The supervisor reports a first start before the console knows the node.
         for (started, key) in added {
             self.add_cause(started, &key, "is up".to_owned());
-        }
-        for key in removed {
-            self.remove_node(at, &key);
         }
     }
 }

@@ -350,12 +350,13 @@ fn stopped_node_stays_until_its_system_is_taken_down() {
     let mut state = one_node();
     let (name, text) = ("service-1".to_owned(), "is stopped".to_owned());
     let events = vec![Event { number: 1, at: 1_990, service: name.clone(), text }];
-    let services = vec![Service { name, process: Process::Stopped }];
+    let services =
+        vec![Service { name, address: ([127, 0, 0, 1], 1).into(), process: Process::Stopped }];
     state.apply(2_000, &at(1), Update::Health(Health::Unreachable));
     state.apply_status(2_100, Status { services, events });
     let later = frame(&mut state, 10 * UNREACHABLE_LIMIT_MS);
     assert_eq!(later["nodes"][0]["process"], "stopped");
     assert_eq!(later["events"][1]["at"], 1_990);
-    state.apply_status(11 * UNREACHABLE_LIMIT_MS, Status::default());
+    state.apply(11 * UNREACHABLE_LIMIT_MS, &at(1), Update::Removed);
     assert!(state.nodes.is_empty());
 }

@@ -1,14 +1,10 @@
 //! Breaks and repairs nodes: `POST /faults` asks the node itself, and `POST /control` asks the
 //! supervisor of `ensemble up`.
 
-use std::net::SocketAddr;
-
-use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use chassis::client::inject::Injection;
-use chassis::platform::is_own_connection;
 use command::watch::now;
 use serde::Deserialize;
 use serde_json::json;
@@ -48,17 +44,16 @@ pub(super) async fn inject_fault(
     json_response(&json!({ "ok": true }))
 }
 
-/// `POST /control`: starts a system, or starts, stops or kills a service.
+/// `POST /control`: starts or scales a system, or starts, stops or kills a service.
 pub(super) async fn control(
     State(console): State<Console>,
-    client: Option<Extension<SocketAddr>>,
     Json(control): Json<Control>,
 ) -> Response {
     let Some(file) = &console.0.supervisor else {
         let reason = "only a console that `ensemble up` has started can start and stop processes";
         return reject(StatusCode::NOT_IMPLEMENTED, reason);
     };
-    if let Some(reason) = denial(&console, &control, client.map(|client| client.0)) {
+    if let Some(reason) = denial(&console, &control) {
         return reject(StatusCode::FORBIDDEN, &reason);
     }
     let Ok(_permit) = console.0.commands.try_acquire() else {
@@ -70,20 +65,10 @@ pub(super) async fn control(
     }
 }
 
-/// The reason why this client may not do this, if there is one.
-fn denial(console: &Console, control: &Control, client: Option<SocketAddr>) -> Option<String> {
+/// The reason why the page may not do this, if there is one.
+fn denial(console: &Console, control: &Control) -> Option<String> {
     let name = &control.name;
     match control.verb {
-        // A system may run commands, which would give other local users the rights of this one.
-        Verb::Up => {
-            let is_own = |client| is_own_connection(client, console.0.port) != Some(false);
-            (!console.0.session.has_token() && !client.is_some_and(is_own)).then(|| {
-                format!(
-                    "without CONSOLE_TOKEN only the user of `ensemble up` can start systems here; \
-                     run `ensemble up {name}`"
-                )
-            })
-        }
         Verb::Stop | Verb::Kill => {
             let state = console.state();
             match state.nodes.values().find(|node| node.service == *name) {
@@ -93,6 +78,6 @@ fn denial(console: &Console, control: &Control, client: Option<SocketAddr>) -> O
                 }),
             }
         }
-        Verb::Start | Verb::Resume => None,
+        Verb::Up | Verb::Start | Verb::Resume | Verb::Grow | Verb::Shrink => None,
     }
 }

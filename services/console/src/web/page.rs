@@ -31,6 +31,7 @@ const FILES: &[(&str, &str)] = files![
     "control.js",
     "terminal.js",
     "table.js",
+    "size.js",
     "starter.js",
     "nemesis.js",
     "diagram.js",
