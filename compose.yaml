@@ -8,6 +8,24 @@
 # containers.
 name: ensemble
 
+# The systems that have other sizes too, for `ensemble up --nodes`, `scale` and `config`. A further
+# node is a copy of node 2, with its own number in every value in which nodes 1 and 2 differ.
+#
+#   nodes    the name of the nodes without their number, and a base for the ports of further nodes
+#   max      the largest size
+#   join     the setting with the address of a node that is not an initial member
+#   leave    the system's command that removes a member; without one, initial members always count
+#   id_bits  the variable with the number of bits of an id, which limits the size too
+x-sizes:
+  raft: { nodes: { raft: 20000 }, max: 9, join: RAFT_ADDRESS, leave: [member, remove, --if-member] }
+  chord: { nodes: { chord: 20100 }, max: 64, id_bits: CHORD_BITS }
+  gossip: { nodes: { gossip: 20200 }, max: 100 }
+  multicast: { nodes: { multicast: 20400 }, max: 15, join: MULTICAST_ADDRESS }
+  tokenring: { nodes: { tokenring: 20500 }, max: 15, join: TOKENRING_ADDRESS }
+  tasks: { nodes: { tasks-worker: 20600 }, max: 16 }
+  broker: { nodes: { broker-prime: 20700, broker-gcd: 20800 }, max: 16 }
+  pipeline: { nodes: { pipeline-worker: 20900 }, max: 16 }
+
 x-build: &build
   context: .
   dockerfile: docker/Dockerfile
@@ -242,6 +260,8 @@ x-tasks-master-environment: &tasks-master-environment
   <<: *tasks-environment
   TASKS_DATABASE: ${TASKS_DATABASE:-/data/tasks.db}
   TASKS_LEASE_MS: ${TASKS_LEASE_MS:-}
+  # Without a token, as under `ensemble up`, a master serves only its own user.
+  TASKS_OTHER_USERS: ${TASKS_OTHER_USERS:-off}
   TASKS_READ_TOKEN: ${TASKS_READ_TOKEN:-}
   TASKS_READ_TOKEN_FILE: ${TASKS_READ_TOKEN_FILE:-}
   TASKS_WEBHOOK: ${TASKS_WEBHOOK:-}
@@ -289,11 +309,11 @@ x-tokenring-environment: &tokenring-environment
   <<: *telemetry
   TOKENRING_DIRECTORY: /data
   TOKENRING_MACHINES: >-
-    l1=tokenring-1:${TOKENRING_1_PORT:-50091},
-    l2=tokenring-2:${TOKENRING_2_PORT:-50092},
-    l3=tokenring-3:${TOKENRING_3_PORT:-50093},
-    l4=tokenring-4:${TOKENRING_4_PORT:-50094},
-    l5=tokenring-5:${TOKENRING_5_PORT:-50095}
+    tokenring-1=tokenring-1:${TOKENRING_1_PORT:-50091},
+    tokenring-2=tokenring-2:${TOKENRING_2_PORT:-50092},
+    tokenring-3=tokenring-3:${TOKENRING_3_PORT:-50093},
+    tokenring-4=tokenring-4:${TOKENRING_4_PORT:-50094},
+    tokenring-5=tokenring-5:${TOKENRING_5_PORT:-50095}
 
 x-tokenring-node: &tokenring-node
   <<: *role
@@ -348,9 +368,6 @@ services:
         chord-4=chord-4:${CHORD_4_PORT:-50084},
         chord-5=chord-5:${CHORD_5_PORT:-50085},
         chord-6=chord-6:${CHORD_6_PORT:-50086},
-        chord-7=chord-7:${CHORD_7_PORT:-50087},
-        chord-8=chord-8:${CHORD_8_PORT:-50088},
-        chord-9=chord-9:${CHORD_9_PORT:-50089},
         gossip-1=gossip-1:${GOSSIP_1_PORT:-50101},
         gossip-2=gossip-2:${GOSSIP_2_PORT:-50102},
         gossip-3=gossip-3:${GOSSIP_3_PORT:-50103},
@@ -558,28 +575,6 @@ services:
     depends_on: [chord-5]
     ports: ["127.0.0.1:${CHORD_6_PORT:-50086}:${CHORD_6_PORT:-50086}"]
     environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-6:${CHORD_6_PORT:-50086}" }
-
-  # Spare nodes, which join a running ring: `ensemble up chord-7`.
-  chord-7:
-    <<: *chord-node
-    profiles: [chord-spare]
-    hostname: chord-7
-    ports: ["127.0.0.1:${CHORD_7_PORT:-50087}:${CHORD_7_PORT:-50087}"]
-    environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-7:${CHORD_7_PORT:-50087}" }
-
-  chord-8:
-    <<: *chord-node
-    profiles: [chord-spare]
-    hostname: chord-8
-    ports: ["127.0.0.1:${CHORD_8_PORT:-50088}:${CHORD_8_PORT:-50088}"]
-    environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-8:${CHORD_8_PORT:-50088}" }
-
-  chord-9:
-    <<: *chord-node
-    profiles: [chord-spare]
-    hostname: chord-9
-    ports: ["127.0.0.1:${CHORD_9_PORT:-50089}:${CHORD_9_PORT:-50089}"]
-    environment: { <<: *chord-environment, CHORD_ADDRESS: "chord-9:${CHORD_9_PORT:-50089}" }
 
   # ── gossip ────────────────────────────────────────────────────────────────────────────────────
 
@@ -950,35 +945,35 @@ services:
     hostname: tokenring-1
     ports: ["127.0.0.1:${TOKENRING_1_PORT:-50091}:${TOKENRING_1_PORT:-50091}"]
     volumes: ["tokenring-1:/data"]
-    environment: { <<: *tokenring-environment, TOKENRING_ID: l1 }
+    environment: { <<: *tokenring-environment, TOKENRING_ID: tokenring-1 }
 
   tokenring-2:
     <<: *tokenring-node
     hostname: tokenring-2
     ports: ["127.0.0.1:${TOKENRING_2_PORT:-50092}:${TOKENRING_2_PORT:-50092}"]
     volumes: ["tokenring-2:/data"]
-    environment: { <<: *tokenring-environment, TOKENRING_ID: l2 }
+    environment: { <<: *tokenring-environment, TOKENRING_ID: tokenring-2 }
 
   tokenring-3:
     <<: *tokenring-node
     hostname: tokenring-3
     ports: ["127.0.0.1:${TOKENRING_3_PORT:-50093}:${TOKENRING_3_PORT:-50093}"]
     volumes: ["tokenring-3:/data"]
-    environment: { <<: *tokenring-environment, TOKENRING_ID: l3 }
+    environment: { <<: *tokenring-environment, TOKENRING_ID: tokenring-3 }
 
   tokenring-4:
     <<: *tokenring-node
     hostname: tokenring-4
     ports: ["127.0.0.1:${TOKENRING_4_PORT:-50094}:${TOKENRING_4_PORT:-50094}"]
     volumes: ["tokenring-4:/data"]
-    environment: { <<: *tokenring-environment, TOKENRING_ID: l4 }
+    environment: { <<: *tokenring-environment, TOKENRING_ID: tokenring-4 }
 
   tokenring-5:
     <<: *tokenring-node
     hostname: tokenring-5
     ports: ["127.0.0.1:${TOKENRING_5_PORT:-50095}:${TOKENRING_5_PORT:-50095}"]
     volumes: ["tokenring-5:/data"]
-    environment: { <<: *tokenring-environment, TOKENRING_ID: l5 }
+    environment: { <<: *tokenring-environment, TOKENRING_ID: tokenring-5 }
 
   # ── collector: shows exported traces and metrics ──────────────────────────────────────────────
 

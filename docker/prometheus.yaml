@@ -33,8 +33,7 @@ scrape_configs:
   - job_name: chord
     static_configs:
       - targets: ["chord-registry:50080", "chord-1:50081", "chord-2:50082", "chord-3:50083"]
-      - targets: ["chord-4:50084", "chord-5:50085", "chord-6:50086", "chord-7:50087"]
-      - targets: ["chord-8:50088", "chord-9:50089"]
+      - targets: ["chord-4:50084", "chord-5:50085", "chord-6:50086"]
   - job_name: gossip
     static_configs:
       - targets: ["gossip-1:50101", "gossip-2:50102", "gossip-3:50103", "gossip-4:50104"]

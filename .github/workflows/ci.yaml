@@ -61,11 +61,11 @@ jobs:
         with: { persist-credentials: false }
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
-      - run: cargo run --release --locked -- test overlay
-      - run: cargo run --release --locked -- test raft
+      - run: cargo run --release --locked -- test overlay --output reports/overlay
+      - run: cargo run --release --locked -- test raft --output reports/raft
       - if: failure()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: report-${{ matrix.machine }}
-          path: .ensemble/test
+          path: reports
           include-hidden-files: true

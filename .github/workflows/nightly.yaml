@@ -21,7 +21,7 @@ jobs:
         with: { persist-credentials: false }
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
-      - run: scripts/soak
+      - run: ENSEMBLE_HOME=target/soak scripts/soak
       - if: failure()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
-        with: { name: reports, path: .ensemble/test, include-hidden-files: true }
+        with: { name: reports, path: target/soak/test }

@@ -45,9 +45,8 @@ class Host:
 
     def __init__(self, number: int, directory: pathlib.Path, command: list[str], **variables: str):
         self.number, self.directory, self.command = number, directory, command
-        # The consoles of both hosts have the same address.
-        console = {"CONSOLE_PORT": f"1808{number}", "CONSOLE_TRACES_PORT": f"1431{number}"}
-        self.environment = {**os.environ, **variables, **HOSTS, **console}
+        # Each host has a cluster of its own, in its directory.
+        self.environment = {**os.environ, **variables, **HOSTS, "ENSEMBLE_HOME": "cluster"}
         self.process = None
 
     def run(self, *arguments: str, code: int = 0) -> str:

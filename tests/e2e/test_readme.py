@@ -87,9 +87,11 @@ class Terminal:
     def options(self) -> dict:
         """The options of a subprocess."""
         path = f"{cli.PROGRAM.parent}:{sys.prefix}/bin:{os.environ['PATH']}"
+        # A terminal on another machine has another cluster.
+        home = pathlib.Path(os.environ["ENSEMBLE_HOME"]) / self.directory.name
         return {
             "cwd": self.directory,
-            "env": {**os.environ, "PATH": path, "NO_COLOR": "1"},
+            "env": {**os.environ, "PATH": path, "NO_COLOR": "1", "ENSEMBLE_HOME": str(home)},
             "stdin": subprocess.DEVNULL,
             "stderr": subprocess.STDOUT,
         }
@@ -114,7 +116,8 @@ class Terminal:
             commands = f"alias etcdctl={shlex.quote(etcdctl)}\n{commands}"
         bash = [*self.prefix, "bash", "-euc", f"shopt -s expand_aliases\n{commands}"]
         if in_terminal:
-            line = f"{shlex.join(bash)} 2>errors.log || {{ cat errors.log; exit 1; }}"
+            errors = pathlib.Path(os.environ["ENSEMBLE_HOME"]) / "errors.log"
+            line = f"{shlex.join(bash)} 2>{errors} || {{ cat {errors}; exit 1; }}"
             bash = ["script", "--quiet", "--return", "--command", line, "/dev/null"]
         result = subprocess.run(bash, stdout=subprocess.PIPE, text=True, **self.options())
         code, output = result.returncode, result.stdout
@@ -158,8 +161,8 @@ def new_terminal(request, docker, tmp_path_factory):
         (path / "target").mkdir()
         (path / "target/debug").symlink_to(cli.PROGRAM.parent)
         terminal = Terminal(path, namespace)
-        # `--file` protects other topologies. The command fails if only those, or containers, run.
-        request.addfinalizer(lambda: terminal.run("ensemble --file compose.yaml down || true"))
+        # The command fails if only containers run.
+        request.addfinalizer(lambda: terminal.run("ensemble down || true"))
         return terminal
 
     return create

@@ -40,14 +40,14 @@ def directory(docker, tmp_path_factory):
         yield path
 
 
-def test_lines_can_be_edited_and_recalled_in_a_later_shell(directory):
+def test_lines_can_be_edited_and_recalled_in_a_later_shell(directory, ensemble_home):
     with shell(directory) as child:
         enter(child, f"reverse wold{LEFT}{LEFT}r", "dlrow")
         enter(child, f"{UP}s", "sdlrow")
         enter(child, " reverse secret", "terces")
     with shell(directory) as child:
         enter(child, f"{UP}!", "!sdlrow")
-    history = directory / ".ensemble/text.history"
+    history = ensemble_home / "text.history"
     assert "secret" not in history.read_text()
     assert history.stat().st_mode & 0o077 == 0
 

@@ -2,8 +2,10 @@
 
 mod certs;
 mod completions;
+mod config;
 mod containers;
 mod down;
+mod env;
 mod fault;
 mod fault_test;
 mod health;
@@ -12,41 +14,65 @@ mod logs;
 mod maelstrom;
 mod ps;
 mod role;
+mod scale;
 mod services;
 mod simulate;
+mod sizes;
 mod system;
 mod targets;
 mod up;
 
-use std::path::PathBuf;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf, absolute};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use chassis::Environment;
+use clap::builder::NonEmptyStringValueParser;
 use clap::error::{ContextKind, ErrorKind};
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{Arg, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::compose::roles;
-use crate::compose::topology::{Topology, state_directory};
-use crate::supervisor::registry::Registry;
-use crate::supervisor::state::StateDirectory;
+use crate::compose::topology::Topology;
+use crate::compose::{dotenv, roles};
+use crate::supervisor::state::{self, Files, StateDirectory};
 use crate::terminal::palette::Palette;
 
 /// Classic distributed systems as real services, on this machine.
 ///
 /// Without a command, runs `up`: the default system and the web console, until Ctrl-C.
+///
+/// Your cluster keeps its data and logs in your state directory, or in ENSEMBLE_HOME. Every command
+/// finds it from any directory.
 #[derive(Debug, Parser)]
 #[command(name = "ensemble", version, propagate_version = true, after_help = EXAMPLES)]
 pub(crate) struct Cli {
-    /// A topology in Docker Compose's format [default: the project's, or the built-in one]
-    #[arg(long, short, value_name = "FILE")]
-    file: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterOptions,
     /// `up --detach` runs itself again with this flag.
     #[arg(long, hide = true)]
     background: bool,
     #[command(subcommand)]
     command: Option<Command>,
 }
+
+// Not a doc comment, which clap would show as the help.
+// The options that select a cluster and its files. They may also follow a command.
+#[derive(Debug, Default, Args)]
+struct ClusterOptions {
+    /// Use another cluster of yours than the default one [default: $ENSEMBLE_NAME]
+    #[arg(long = "name", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    cluster_name: Option<String>,
+    /// A topology in Docker Compose's format [default: the built-in one]
+    #[arg(long = "file", short = 'f', value_name = "FILE")]
+    compose_file: Option<PathBuf>,
+    /// Read settings from a file of NAME=value lines; the environment takes precedence
+    #[arg(long, value_name = "FILE")]
+    env_file: Option<PathBuf>,
+}
+
+/// The commands that have no cluster and read no files.
+const WITHOUT_CLUSTER: [&str; 3] = ["role", "simulate", "completions"];
 
 const EXAMPLES: &str = "Examples:
   ensemble                     run the default system until Ctrl-C
@@ -55,6 +81,7 @@ const EXAMPLES: &str = "Examples:
   ensemble ps                  list the services with address and health
   ensemble logs --follow       follow the logs of all services
   ensemble up raft             start the replicated store as well
+  ensemble scale raft 7        add two nodes to it
   ensemble kill raft:leader    see how the other nodes continue
   ensemble test raft           check its guarantees under faults
   ensemble simulate raft       step through its algorithm in a web page
@@ -65,6 +92,7 @@ const EXAMPLES: &str = "Examples:
 const TEST_EXAMPLES: &str = "Examples:
   ensemble test raft                          with all faults, until all is checked
   ensemble test raft --quick                  the same with shorter timeouts and faults
+  ensemble test raft --nodes 3                with three nodes instead of five
   ensemble test raft --for 5m --faults kill   kill nodes for five minutes
   ensemble test raft --bug forget-vote        show what a bug in the algorithm breaks
   ensemble test raft --help                   all options, and all bugs to inject
@@ -80,6 +108,9 @@ enum Command {
     Ps(ps::Arguments),
     Logs(logs::Arguments),
     Down(down::Arguments),
+    Scale(scale::Arguments),
+    Env(env::Arguments),
+    Config(config::Arguments),
     /// Stop services until `start`
     #[command(after_help = "Examples:
   ensemble stop overlay-e
@@ -123,64 +154,114 @@ enum Command {
 
 /// The options and settings that all commands share.
 pub(crate) struct Context {
-    pub(crate) file: Option<PathBuf>,
+    pub(crate) files: Files,
+    /// The variables of this process and of `--env-file`, and the name from `--name`.
     pub(crate) environment: Environment,
     pub(crate) palette: Palette,
 }
 
 impl Context {
-    pub(crate) fn topology(&self) -> Result<Topology> {
-        Topology::load(self.file.as_deref(), &self.environment)
-    }
-
-    /// Returns the state directory. Works even if the compose file is invalid.
-    pub(crate) fn directory(&self) -> Result<StateDirectory> {
-        Ok(StateDirectory::at(&state_directory(self.file.as_deref())?))
-    }
-
-    /// Returns the state directory of the topology that a command controls: the one here, or else
-    /// the only one that this user runs. `--file` never means another one.
-    pub(crate) fn running_directory(&self) -> Result<StateDirectory> {
-        let here = self.directory()?;
-        if self.file.is_none()
-            && here.holder()?.is_none()
-            && let [(other, _)] = &Registry::of(&self.environment).running()[..]
-        {
-            eprintln!(
-                "ensemble: using the topology in {}",
-                other.parent().unwrap_or(other).display()
-            );
-            return Ok(StateDirectory::at(other));
+    /// If `is_for_cluster`, files that are not named are those with which the cluster was started.
+    fn new(options: ClusterOptions, is_for_cluster: bool) -> Result<Self> {
+        let mut environment = Environment::of_process();
+        if let Some(name) = options.cluster_name {
+            environment.set(state::NAME, name);
         }
-        Ok(here)
+        let mut files = Files {
+            compose: options.compose_file.map(absolute).transpose().context("--file")?,
+            variables: options.env_file.map(absolute).transpose().context("--env-file")?,
+        };
+        if let Some(file) = &files.variables {
+            read_variables(file, &mut environment)?;
+        }
+        // The commands that need the cluster report an error about its directory.
+        let running = || StateDirectory::of_user(&environment).ok()?.running().ok()?;
+        if let Some(state) = is_for_cluster.then(running).flatten() {
+            files.compose = files.compose.or(state.files.compose);
+            // A file that has been deleted since must not prevent `down`.
+            if let (None, Some(file)) = (&files.variables, &state.files.variables)
+                && let Err(error) = read_variables(file, &mut environment)
+            {
+                eprintln!("ensemble: the --env-file of the cluster is ignored: {error:#}");
+            }
+        }
+        Ok(Self { files, palette: Palette::of_stdout(&environment), environment })
     }
 
-    /// Lists the directories in which this user runs a topology.
-    pub(crate) fn running_elsewhere(&self) -> Option<String> {
-        let running = Registry::of(&self.environment).running();
-        let described = running.iter().map(|(directory, state)| {
-            let directory = directory.parent().unwrap_or(directory).display();
-            match state.profiles.is_empty() {
-                true => directory.to_string(),
-                false => format!("{directory} ({})", state.profiles.join(", ")),
-            }
-        });
-        let described = described.collect::<Vec<_>>().join(" or ");
-        (!described.is_empty()).then(|| format!("run this command in {described}"))
+    pub(crate) fn directory(&self) -> Result<StateDirectory> {
+        StateDirectory::of_user(&self.environment)
+    }
+
+    /// Returns the topology as its file has it.
+    pub(crate) fn topology(&self) -> Result<Topology> {
+        // Without a directory, the topology can still be printed.
+        let directory = self.directory().map(|it| it.path().to_owned()).unwrap_or_default();
+        Topology::load(self.files.compose.as_deref(), &directory, &self.environment)
+    }
+
+    /// Returns the variables with which another `ensemble` process uses the same cluster.
+    pub(crate) fn environment_for_commands(&self) -> Environment {
+        let mut environment = self.environment.clone();
+        if let Ok(directory) = self.directory() {
+            directory.select_in(&mut environment);
+        }
+        environment
+    }
+
+    /// Returns the hint to the user's other clusters, if one of them is running.
+    pub(crate) fn other_clusters(&self) -> Option<String> {
+        let names = self.directory().ok()?.others_running();
+        let options: Vec<_> = names.iter().map(|name| format!("`--name {name}`")).collect();
+        (!options.is_empty()).then(|| format!("for another cluster, add {}", options.join(" or ")))
     }
 
     pub(crate) fn nothing_runs_message(&self) -> String {
-        match self.running_elsewhere() {
-            Some(running_elsewhere) => format!("nothing is running here; {running_elsewhere}"),
-            None => "nothing is running here; start it with `ensemble up`".to_owned(),
-        }
+        let message = "the cluster is not running; start it with `ensemble up`";
+        let message =
+            self.directory().map_or(message.to_owned(), |it| it.address_commands(message));
+        self.other_clusters().map_or(message.clone(), |others| format!("{message}; {others}"))
     }
 }
 
+/// Adds the variables in a file that are not set yet.
+fn read_variables(file: &Path, environment: &mut Environment) -> Result<()> {
+    let name = file.display();
+    let text = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
+    let variables = dotenv::parse(&text, |name| environment.get(name).map(str::to_owned));
+    for (variable, value) in variables.with_context(|| name.to_string())? {
+        if environment.get(&variable).is_none() && !value.is_empty() {
+            environment.set(&variable, value);
+        }
+    }
+    Ok(())
+}
+
+/// Whether a command or one below it has an option with this long name.
+fn has_option(command: &clap::Command, long: Option<&str>) -> bool {
+    command.get_arguments().any(|option| option.get_long() == long)
+        || command.get_subcommands().any(|inner| has_option(inner, long))
+}
+
 impl Cli {
+    /// Returns the whole command line. The options of the cluster may follow each command that has
+    /// no option of the same name, such as the `--name` of a chat.
+    fn definition() -> clap::Command {
+        let options = ClusterOptions::augment_args(clap::Command::default());
+        Self::command().mut_subcommands(|command| {
+            let name = command.get_name();
+            let is_free = |option: &&Arg| {
+                !WITHOUT_CLUSTER.contains(&name) && !has_option(&command, option.get_long())
+            };
+            let copy = |option: &Arg| option.clone().short(None).global(true).hide(name != "up");
+            let copies: Vec<_> = options.get_arguments().filter(is_free).map(copy).collect();
+            command.args(copies)
+        })
+    }
+
     /// Parses the arguments of this process. Exits after the help, or an error in the usage.
     pub(crate) fn from_arguments() -> Result<Self> {
-        Self::try_parse().or_else(|error| {
+        let matches = Self::definition().try_get_matches();
+        matches.and_then(|matches| Self::from_arg_matches(&matches)).or_else(|error| {
             // clap would call a system that this build leaves out unknown.
             for kind in [ContextKind::InvalidSubcommand, ContextKind::InvalidValue] {
                 if let Some(word) = error.get(kind) {
@@ -192,11 +273,12 @@ impl Cli {
     }
 
     pub(crate) fn run(self) -> Result<ExitCode> {
-        if self.file.is_some()
+        let ClusterOptions { cluster_name, compose_file, env_file } = &self.cluster;
+        if (cluster_name.is_some() || compose_file.is_some() || env_file.is_some())
             && let Some(Command::Role(_) | Command::Simulate(_) | Command::Completions(_)) =
                 self.command
         {
-            let reason = "this command reads no compose file: remove --file";
+            let reason = "this command has no cluster: remove --name, --file and --env-file";
             Self::command().error(ErrorKind::ArgumentConflict, reason).exit();
         }
         // A role creates its own runtime.
@@ -205,24 +287,30 @@ impl Cli {
         }
         // The supervisor keeps several files open for each service, and macOS allows 256.
         chassis::platform::raise_file_limit();
-        let environment = Environment::of_process();
-        let palette = Palette::of_stdout(&environment);
-        let context = Context { file: self.file, environment, palette };
+        let is_for_cluster = match &self.command {
+            Some(Command::Test(arguments)) => arguments.is_for_running_cluster(),
+            Some(Command::Config(_) | Command::Maelstrom(_)) => false,
+            _ => true,
+        };
+        let context = Context::new(self.cluster, is_for_cluster)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .context("cannot start the runtime")?;
         let code = runtime.block_on(async {
             match self.command {
-                None => up::run(up::Arguments::default(), context).await,
+                None => up::run(up::Arguments::default(), &context).await,
                 Some(Command::Up(arguments)) => {
                     let background = self.background;
-                    up::run(up::Arguments { background, ..arguments }, context).await
+                    up::run(up::Arguments { background, ..arguments }, &context).await
                 }
                 Some(Command::List(arguments)) => list::run(&arguments, &context).await,
                 Some(Command::Ps(arguments)) => ps::run(&arguments, &context).await,
                 Some(Command::Logs(arguments)) => logs::run(&arguments, &context).await,
                 Some(Command::Down(arguments)) => down::run(&arguments, &context).await,
+                Some(Command::Scale(arguments)) => scale::run(&arguments, &context).await,
+                Some(Command::Env(arguments)) => env::run(&arguments, &context),
+                Some(Command::Config(arguments)) => config::run(&arguments, &context),
                 Some(Command::Stop(arguments)) => services::stop(&arguments, &context).await,
                 Some(Command::Start(arguments)) => services::start(&arguments, &context).await,
                 Some(Command::Restart(arguments)) => services::restart(&arguments, &context).await,
@@ -240,7 +328,13 @@ impl Cli {
         });
         // Does not wait for a blocked DNS lookup.
         runtime.shutdown_background();
-        code
+        // A remedy such as `ensemble down` must not lead to the default cluster.
+        match (code, context.directory()) {
+            (Err(error), Ok(directory)) if !directory.is_default() && !error.is::<io::Error>() => {
+                Err(anyhow!(directory.address_commands(&format!("{error:#}"))))
+            }
+            (code, _) => code,
+        }
     }
 }
 
@@ -250,6 +344,6 @@ mod tests {
 
     #[test]
     fn command_line_definition_is_valid() {
-        Cli::command().debug_assert();
+        Cli::definition().debug_assert();
     }
 }

@@ -1,8 +1,9 @@
 //! Turns `compose.yaml` into a plan: the child processes to run, with their environments.
 //!
-//! [`mod@file`] parses the file, [`interpolate`] fills in variables from the environment and from
-//! [`dotenv`], and [`topology`] selects and orders the services. [`substitute`] translates the
-//! addresses and paths of containers for this machine, and [`settings`] adds the user's settings.
+//! [`mod@file`] parses the file, [`sizes`] derives other numbers of nodes from it, [`interpolate`]
+//! fills in variables from the environment and from [`dotenv`], and [`topology`] selects and orders
+//! the services. [`substitute`] translates the addresses and paths of containers for this machine,
+//! and [`settings`] adds the user's settings.
 
 pub(crate) mod dotenv;
 pub(crate) mod embedded;
@@ -12,5 +13,6 @@ pub(crate) mod plan;
 pub(crate) mod roles;
 pub(crate) mod security;
 pub(crate) mod settings;
+pub(crate) mod sizes;
 pub(crate) mod substitute;
 pub(crate) mod topology;

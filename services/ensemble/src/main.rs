@@ -1,7 +1,8 @@
 //! The `ensemble` command line.
 //!
-//! It runs the services of a `compose.yaml` as child processes, without Docker, and manages them:
-//! status, logs, certificates and health. Child processes exit with it, even if it is killed.
+//! It runs the services of the repository's `compose.yaml` as child processes, without Docker, and
+//! manages them: status, size, logs, certificates and health. Child processes exit with it, even if
+//! it is killed.
 //!
 //! The algorithms are in the packages of the systems, and their common code is in the chassis.
 

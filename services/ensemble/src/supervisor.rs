@@ -5,8 +5,8 @@ pub(crate) mod child;
 mod console_requests;
 pub(crate) mod control;
 pub(crate) mod output;
+pub(crate) mod ports;
 pub(crate) mod preflight;
-pub(crate) mod registry;
 pub(crate) mod runner;
 pub(crate) mod state;
 mod stop_order;
@@ -14,6 +14,7 @@ pub(crate) mod summary;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -30,14 +31,14 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::child::Launcher;
-use self::control::{PendingRequest, Request, Setting};
+use self::control::{PendingRequest, Request, Responder, Setting, respond};
 use self::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
-use self::preflight::addresses;
+use self::ports::{Assignment, Claims};
 use self::runner::{Change, Report, ServiceRunner, StopMode};
-use self::state::{Phase, ServiceState, State, StateDirectory};
+use self::state::{Files, Phase, ServiceState, State, StateDirectory};
 use self::stop_order::StopOrder;
 use self::summary::summary;
-use crate::compose::plan::{Plan, Unit};
+use crate::compose::plan::{Plan, Port, PortChoice, Ports, Unit};
 use crate::compose::{roles, security};
 use crate::terminal::palette::{Palette, service_colour};
 use crate::terminal::time::{rfc3339, short};
@@ -46,12 +47,17 @@ use crate::terminal::time::{rfc3339, short};
 pub(crate) const SUPERVISOR_NAME: &str = "ensemble";
 /// Time after which unhealthy services are listed.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time between two checks that commands can still find this supervisor.
+const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_LIMIT: usize = 64;
 
 pub(crate) struct Supervisor {
     pub(crate) plan: Plan,
     pub(crate) host: Option<u32>,
+    pub(crate) files: Files,
     pub(crate) directory: StateDirectory,
+    /// The ports of the plan.
+    pub(crate) claims: Claims,
     /// Held until all children have exited.
     pub(crate) lock: File,
     pub(crate) launcher: Launcher,
@@ -65,13 +71,13 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     /// Runs until all services have ended. The first message in `signals` stops them, and the
     /// second kills them.
-    pub(crate) async fn run(self, mut signals: mpsc::Receiver<()>) -> Result<ExitCode> {
+    pub(crate) async fn run(mut self, mut signals: mpsc::Receiver<()>) -> Result<ExitCode> {
         platform::end_children_with_this_process();
         let requests = control::listen(&self.directory);
         let screen = (!self.background).then(|| Screen::start(self.palette));
         let handle = || screen.as_ref().map(Screen::handle);
         let (reporter, mut reports) = mpsc::channel(REPORT_LIMIT);
-        let mut services = Services::new(&self, handle(), reporter)?;
+        let mut services = Services::new(&mut self, handle(), reporter)?;
         services.add(self.plan.profiles, self.plan.units, handle())?;
         for service in &self.plan.skipped {
             services.log(
@@ -122,7 +128,7 @@ pub(crate) fn forward(mut signals: StopSignals) -> mpsc::Receiver<()> {
 /// because these sockets do not.
 fn reserve(unit: &Unit) -> Vec<TcpSocket> {
     // If a port is in use, the service reports it when it starts.
-    addresses(unit).filter_map(|address| platform::reserve_port(address).ok()).collect()
+    unit.addresses().filter_map(|address| platform::reserve_port(address).ok()).collect()
 }
 
 struct Services {
@@ -130,8 +136,9 @@ struct Services {
     state: State,
     /// The phase of each service, which its dependants watch.
     phases: Vec<watch::Sender<Phase>>,
-    /// The environment of each service.
-    environments: BTreeMap<String, BTreeMap<String, String>>,
+    units: BTreeMap<String, Unit>,
+    /// The ports in the settings of all services.
+    claims: Claims,
     /// The ports of each service.
     reserved: BTreeMap<String, Vec<TcpSocket>>,
     stop_modes: Vec<watch::Sender<StopMode>>,
@@ -158,11 +165,11 @@ struct Services {
 
 impl Services {
     fn new(
-        supervisor: &Supervisor,
+        supervisor: &mut Supervisor,
         screen: Option<ScreenHandle>,
         reporter: mpsc::Sender<Report>,
     ) -> Result<Self> {
-        let Supervisor { plan, directory, .. } = supervisor;
+        let Supervisor { plan, directory, claims, .. } = supervisor;
         let width = width(&plan.units);
         let log = LogFile::open(directory.log(SUPERVISOR_NAME))?;
         let sink = Sink::new(log, screen.clone(), SUPERVISOR_NAME, width, Colour::BrightBlack);
@@ -173,12 +180,14 @@ impl Services {
                 started_unix_ms: now(),
                 profiles: Vec::new(),
                 host: supervisor.host,
+                files: supervisor.files.clone(),
                 client_certs: supervisor.client_certs.clone(),
                 keeps_console: plan.units.iter().all(|it| it.role.name == console::CONSOLE.name),
                 services: Vec::new(),
             },
             phases: Vec::new(),
-            environments: BTreeMap::new(),
+            units: BTreeMap::new(),
+            claims: std::mem::replace(claims, Claims::new(directory.path())),
             stop_modes: Vec::new(),
             stop_order: StopOrder::default(),
             downtimes: BTreeMap::new(),
@@ -205,11 +214,9 @@ impl Services {
         screen: Option<ScreenHandle>,
     ) -> Result<()> {
         let width = width(&units);
+        self.claims.claim_all(units.iter().flat_map(|unit| &unit.ports))?;
         for mut unit in units {
-            if unit.role.name == console::CONSOLE.name {
-                let file = self.directory.path().join(control::FILE).display().to_string();
-                unit.environment.insert(console::supervisor::VARIABLE.to_owned(), file);
-            }
+            self.complete(&mut unit);
             self.stop_order.add(&unit);
             let position = self.state.services.len();
             if let Some(known) = self.position(&unit.service) {
@@ -217,13 +224,14 @@ impl Services {
                     self.ended.iter_mut().find(|it| it.unit.service == unit.service)
                 {
                     self.state.services[known] = initial_state(&unit);
-                    self.environments.insert(unit.service.clone(), unit.environment.clone());
+                    self.units.insert(unit.service.clone(), unit.clone());
+                    self.reserved.insert(unit.service.clone(), reserve(&unit));
                     runner.unit = unit;
                     self.start(known);
                 }
                 continue;
             }
-            self.environments.insert(unit.service.clone(), unit.environment.clone());
+            self.units.insert(unit.service.clone(), unit.clone());
             self.reserved.insert(unit.service.clone(), reserve(&unit));
             let log = LogFile::open(self.directory.log(&unit.service))?;
             let colour = service_colour(position);
@@ -248,14 +256,48 @@ impl Services {
             };
             self.runners.spawn(runner.run());
         }
-        if self.environments.values().any(security::has_secrets) {
+        if self.units.values().any(|unit| security::has_secrets(&unit.environment)) {
             // A service may run commands, which could read the secrets in this process.
             platform::shim::hide_from_children();
         }
         let new = profiles.into_iter().filter(|name| !self.state.profiles.contains(name));
         let new: Vec<_> = new.collect();
         self.state.profiles.extend(new);
-        self.directory.write(&self.state)
+        self.write_state()
+    }
+
+    /// Adds what only the supervisor knows to the environment of a service.
+    fn complete(&self, unit: &mut Unit) {
+        if unit.role.name == console::CONSOLE.name {
+            let file = self.directory.path().join(control::FILE).display().to_string();
+            unit.environment.insert(console::supervisor::VARIABLE.to_owned(), file);
+        }
+        if let Some(original) = unit.copy_of.as_ref().and_then(|name| self.units.get(name)) {
+            let own = std::mem::replace(&mut unit.environment, original.environment.clone());
+            unit.environment.extend(own);
+            unit.directory.clone_from(&original.directory);
+        }
+    }
+
+    /// Returns the ports in the settings of all services.
+    fn ports(&self) -> Ports {
+        self.units.values().flat_map(|unit| unit.ports.clone()).collect()
+    }
+
+    fn assign_ports(&mut self, wanted: Ports) -> Result<Assignment> {
+        for service in self.state.services.iter().filter(|service| !service.state.is_over()) {
+            for (variable, present) in &self.units[&service.service].ports {
+                let is_changed =
+                    |it: &Port| it.choice == PortChoice::Set && it.number != present.number;
+                ensure!(
+                    !wanted.get(variable).is_some_and(is_changed),
+                    "{} is running with {variable}={}; unset it, or run `ensemble down` first",
+                    service.service,
+                    present.number
+                );
+            }
+        }
+        self.claims.assign(wanted, &self.ports())
     }
 
     fn position(&self, name: &str) -> Option<usize> {
@@ -311,15 +353,16 @@ impl Services {
             self.state.services.remove(position);
             self.phases.remove(position);
             self.stop_modes.remove(position);
-            self.environments.remove(name);
+            self.units.remove(name);
             self.downtimes.remove(name);
             self.stop_order.cancel(name);
             self.reserved.remove(name);
         }
+        self.claims.retain(&self.ports());
         let systems = self.state.systems();
         let remains = |name: &String| roles::system_of(name).is_none_or(|it| systems.contains(it));
         self.state.profiles.retain(remains);
-        self.directory.write(&self.state)
+        self.write_state()
     }
 
     fn signal(&self, name: &str, signal: Signal) -> Result<()> {
@@ -361,7 +404,7 @@ impl Services {
 
     fn check_settings(&self, settings: &[Setting]) -> Result<()> {
         let differs = |Setting { service, name, value }: &&Setting| {
-            self.environments.get(service).and_then(|all| all.get(name)) != Some(value)
+            self.units.get(service).and_then(|unit| unit.environment.get(name)) != Some(value)
         };
         let different: Vec<_> = settings.iter().filter(differs).collect();
         let Some(Setting { service, name, .. }) = different.first() else { return Ok(()) };
@@ -371,6 +414,14 @@ impl Services {
             "{service} is running with another value of {name}; run `ensemble stop {services}` \
              first"
         )
+    }
+
+    fn serve(&mut self, request: Request, responder: Responder) {
+        match request {
+            Request::AssignPorts(wanted) => respond(responder, self.assign_ports(wanted)),
+            Request::Console(request) => self.serve_console(request, responder),
+            request => respond(responder, self.execute(request)),
+        }
     }
 
     fn execute(&mut self, request: Request) -> Result<()> {
@@ -390,7 +441,9 @@ impl Services {
             Request::Kill { names, downtime } => return self.kill(&names, downtime),
             Request::Freeze(name) => return self.freeze(&name),
             Request::Resume(name) => return self.resume(&name),
-            Request::Console(_) => unreachable!("`serve_console` responds to these"),
+            Request::AssignPorts(_) | Request::Console(_) => {
+                unreachable!("`serve` responds to these")
+            }
             Request::Down => {
                 self.request_stop();
                 return Ok(());
@@ -402,7 +455,7 @@ impl Services {
             action(self, position);
         }
         self.continue_stopping();
-        self.directory.write(&self.state)
+        self.write_state()
     }
 
     /// Handles reports and requests until all services have ended.
@@ -415,6 +468,7 @@ impl Services {
         let health_timeout = tokio::time::sleep_until(self.started + HEALTH_TIMEOUT);
         tokio::pin!(health_timeout);
         let mut waiting_for_health = true;
+        let mut directory_checks = tokio::time::interval(DIRECTORY_CHECK_INTERVAL);
         while !self.is_over() {
             tokio::select! {
                 // A runner's last report must be processed before the runner is joined.
@@ -427,11 +481,10 @@ impl Services {
                     self.ended.push(runner.context("a service runner failed")?);
                 }
                 Some(()) = signals.recv() => self.request_stop(),
-                Some((request, responder)) = requests.recv() => {
-                    if let Request::Console(request) = request {
-                        self.serve_console(request, responder);
-                    } else {
-                        control::respond(responder, self.execute(request));
+                Some((request, responder)) = requests.recv() => self.serve(request, responder),
+                _ = directory_checks.tick(), if self.stopping == StopMode::No => {
+                    if self.directory.has_lost_this_process() {
+                        self.stop_without_directory();
                     }
                 }
                 () = &mut health_timeout, if waiting_for_health => {
@@ -463,6 +516,20 @@ impl Services {
         for stop in &self.stop_modes {
             stop.send_replace(StopMode::Kill);
         }
+    }
+
+    /// Stops all services, because `ensemble down` could not do it any longer.
+    fn stop_without_directory(&mut self) {
+        self.log("WARN", format!("{} has been deleted", self.directory.path().display()));
+        self.request_stop();
+    }
+
+    /// Writes the state, unless the directory has been deleted. Another supervisor may have it now.
+    fn write_state(&self) -> Result<()> {
+        if self.directory.has_lost_this_process() {
+            return Ok(());
+        }
+        self.directory.write(&self.state)
     }
 
     fn handle_report(&mut self, Report { service: name, change }: Report) {
@@ -522,7 +589,7 @@ impl Services {
         if let Some((level, message)) = log_line {
             self.log(level, message);
         }
-        if let Err(error) = self.directory.write(&self.state) {
+        if let Err(error) = self.write_state() {
             self.log("ERROR", format!("{error:#}"));
         }
         self.show_summary_when_healthy();
@@ -559,8 +626,10 @@ impl Services {
 
     /// Reports the final result after all runners have ended.
     fn finish(&self) -> Result<ExitCode> {
-        control::close(&self.directory);
-        self.directory.remove_state();
+        if !self.directory.has_lost_this_process() {
+            control::close(&self.directory);
+            self.directory.remove_state();
+        }
         if self.stopping != StopMode::No {
             self.log("INFO", "all services have stopped".to_owned());
             return Ok(ExitCode::SUCCESS);
@@ -576,7 +645,13 @@ impl Services {
 }
 
 fn initial_state(unit: &Unit) -> ServiceState {
+    let listener = |address: SocketAddr| {
+        let mut ports = unit.ports.iter();
+        let variable = ports.find(|(_, port)| port.number == address.port());
+        variable.map(|(variable, _)| (variable.clone(), address))
+    };
     ServiceState {
+        listeners: unit.addresses().filter_map(listener).collect(),
         service: unit.service.clone(),
         role: unit.role.name.to_owned(),
         id: unit.id().map(str::to_owned),
@@ -586,7 +661,7 @@ fn initial_state(unit: &Unit) -> ServiceState {
         restarts: 0,
         state: Phase::Waiting,
         waiting: None,
-        warnings: security::warnings(unit),
+        warnings: [unit.notes.clone(), security::warnings(unit)].concat(),
     }
 }
 

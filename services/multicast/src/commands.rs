@@ -192,7 +192,7 @@ async fn print(session: &Session, batch: &WatchResponse, limit: usize) -> usize 
 }
 
 async fn members(session: &Session) -> Result<(), Failure> {
-    let nodes = session.views("multicast-node").await;
+    let nodes = session.views("multicast-node").await?;
     if nodes.iter().all(|(_, view)| view.is_none()) {
         return Err(Failure::new("no node responds").unreachable());
     }

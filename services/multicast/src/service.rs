@@ -285,7 +285,7 @@ impl EffectHandler<Multicast> for Service {
         match notification {
             Notification::Delivered(batch) => {
                 if !batch.members.is_empty() {
-                    let members = batch.members.iter().map(ToString::to_string);
+                    let members = batch.members.iter().map(|member| member.0.to_string());
                     let members = members.collect::<Vec<_>>().join(", ");
                     events.publish(&format!("installed a view with the members {members}"));
                 }

@@ -65,7 +65,7 @@ impl Run for Overlay {
 async fn connect(session: &Session, name: Option<&str>) -> Result<Client, Failure> {
     let nodes = match name {
         Some(name) => vec![session.node("overlay", name)?],
-        None => session.nodes("overlay-leader"),
+        None => session.required_nodes("overlay-leader")?,
     };
     let mut failure = Failure::new("no leader is running");
     for node in nodes {

@@ -29,6 +29,7 @@ pub mod storage;
 mod wire;
 mod workload;
 
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use command::{Leader, Panel};
@@ -46,6 +47,23 @@ pub static LEADER_TARGET: Leader = Leader {
     role: "raft-node",
     term: Some(|view| view["term"].as_u64().filter(|_| view["role"] == "leader")),
 };
+
+/// Returns the variables by which `etcdctl` finds the nodes at these addresses. `certs` has the
+/// certificate that they require.
+pub fn etcdctl_variables(
+    addresses: &[String],
+    certs: Option<&Path>,
+) -> Vec<(&'static str, String)> {
+    let scheme = if certs.is_some() { "https://" } else { "" };
+    let endpoints: Vec<_> = addresses.iter().map(|address| format!("{scheme}{address}")).collect();
+    let mut variables = vec![("ETCDCTL_ENDPOINTS", endpoints.join(","))];
+    if let Some(certs) = certs {
+        let files =
+            [("ETCDCTL_CACERT", "ca.crt"), ("ETCDCTL_CERT", "tls.crt"), ("ETCDCTL_KEY", "tls.key")];
+        variables.extend(files.map(|(name, file)| (name, certs.join(file).display().to_string())));
+    }
+    variables
+}
 
 /// The page in the console.
 pub static PANEL: Panel = Panel {

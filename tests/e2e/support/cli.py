@@ -28,11 +28,10 @@ def ensemble(*arguments: str) -> str:
 
 @contextlib.contextmanager
 def up(system: str, directory: pathlib.Path):
-    """Runs a system as local processes in a directory, during a `with` block."""
+    """Runs a system as local processes during a `with` block."""
     options = {"cwd": directory, "check": True, "timeout": TIMEOUT}
     try:
         subprocess.run([build(), "up", system, "--detach"], **options)
         yield
     finally:
-        # `--file` keeps it from stopping a topology of the user if the start has failed.
-        subprocess.run([PROGRAM, "--file", "compose.yaml", "down"], **options)
+        subprocess.run([PROGRAM, "down", "--volumes"], **options)

@@ -61,6 +61,15 @@ def pytest_runtest_makereport(item: pytest.Function):
     return report
 
 
+@pytest.fixture(scope="session", autouse=True)
+def ensemble_home(tmp_path_factory):
+    """Gives `ensemble` a directory of its own, so that the user's cluster is not affected."""
+    home = tmp_path_factory.mktemp("home")
+    os.environ["ENSEMBLE_HOME"] = str(home)
+    os.environ.pop("ENSEMBLE_NAME", None)
+    return home
+
+
 @pytest.fixture(scope="session")
 def docker():
     """Reserves the default ports, and removes the containers of this run and of earlier ones."""

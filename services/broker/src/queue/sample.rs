@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{PeerId, Queue, RequestId};
 
 /// The maximum length of each list.
-const SAMPLE_LIMIT: usize = 24;
+const SAMPLE_LIMIT: usize = 32;
 /// The number of completed requests that are kept.
 const COMPLETED_LIMIT: usize = 8;
 

@@ -9,9 +9,10 @@ mod saves;
 mod scale;
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
+use testing::bench::figures::{Figure, Goal, Section};
 use testing::bench::up::{self, Up};
 use testing::bench::{self, Options, peer::PeerServer};
 
@@ -39,6 +40,8 @@ enum Part {
     Saves,
     /// The rate under `ensemble up`, with and without traces
     Up,
+    /// The time until `ensemble up` has twenty healthy nodes
+    Start,
     /// Rate, latency and cost of larger clusters
     Scale,
 }
@@ -71,6 +74,20 @@ impl Schedule {
     };
 }
 
+/// Starts twenty nodes as a user does, and reports the slowest start.
+async fn measure_start(rounds: usize) -> anyhow::Result<Vec<Section>> {
+    let mut slowest = Duration::ZERO;
+    for _ in 0..rounds {
+        let started = Instant::now();
+        let _ring = Up::start(&["chord", "--nodes", "20"], &[]).await?;
+        slowest = slowest.max(started.elapsed());
+    }
+    let mut section = Section::new("`ensemble up chord --nodes 20`", "");
+    let figure = Figure::new("until all are healthy, at worst", "s", slowest.as_secs_f64());
+    section.add(figure.goal(Goal::AtMost(15.0)));
+    Ok(vec![section])
+}
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -89,6 +106,7 @@ fn main() -> ExitCode {
                 let load = async |up: &Up, time| scale::find(&up.nodes("CHORD", 6), 64, time).await;
                 up::measure("chord", "finds by 64 clients", options.quick, load).await
             }
+            Part::Start => measure_start(schedule.rounds).await,
             Part::Scale => scale::measure(options.quick).await,
         };
         options.measure(measure).await

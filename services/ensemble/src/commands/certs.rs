@@ -16,8 +16,9 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
 use super::Context;
+use crate::compose::plan::Plan;
+use crate::compose::topology::Topology;
 
-pub(crate) const DIRECTORY: &str = "certs";
 /// The name of the certificate for clients.
 const CLIENT: &str = "client";
 /// The name of the certificate for administrators, who may also change the members of a cluster.
@@ -26,6 +27,7 @@ const ADMIN: &str = "admin";
 /// The issuer name in every certificate.
 const AUTHORITY: &str = "Ensemble authority";
 const AUTHORITY_DAYS: u64 = 3650;
+const DEFAULT_DAYS: u64 = 825;
 /// Allows for a machine whose clock is behind.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -45,11 +47,12 @@ pub(crate) struct Arguments {
     /// More names and addresses for the certificates
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
-    /// The directory to write to [default: `certs`, where `ensemble up --tls` looks]
+    /// The directory to write to [default: the cluster's, where `ensemble up --tls` looks]
     #[arg(long, value_name = "DIRECTORY")]
     out: Option<PathBuf>,
     /// How many days the certificates are valid
-    #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u64).range(1..=3650))]
+    #[arg(long, default_value_t = DEFAULT_DAYS,
+        value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
     /// Replace the authority; certificates of the old one become invalid
     #[arg(long)]
@@ -58,7 +61,14 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let topology = context.topology()?;
-    let out = arguments.out.clone().unwrap_or_else(|| topology.project_directory.join(DIRECTORY));
+    let out = match &arguments.out {
+        Some(out) => out.clone(),
+        None => {
+            let directory = context.directory()?;
+            directory.create()?;
+            directory.certs()
+        }
+    };
     let existed = out.join("ca.crt").exists() && !arguments.force;
     let existing = existed.then(|| Authority::read(&out)).transpose()?;
     let mut services: Vec<&str> = topology.role_services().collect();
@@ -68,11 +78,7 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     }
     let authority = existing.map_or_else(|| Authority::create(&out), Ok)?;
     for service in &services {
-        let mut names = topology.names_of(service);
-        names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
-        names.extend_from_slice(&arguments.hosts);
-        names.sort();
-        names.dedup();
+        let names = names_of(service, &topology, &arguments.hosts);
         let issued = authority.issue(&out.join(service), names, arguments.days);
         issued.with_context(|| format!("certificate of {service}"))?;
     }
@@ -80,8 +86,34 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     let signer = if existed { "the existing authority" } else { "a new authority" };
     let mut stdout = io::stdout();
     writeln!(stdout, "{count} certificates for {days} days, signed by {signer}, in {out}")?;
-    writeln!(stdout, "use them with `ensemble up --certs {out}`, and keep {out}/ca.key private")?;
+    let option =
+        if arguments.out.is_some() { format!("--certs {out}") } else { "--tls".to_owned() };
+    writeln!(stdout, "use them with `ensemble up {option}`, and keep {out}/ca.key private")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Issues the certificates that services lack, if the directory has the key of its authority. The
+/// nodes of a larger size did not exist when `ensemble certs` ran.
+pub(crate) fn issue_missing(directory: &Path, topology: &Topology, plan: &Plan) -> Result<()> {
+    let services = plan.units.iter().map(|unit| &unit.service);
+    for service in services.filter(|service| !directory.join(service).exists()) {
+        // The checks before the start report the missing certificate.
+        let Ok(authority) = Authority::read(directory) else { break };
+        let names = names_of(service, topology, &[]);
+        let issued = authority.issue(&directory.join(service), names, DEFAULT_DAYS);
+        issued.with_context(|| format!("certificate of {service}"))?;
+    }
+    Ok(())
+}
+
+/// Returns the names and addresses in the certificate of a service.
+fn names_of(service: &str, topology: &Topology, hosts: &[String]) -> Vec<String> {
+    let mut names = topology.names_of(service);
+    names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
+    names.extend_from_slice(hosts);
+    names.sort();
+    names.dedup();
+    names
 }
 
 /// The directory of the certificate that commands use: that of administrators if there is one.

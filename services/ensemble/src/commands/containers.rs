@@ -1,7 +1,9 @@
-//! Recognises systems that run under Docker Compose, so that a command for child processes can
-//! name the command for containers. It only lists containers, and never changes one.
+//! Recognises systems that run under Docker Compose, so that their commands find the published
+//! ports, and a command for child processes can name the command for containers. It only lists
+//! containers, and never changes one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -11,17 +13,19 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::Context;
-use super::system::frontend::planned_units;
 use super::targets::{Candidate, Candidates};
 use crate::compose::file::role_of_image;
-use crate::compose::roles::system_of;
+use crate::compose::plan::Unit;
+use crate::compose::roles::{system_of, systems};
+use crate::compose::sizes::Sizes;
+use crate::compose::topology::Selection;
 
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The default name of the project.
+/// The name of the project, or its beginning.
 const NAME: &str = "ensemble";
 const FORMAT: &str = concat!(
     r#"{{.Label "com.docker.compose.project"}} {{.Label "com.docker.compose.service"}} "#,
-    "{{.Image}} {{.State}}"
+    "{{.Image}} {{.State}} {{.Ports}}"
 );
 
 /// A project of Docker Compose.
@@ -31,6 +35,8 @@ pub(super) struct Project {
     services: BTreeSet<String>,
     /// The systems that have a running container.
     pub(super) systems: BTreeSet<&'static str>,
+    /// The ports of this machine that its containers publish.
+    ports: BTreeSet<u16>,
 }
 
 /// Returns the projects that run a system, by name. Empty if Docker is missing or does not respond.
@@ -49,17 +55,45 @@ pub(super) async fn projects() -> BTreeMap<String, Project> {
     let Ok(Ok(output)) = output.await else { return projects };
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         // After another build, Docker shows the id of a container's image instead of its name.
-        if let [project, service, image, state] = line.split(' ').collect::<Vec<_>>()[..]
-            && (project == NAME || role_of_image(image).is_some())
+        if let [project, service, image, state, ref ports @ ..] =
+            line.split(' ').collect::<Vec<_>>()[..]
+            && (project.split('-').next() == Some(NAME) || role_of_image(image).is_some())
         {
             let project = projects.entry(project.to_owned()).or_default();
             project.services.insert(service.to_owned());
+            project.ports.extend(ports.iter().filter_map(|it| published(it)).flatten());
             let has_ended = matches!(state, "created" | "exited" | "dead");
             project.systems.extend(system_of(service).filter(|_| !has_ended));
         }
     }
     projects.retain(|_, project| !project.systems.is_empty());
     projects
+}
+
+/// Returns the ports of this machine in `127.0.0.1:50051-50052->50051-50052/tcp`.
+fn published(mapping: &str) -> Option<RangeInclusive<u16>> {
+    let ports = mapping.split_once("->")?.0.rsplit(':').next()?;
+    let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+    Some(first.parse().ok()?..=last.parse().ok()?)
+}
+
+/// Returns the services in containers of the systems that `is_wanted` selects. They count as a part
+/// of the user's default cluster, because only a user who may control Docker can list them.
+pub(super) async fn units(context: &Context, is_wanted: impl Fn(&str) -> bool) -> Vec<Unit> {
+    let is_named = context.directory().is_ok_and(|directory| !directory.is_default());
+    if is_named || !systems().any(&is_wanted) {
+        return Vec::new();
+    }
+    let mut units = Vec::<Unit>::new();
+    for project in projects().await.into_values() {
+        for system in project.systems.iter().filter(|system| is_wanted(system)) {
+            let mut found = project.units(system, context).unwrap_or_default();
+            // All systems have the console, and two projects may have the same system.
+            found.retain(|unit| units.iter().all(|other| other.service != unit.service));
+            units.extend(found);
+        }
+    }
+    units
 }
 
 /// Returns a sentence with Compose's command for `verb`, if the targets run under Compose. No
@@ -69,7 +103,7 @@ pub(super) async fn advice(context: &Context, verb: &str, targets: &[String]) ->
     for (name, project) in projects().await {
         let Ok(mut services) = project.candidates(context).resolve(targets).await else { continue };
         let mut others = project.services.iter().filter(|service| !services.contains(service));
-        if verb == "down" && others.all(|service| system_of(service).is_none()) {
+        if verb.starts_with("down") && others.all(|service| system_of(service).is_none()) {
             // The console and the network go with the last system.
             services.clear();
         }
@@ -91,12 +125,24 @@ pub(super) async fn reject(context: &Context, verb: &str, targets: &[String]) ->
 }
 
 impl Project {
-    /// Containers publish the ports that child processes would have.
+    /// Returns the services of a system whose containers publish the ports that child processes
+    /// would have. At any other port, the cluster of another user may listen.
+    fn units(&self, system: &str, context: &Context) -> Result<Vec<Unit>> {
+        let (topology, _) = context.topology()?.with_usable_collectors(false)?;
+        let mut sizes = Sizes::new();
+        if let Ok(scaling) = topology.scaling(system) {
+            let nodes = scaling.count(&self.services).max(1);
+            sizes.insert(system.to_owned(), topology.size(system, Some(nodes))?);
+        }
+        let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
+        let mut units = topology.with_sizes(&sizes)?.preview(&selection)?.units;
+        units.retain(|unit| self.ports.contains(&unit.address.port()));
+        Ok(units)
+    }
+
     fn candidates(&self, context: &Context) -> Candidates {
-        let topology = context.topology().ok();
-        let units =
-            self.systems.iter().flat_map(|it| planned_units(topology.as_ref(), it, context));
-        let units: Vec<_> = units.collect();
+        let units = self.systems.iter().filter_map(|system| self.units(system, context).ok());
+        let units: Vec<_> = units.flatten().collect();
         let services = self.services.iter().map(|service| {
             let unit = units.iter().find(|unit| unit.service == *service);
             unit.map_or_else(|| Candidate::named(service), Candidate::planned)

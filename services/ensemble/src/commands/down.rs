@@ -1,5 +1,7 @@
-//! `ensemble down`: stops systems, or the whole topology.
+//! `ensemble down`: stops systems or the whole cluster, and deletes their data on request.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,8 +10,8 @@ use anyhow::{Context as _, Result, bail};
 use chassis::platform::{Signal, send_signal};
 use tokio::time::{Instant, sleep};
 
-use super::{Context, containers, services};
-use crate::compose::roles::systems;
+use super::{Context, containers, services, sizes};
+use crate::compose::roles::{system_of, systems};
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::StateDirectory;
 use crate::terminal::time::short;
@@ -18,80 +20,134 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Stop systems or everything, and wait until the ports are free
 ///
-/// Data and logs are kept. The console stops with the last system, unless it was started alone. If
-/// nothing was started in this directory, and you run one topology elsewhere, the command applies
-/// to that one.
+/// Logs are kept, and without --volumes the data too. The console stops with the last system,
+/// unless it was started alone.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble down
   ensemble down raft
+  ensemble down raft --volumes
   ensemble down --timeout 60")]
 pub(crate) struct Arguments {
     /// A system, a service from `ensemble ps`, or SYSTEM:leader [default: everything]
     #[arg(value_name = "TARGET")]
     targets: Vec<String>,
+    /// Delete their data too, even if they are not running
+    #[arg(long, short)]
+    volumes: bool,
     /// How many seconds to wait
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     timeout: u64,
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let directory = context.running_directory()?;
+    let directory = context.directory()?;
+    let stopped = stop(arguments, context, &directory).await?;
+    if arguments.volumes {
+        let names: Vec<_> = arguments.targets.iter().cloned().chain(stopped).collect();
+        delete_data(&names, context, &directory).await?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Stops the targets, or everything. Returns the services that the targets have named.
+async fn stop(
+    arguments: &Arguments,
+    context: &Context,
+    directory: &StateDirectory,
+) -> Result<Vec<String>> {
     // As for `up`, a name of both a system and a service means the system.
     let whole = |target: &String| match systems().any(|system| system == target) {
         true => format!("{target}:all"),
         false => target.clone(),
     };
     let targets: Vec<_> = arguments.targets.iter().map(whole).collect();
+    let verb = if arguments.volumes { "down --volumes" } else { "down" };
     let mut out = io::stdout();
     // Only a running process holds the lock.
     let Some(pid) = directory.holder()? else {
-        containers::reject(context, "down", &targets).await?;
-        if let Some(elsewhere) = context.running_elsewhere() {
-            bail!("nothing is running here; {elsewhere}");
-        }
-        writeln!(out, "nothing is running here")?;
-        return Ok(ExitCode::SUCCESS);
+        containers::reject(context, verb, &targets).await?;
+        let others = context.other_clusters().map(|others| format!("; {others}"));
+        writeln!(out, "the cluster is not running{}", others.unwrap_or_default())?;
+        return Ok(Vec::new());
     };
     if targets.is_empty() {
-        return stop_all(&directory, pid, arguments.timeout).await;
+        stop_all(directory, pid, arguments.timeout).await?;
+        return Ok(Vec::new());
     }
-    let mut state = directory.running()?.context("the topology is starting; try again")?;
+    let mut state = directory.running()?.context("the cluster is starting; try again")?;
     let mut present = Vec::new();
     for (name, target) in arguments.targets.iter().zip(targets) {
         if systems().any(|system| system == name && !state.systems().contains(system)) {
-            containers::reject(context, "down", &[target]).await?;
+            containers::reject(context, verb, &[target]).await?;
             writeln!(out, "{name} is not running")?;
         } else {
             present.push(target);
         }
     }
     if present.is_empty() {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(Vec::new());
     }
-    let selected = services::select(context, &directory, "down", &present).await?;
+    let selected = services::select(context, directory, verb, &present).await?;
+    let names = selected.names();
     state.services.retain(|it| selected.service(&it.service).is_none());
-    match state.services.is_empty() || (state.systems().is_empty() && !state.keeps_console) {
-        true => stop_all(&directory, pid, arguments.timeout).await,
-        false => services::remove(directory, selected, arguments.timeout).await,
+    if state.services.is_empty() || (state.systems().is_empty() && !state.keeps_console) {
+        stop_all(directory, pid, arguments.timeout).await?;
+    } else {
+        services::remove(directory.clone(), selected, arguments.timeout).await?;
     }
+    Ok(names)
+}
+
+/// Deletes the volumes of these systems and services, or of all. It deletes only what the topology
+/// names, because ENSEMBLE_HOME may have other files.
+async fn delete_data(
+    names: &[String],
+    context: &Context,
+    directory: &StateDirectory,
+) -> Result<()> {
+    let running = directory.running()?;
+    // Without a supervisor, the lock keeps `up` from starting on a part of the data.
+    let can_start = running.is_none() && directory.path().exists();
+    let _lock = if can_start { Some(directory.lock().await?) } else { None };
+    let topology = context.topology()?;
+    let is_named = |service: &str| {
+        let names_it = |name: &String| {
+            name == service || system_of(service) == Some(name.trim_end_matches(":all"))
+        };
+        names.is_empty() || names.iter().any(names_it)
+    };
+    let services = topology.role_services().filter(|service| is_named(service));
+    let mut volumes: BTreeSet<_> = services.flat_map(|it| topology.volumes_of(it)).collect();
+    for scaling in topology.scalings().values() {
+        let of_nodes = sizes::volumes(directory, scaling).into_iter();
+        volumes.extend(of_nodes.filter(|(name, _)| is_named(name)).map(|(_, path)| path));
+    }
+    for service in running.iter().flat_map(|state| &state.services) {
+        topology.volumes_of(&service.service).iter().for_each(|used| _ = volumes.remove(used));
+    }
+    volumes.retain(|volume| volume.exists());
+    for volume in &volumes {
+        fs::remove_dir_all(volume)
+            .with_context(|| format!("cannot delete {}", volume.display()))?;
+    }
+    let names = volumes.iter().filter_map(|volume| volume.file_name()?.to_str());
+    match names.collect::<Vec<_>>().join(", ") {
+        names if names.is_empty() => writeln!(io::stdout(), "there is no data to delete")?,
+        names => writeln!(io::stdout(), "deleted the volumes {names}")?,
+    }
+    Ok(())
 }
 
 /// Stops the supervisor `pid` and all its services, within `timeout` seconds.
-async fn stop_all(directory: &StateDirectory, pid: u32, timeout: u64) -> Result<ExitCode> {
+async fn stop_all(directory: &StateDirectory, pid: u32, timeout: u64) -> Result<()> {
     let started = Instant::now();
     if let Ok(Some(state)) = directory.running() {
         services::resume(&state);
     }
     if control::send(directory, &Request::Down).await.is_err() {
         // The supervisor is still starting, is another version, or has just exited.
-        if let Err(error) = send_signal(pid, Signal::Terminate)
-            && error.kind() == io::ErrorKind::PermissionDenied
-        {
-            bail!(
-                "another user has started the topology (process {pid}), and only they can stop it"
-            );
-        }
+        let _ = send_signal(pid, Signal::Terminate);
     }
     while directory.holder()? == Some(pid) {
         if started.elapsed() >= Duration::from_secs(timeout) {
@@ -102,5 +158,5 @@ async fn stop_all(directory: &StateDirectory, pid: u32, timeout: u64) -> Result<
         sleep(POLL_INTERVAL).await;
     }
     writeln!(io::stdout(), "stopped after {}", short(started.elapsed()))?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

@@ -11,9 +11,9 @@ use clap::{Args, Subcommand, value_parser};
 use command::{Node, has_role};
 use fault_test::network::{self, NamedNode};
 
-use super::Context;
-use super::system::frontend::{planned_node, planned_units};
 use super::targets::{Candidate, Candidates};
+use super::{Context, containers};
+use crate::compose::plan::Unit;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::suggest::suggestion;
@@ -124,7 +124,7 @@ fn megabits(text: &str) -> Result<f64, &'static str> {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let services = Services::find(context)?;
+    let services = Services::find(context).await?;
     let resolve = async |targets: &[String]| services.resolve(targets).await;
     let outcome = match &arguments.fault {
         Fault::Partition { group, from, one_way } => {
@@ -179,7 +179,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-/// The services that are running or, for containers, that the compose file describes.
+/// The services of the cluster, and those in containers.
 struct Services {
     /// Each node, and the name of its system.
     nodes: Vec<(&'static str, Node)>,
@@ -189,21 +189,22 @@ struct Services {
 }
 
 impl Services {
-    fn find(context: &Context) -> Result<Self> {
-        let directory = context.running_directory()?;
-        let (state, topology) = (directory.running()?, context.topology().ok());
-        let (mut nodes, mut candidates) = (Vec::new(), Candidates::of(state.as_ref())?);
+    async fn find(context: &Context) -> Result<Self> {
+        let directory = context.directory()?;
+        let state = directory.running()?;
+        let local = state.as_ref().map(State::systems).unwrap_or_default();
+        let in_containers = containers::units(context, |system| !local.contains(system)).await;
+        let mut candidates = Candidates::of(state.as_ref())?;
+        let mut nodes = Vec::new();
         for system in catalog::WORKLOADS.iter().map(|workload| workload.system) {
             let mut found = state.as_ref().map(|state| state.nodes(system)).unwrap_or_default();
-            if found.is_empty() {
-                let units = planned_units(topology.as_ref(), system, context);
-                let units = units.iter().filter(|unit| has_role(unit.role.name, system));
-                candidates.services.extend(units.clone().map(Candidate::planned));
-                found = units.map(planned_node).collect();
-            }
+            let units = in_containers.iter().filter(|unit| has_role(unit.role.name, system));
+            candidates.services.extend(units.clone().map(Candidate::planned));
+            found.extend(units.map(Unit::node));
             found.sort();
             nodes.extend(found.into_iter().map(|node| (system, node)));
         }
+        ensure!(state.is_some() || !nodes.is_empty(), context.nothing_runs_message());
         Ok(Self { nodes, directory, state, candidates })
     }
 
@@ -319,15 +320,10 @@ impl Services {
         Ok(format!("{}: frozen", list(&nodes)))
     }
 
-    /// Heals the named services, or else all that run. Under `ensemble up`, the port of a service
-    /// that it has not started may belong to another directory's topology.
+    /// Heals the named services, or else all that run.
     async fn heal(&self, targets: &[String], context: &Context) -> Result<String> {
-        let is_ours = |node: &Node| {
-            self.state.as_ref().is_none_or(|state| state.service(&node.service).is_some())
-        };
-        let all = || self.nodes.iter().map(|(_, node)| node.clone()).filter(is_ours).collect();
         let nodes = match targets {
-            [] => all(),
+            [] => self.nodes.iter().map(|(_, node)| node.clone()).collect(),
             _ => self.named(&self.resolve(targets).await?)?,
         };
         let mut is_local = Vec::new();

@@ -50,6 +50,9 @@ pub(crate) struct Options {
     /// How long to inject faults, such as 30s, 5m or 1h [default: until each kind has taken effect]
     #[arg(long = "for", value_name = "TIME", value_parser = duration)]
     length: Option<Duration>,
+    /// The number of nodes or workers [default: the usual]
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["running", "kubernetes", "bug"])]
+    nodes: Option<u32>,
     /// Give the nodes shorter timeouts, so that shorter faults exceed them
     #[arg(long, conflicts_with = "running")]
     quick: bool,
@@ -70,7 +73,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "NUMBER", default_value_t = 20,
         value_parser = clap::value_parser!(u64).range(1..=1_000))]
     rate: u64,
-    /// Use the topology that is running, in containers too, which need ENSEMBLE_FAULTS=on
+    /// Use the cluster that is running, in containers too, which need ENSEMBLE_FAULTS=on
     #[arg(long)]
     running: bool,
     /// Use the pods in the current cluster of kubectl; the default faults delete pods
@@ -85,13 +88,19 @@ pub(crate) struct Options {
     /// Do not ask before deleting pods and writing to the system
     #[arg(long, requires = "kubernetes")]
     yes: bool,
-    /// The directory for the report and the history [default: .ensemble/test/SYSTEM]
+    /// The directory for the report and the history [default: test/SYSTEM in the cluster's]
     #[arg(long, value_name = "DIRECTORY")]
     output: Option<PathBuf>,
     /// Inject a bug into the algorithm in the simulator, and print a counterexample
     #[arg(long, value_name = "NAME", conflicts_with_all =
         ["length", "quick", "faults", "without_faults", "clients", "rate", "running"])]
     bug: Option<String>,
+}
+
+impl Arguments {
+    pub(super) fn is_for_running_cluster(&self) -> bool {
+        matches!(self, Self::System(_, options) if options.running)
+    }
 }
 
 impl Args for Arguments {
@@ -167,8 +176,8 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         let work = async |context: &Context, volumes| {
             test_processes(workload, &plan, context, volumes, signals).await
         };
-        let settings = plan.timing.settings;
-        cluster::with_topology(workload.system, &output.cluster(), settings, context, work).await?
+        let context = cluster::prepare(&output.cluster(), plan.timing.settings, context)?;
+        cluster::with_topology(workload.system, options.nodes, &context, work).await?
     };
     let command = command_line(workload, &options, plan.seed);
     output.write_history(&test_run.history)?;
@@ -194,7 +203,7 @@ fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
     if options.running {
         ensure!(
             !options.faults.contains(&FaultKind::Wipe),
-            "--faults wipe would delete the data of the running topology; remove --running"
+            "--faults wipe would delete the data of the running cluster; remove --running"
         );
         kinds.retain(|kind| *kind != FaultKind::Wipe);
     }
@@ -227,7 +236,7 @@ async fn test_processes(
     volumes: Volumes,
     signals: StopSignals,
 ) -> Result<TestRun> {
-    let processes = Processes::new(workload.system, context, volumes)?;
+    let processes = Processes::new(workload.system, context, volumes).await?;
     processes.check_faults_are_enabled(&plan.kinds, workload.nemesis.role).await?;
     test(workload, plan, Arc::new(processes), signals).await
 }
@@ -269,6 +278,7 @@ fn command_line(workload: &Workload, options: &Options, seed: u64) -> String {
         (options.kubernetes, " --kubernetes"),
     ];
     line.extend(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)));
+    line.extend(options.nodes.iter().map(|nodes| format!(" --nodes {nodes}")));
     line.extend(options.namespace.iter().map(|name| format!(" --namespace {name}")));
     line.extend(options.certs.iter().map(|path| format!(" --certs {}", path.display())));
     if !options.faults.is_empty() {

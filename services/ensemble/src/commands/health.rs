@@ -15,9 +15,8 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::Context;
 use super::targets::Candidates;
-use crate::compose::topology::Selection;
+use super::{Context, containers};
 use crate::supervisor::state::State;
 use crate::terminal::suggest::suggestion;
 
@@ -83,7 +82,7 @@ impl Health {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let services = Services::load(context)?;
+    let services = Services::load(context).await;
     let mut targets = Vec::new();
     if arguments.targets.is_empty() {
         targets.extend_from_slice(services.known()?);
@@ -126,7 +125,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     Ok(if all_serving { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Known services: the running ones, or those of the default profile.
+/// The services of the cluster, or else those in containers.
 struct Services {
     /// An error matters only if the user names a service, or no target at all.
     known: Result<Vec<(String, SocketAddr)>>,
@@ -134,17 +133,19 @@ struct Services {
 }
 
 impl Services {
-    fn load(context: &Context) -> Result<Self> {
-        if let Some(state) = context.running_directory()?.running()? {
-            let known =
-                state.services.iter().map(|service| (service.service.clone(), service.address));
-            return Ok(Self { known: Ok(known.collect()), state: Some(state) });
-        }
-        let known = context.topology().and_then(|topology| {
-            let plan = topology.preview(&Selection::default(), &context.environment)?;
-            Ok(plan.units.into_iter().map(|unit| (unit.service, unit.address)).collect())
-        });
-        Ok(Self { known, state: None })
+    async fn load(context: &Context) -> Self {
+        let known = match context.directory().and_then(|directory| directory.running()) {
+            Ok(Some(state)) => {
+                let known = state.services.iter().map(|it| (it.service.clone(), it.address));
+                return Self { known: Ok(known.collect()), state: Some(state) };
+            }
+            Ok(None) => match &containers::units(context, |_| true).await[..] {
+                [] => Err(anyhow!(context.nothing_runs_message())),
+                units => Ok(units.iter().map(|it| (it.service.clone(), it.address)).collect()),
+            },
+            Err(error) => Err(error),
+        };
+        Self { known, state: None }
     }
 
     fn known(&self) -> Result<&[(String, SocketAddr)]> {

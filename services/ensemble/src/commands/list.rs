@@ -22,7 +22,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let state = context.running_directory()?.running()?;
+    let state = context.directory()?.running()?;
     let services = state.map(|state| state.services).unwrap_or_default();
     let projects = containers::projects().await;
     let (mut out, mut table) = (io::stdout(), Table::new(["SYSTEM", "STATE", "DESCRIPTION"]));

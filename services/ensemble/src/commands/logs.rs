@@ -54,7 +54,7 @@ fn tail(text: &str) -> Result<usize, String> {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let directory = context.running_directory()?;
+    let directory = context.directory()?;
     let state = directory.running()?;
     let names = select(&directory, state.as_ref(), &arguments.targets).await;
     let is_running = |name: &String| state.as_ref().is_some_and(|it| it.service(name).is_some());

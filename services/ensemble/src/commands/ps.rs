@@ -30,7 +30,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let mut out = io::stdout();
-    let directory = context.running_directory()?;
+    let directory = context.directory()?;
     let state = match &arguments.targets[..] {
         [] => directory.running()?,
         targets => Some(services::select(context, &directory, "ps", targets).await?),

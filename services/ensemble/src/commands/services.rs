@@ -131,7 +131,7 @@ struct Target {
 
 impl Target {
     async fn new(verb: &str, arguments: &Arguments, context: &Context) -> Result<Self> {
-        let directory = context.running_directory()?;
+        let directory = context.directory()?;
         let state = select(context, &directory, verb, &arguments.targets).await?;
         Ok(Self::of(directory, state, arguments.timeout))
     }
@@ -166,7 +166,7 @@ impl Target {
     }
 
     fn state(&self) -> Result<State> {
-        let state = self.directory.running()?.context("the topology has stopped")?;
+        let state = self.directory.running()?.context("the cluster has stopped")?;
         Ok(state.only(&self.names))
     }
 

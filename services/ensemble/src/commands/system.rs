@@ -47,10 +47,12 @@ impl System {
             eprintln!("ensemble: --{option} has no effect on the shell; write it in each line");
             return Ok(ExitCode::from(2));
         }
-        let terminal = Terminal::new(&options, definition.get_name(), context)?;
+        let terminal = Terminal::new(&options, definition.get_name(), context).await?;
         let code = match is_shell {
             true => {
-                let history = context.directory()?.history(definition.get_name());
+                // Without a cluster, the history lasts until the shell ends.
+                let history = context.directory().map(|it| it.history(definition.get_name()));
+                let history = history.unwrap_or_default();
                 shell::run(self.commands, terminal, &options, history).await
             }
             false => {

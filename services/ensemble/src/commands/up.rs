@@ -1,42 +1,46 @@
 //! `ensemble up`: runs a topology.
 
-mod add;
+pub(super) mod add;
 pub(super) mod detach;
 
-use std::path::{PathBuf, absolute};
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf, absolute};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 
-use super::Context;
-use crate::compose::plan::Plan;
+use super::{Context, certs, sizes};
+use crate::compose::plan::{Plan, Ports};
 use crate::compose::settings::Conflict;
 use crate::compose::topology::{Selection, Topology};
 use crate::supervisor::child::Launcher;
+use crate::supervisor::ports::{Assignment, Claims};
 use crate::supervisor::preflight;
-use crate::supervisor::registry::Registry;
 use crate::supervisor::{Supervisor, forward, stop_signals};
 
-/// How long child processes of a killed supervisor may occupy their ports.
-const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);
+/// The most bytes of an unread `.env` that are searched for settings.
+const DOTENV_LIMIT: u64 = 1 << 20;
 
 /// Start systems and follow their logs until Ctrl-C
 ///
 /// Every service runs as a child process on 127.0.0.1. Services that exit are restarted by their
 /// restart policies. When this command exits, all of its services stop too.
 ///
-/// Every setting in `ensemble role ROLE --help` can be set in the environment or in `.env`.
+/// Every setting in `ensemble role ROLE --help` can be set in the environment or with --env-file.
+/// A system whose documented ports are in use moves to free ones, which `ensemble env` prints.
 ///
-/// If a topology is already running, the services are added to it, and Ctrl-C stops only them.
+/// If the cluster is already running, the services are added to it, and Ctrl-C stops only them.
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = "Examples:
   ensemble up                             the default system
   ensemble up overlay --detach            in the background
   ensemble up raft                        the replicated store as well
   ensemble up console                     only the web page, which can start systems
-  ensemble up chord-7                     one service, and those that it depends on
+  ensemble up raft --nodes 3              with three nodes instead of five
+  ensemble up raft --name second          in a second cluster
+  ensemble up chord-2                     one service, and those that it depends on
   OVERLAY_A_PORT=40051 ensemble up        with another port
   GOSSIP_K=2 ensemble up gossip           with a setting of the role
   ensemble certs && ensemble up --tls     with mutual TLS
@@ -46,6 +50,9 @@ pub(crate) struct Arguments {
     /// Systems from `ensemble list`, other profiles, or services [default: $COMPOSE_PROFILES]
     #[arg(value_name = "SYSTEM|SERVICE")]
     pub(crate) names: Vec<String>,
+    /// The number of nodes or workers of each system [default: as its data has it, or the usual]
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) nodes: Option<u32>,
     /// Run only the processes of this host, at its address (HOST_1, …)
     #[arg(long, value_name = "NUMBER")]
     pub(crate) host: Option<u32>,
@@ -66,40 +73,48 @@ pub(crate) struct Arguments {
     pub(crate) background: bool,
 }
 
-pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCode> {
+pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
     let started = Instant::now();
-    let topology = context.topology()?;
-    let certs = certs(&arguments, &topology)?;
     let directory = context.directory()?;
-    let names = arguments.names.clone();
-    let selection = Selection { names, host: arguments.host, certs: certs.clone() };
+    let topology = context.topology()?;
+    let certs = match &arguments.certs {
+        Some(certs) => Some(absolute(certs).context("--certs")?),
+        None => arguments.tls.then(|| directory.certs()),
+    };
+    let selection = Selection { names: arguments.names.clone(), host: arguments.host, certs };
+    warn_about_dotenv(&topology, context);
     if !arguments.background && directory.holder()?.is_some() {
-        return add::run(&arguments, &context, &topology, &directory, selection).await;
+        return add::run(&arguments, context, topology, &directory, selection).await;
     }
-    topology.write_if_embedded()?;
-    let plan = plan(&topology, &selection, &context)?;
     directory.create()?;
     let lock = directory.lock().await?;
     if let Some(number) = arguments.host {
         preflight::host(number, topology.host_address(number)?)?;
     }
-    // A leftover state file means that the last supervisor was killed, and its children may still
-    // be stopping.
-    let timeout = if directory.read()?.is_some() { ORPHAN_TIMEOUT } else { Duration::ZERO };
-    preflight::check(&plan, certs.as_deref(), timeout).await?;
-    if arguments.detach && !arguments.background {
-        drop(lock);
-        return detach::run(&arguments, &context, &directory).await;
+    // A leftover state means that the last supervisor was killed.
+    if let Ok(Some(last)) = directory.read() {
+        preflight::wait_for_orphans(&last).await;
     }
-    // If this fails, only commands in other directories are affected.
-    let _entry = Registry::of(&context.environment).add(&directory);
+    let sizes = sizes::choose(&topology, &directory, None, &selection.names, arguments.nodes)?;
+    let mut claims = Claims::new(directory.path());
+    let assign = async |wanted| claims.assign(wanted, &Ports::new());
+    let plan = plan(topology.with_sizes(&sizes)?, &selection, Conflict::Replace, assign).await?;
+    preflight::check(&plan, selection.certs.as_deref()).await?;
+    if arguments.detach && !arguments.background {
+        drop(claims);
+        drop(lock);
+        return detach::run(&arguments, context, &directory).await;
+    }
+    sizes::store(&topology, &directory, None, &sizes)?;
     let supervisor = Supervisor {
-        client_certs: certs.as_deref().map(super::certs::for_commands),
+        client_certs: selection.certs.as_deref().map(certs::for_commands),
         plan,
         host: arguments.host,
+        files: context.files.clone(),
+        launcher: Launcher::new(directory.path(), context.environment_for_commands())?,
         directory,
+        claims,
         lock,
-        launcher: Launcher::new(&topology.project_directory, context.file.clone())?,
         palette: context.palette,
         background: arguments.background,
         started,
@@ -107,26 +122,71 @@ pub(crate) async fn run(arguments: Arguments, context: Context) -> Result<ExitCo
     supervisor.run(forward(stop_signals()?)).await
 }
 
-/// Returns the plan with the user's settings.
-fn plan(topology: &Topology, selection: &Selection, context: &Context) -> Result<Plan> {
-    let mut plan = topology.plan(selection, &context.environment)?;
-    for warning in topology.settings.apply(&mut plan.units, Conflict::Replace)? {
+/// Returns the plan with the user's settings, on the ports that `assign` chooses.
+pub(super) async fn plan(
+    topology: Topology,
+    selection: &Selection,
+    conflict: Conflict,
+    assign: impl AsyncFnOnce(Ports) -> Result<Assignment>,
+) -> Result<Plan> {
+    let (topology, mut warnings) = topology.with_usable_collectors(selection.certs.is_some())?;
+    let settings = topology.settings();
+    let mut plan = plan_on_ports(topology, selection, assign).await?;
+    warnings.extend(settings.apply(&mut plan.units, conflict)?);
+    for warning in warnings {
         eprintln!("ensemble: {warning}");
-    }
-    if topology.project_directory.join("compose.override.yaml").exists() {
-        eprintln!("ensemble: only Docker reads compose.override.yaml; write settings into .env");
     }
     Ok(plan)
 }
 
-/// Returns the directory with certificates if TLS is enabled.
-fn certs(arguments: &Arguments, topology: &Topology) -> Result<Option<PathBuf>> {
-    let directory = match &arguments.certs {
-        Some(directory) => directory.clone(),
-        None if arguments.tls => topology.project_directory.join(super::certs::DIRECTORY),
-        None => return Ok(None),
-    };
-    let directory =
-        absolute(&directory).with_context(|| format!("directory {}", directory.display()))?;
-    Ok(Some(directory))
+/// Returns the plan on the ports that `assign` chooses, and writes the files that it needs.
+pub(super) async fn plan_on_ports(
+    topology: Topology,
+    selection: &Selection,
+    assign: impl AsyncFnOnce(Ports) -> Result<Assignment>,
+) -> Result<Plan> {
+    let Assignment { ports, moved } = assign(topology.ports(selection)?).await?;
+    let topology = topology.with_ports(&ports)?;
+    topology.write_if_embedded()?;
+    let mut plan = topology.plan(selection)?;
+    for (variable, documented) in moved {
+        let port = &ports[&variable];
+        let what = match port.group == variable {
+            true => format!("{variable} is {}", port.number),
+            false => format!("{} has moved to free ports", port.group),
+        };
+        let note =
+            format!("Port {documented} is in use, so {what}; `ensemble env` prints them all");
+        let unit = plan.units.iter_mut().find(|unit| unit.ports.contains_key(&variable));
+        unit.into_iter().for_each(|unit| unit.notes.push(note.clone()));
+    }
+    if let Some(directory) = &selection.certs {
+        certs::issue_missing(directory, &topology, &plan)?;
+    }
+    Ok(plan)
+}
+
+/// Warns if the `.env` in the current directory has settings for a role, because Docker Compose
+/// would read it. It may belong to another project or another user, so it is never obeyed.
+pub(super) fn warn_about_dotenv(topology: &Topology, context: &Context) {
+    let path = Path::new(".env");
+    let mut bytes = Vec::new();
+    if context.files.variables.is_some()
+        || !path.is_file()
+        || File::open(path)
+            .and_then(|file| file.take(DOTENV_LIMIT).read_to_end(&mut bytes))
+            .is_err()
+    {
+        return;
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    let names = text.lines().filter_map(|line| Some(line.split_once('=')?.0));
+    let names = names.map(|name| name.trim().trim_start_matches("export "));
+    let settings = topology.settings();
+    let is_unread = |name: &&str| settings.is_ours(name) && context.environment.get(name).is_none();
+    let unread: Vec<_> = names.filter(is_unread).collect();
+    if !unread.is_empty() {
+        let names = unread.join(", ");
+        eprintln!("ensemble: .env sets {names}, but is not read without `--env-file .env`");
+    }
 }

@@ -6,24 +6,18 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-const COMPOSE: &[(&str, &str)] = &[
-    ("compose.yaml", include_str!("../../../../compose.yaml")),
-    (".env", include_str!("../../../../.env")),
-];
+pub(crate) const COMPOSE: &str = include_str!("../../../../compose.yaml");
+/// The `.env` beside it, which has the default profile.
+pub(crate) const DOTENV: &str = include_str!("../../../../.env");
 
-/// Returns the compose file and all files that it reads or mounts, with their paths in the
-/// repository.
-fn files() -> impl Iterator<Item = &'static (&'static str, &'static str)> {
-    COMPOSE.iter().chain(catalog::FILES)
-}
-
-pub(crate) fn text(path: &str) -> Option<&'static str> {
-    files().find(|(name, _)| *name == path).map(|(_, text)| *text)
-}
-
-pub(crate) fn write(directory: &Path) -> Result<()> {
-    for (path, text) in files() {
+/// Writes the files that the compose file mounts.
+pub(crate) fn write_mounted(directory: &Path) -> Result<()> {
+    for (path, text) in catalog::FILES {
         let path = directory.join(path);
+        // A service that starts at this moment must not find a part of the file.
+        if fs::read_to_string(&path).is_ok_and(|present| present == *text) {
+            continue;
+        }
         let parent = path.parent().unwrap_or(directory);
         fs::create_dir_all(parent)
             .and_then(|()| fs::write(&path, text))

@@ -1,7 +1,6 @@
 //! Parses the parts of a compose file that child processes need.
 //!
-//! Other keys, such as capabilities, subnets and published ports, are ignored because they only
-//! concern containers.
+//! Other keys, such as capabilities and subnets, are ignored because they only concern containers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,9 +13,13 @@ use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
 use crate::compose::interpolate::{Interpolation, VariableUse};
+use crate::compose::sizes::Scaling;
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Compose {
+    /// By system.
+    #[serde(default, rename = "x-sizes")]
+    pub(crate) sizes: BTreeMap<String, Scaling>,
     #[serde(default)]
     pub(crate) services: BTreeMap<String, Service>,
 }
@@ -29,18 +32,41 @@ pub(crate) struct Service {
     /// For an image in any registry, as in a release.
     #[serde(rename = "x-ensemble-role")]
     role: Option<String>,
+    /// A node that has been scaled away. It never runs, but other nodes still have its address.
+    #[serde(rename = "x-removed")]
+    pub(crate) is_removed: bool,
     pub(crate) profiles: Vec<String>,
     pub(crate) environment: Environment,
     pub(crate) network_mode: Option<String>,
     networks: Networks,
     pub(crate) depends_on: Dependencies,
     restart: Option<String>,
+    ports: Vec<PortForm>,
     volumes: Vec<Volume>,
     stop_grace_period: Option<String>,
     healthcheck: HealthCheck,
     /// The variables used in the values.
     #[serde(skip)]
     pub(crate) uses: Vec<VariableUse>,
+    /// The variables that set its published ports.
+    #[serde(skip)]
+    pub(crate) published: Vec<PublishedPort>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum PortForm {
+    /// Such as `127.0.0.1:${TEXT_PORT:-5560}:${TEXT_PORT:-5560}`.
+    Short(String),
+    Other(IgnoredAny),
+}
+
+/// A port that a variable sets.
+#[derive(Clone, Debug)]
+pub(crate) struct PublishedPort {
+    pub(crate) variable: String,
+    pub(crate) number: u16,
+    pub(crate) is_udp: bool,
 }
 
 /// The build argument `ROLE` selects the role.
@@ -172,7 +198,25 @@ impl Service {
             volume.source.as_mut().map_or(Ok(()), |source| replace("volumes", source))?;
         }
         self.uses = interpolation.uses;
+        self.published = self.published_ports(lookup).context("ports")?;
         Ok(())
+    }
+
+    fn published_ports(
+        &self,
+        lookup: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Vec<PublishedPort>> {
+        let mut published = Vec::new();
+        for port in &self.ports {
+            let PortForm::Short(text) = port else { continue };
+            let mut interpolation = Interpolation::new(lookup);
+            let is_udp = interpolation.text(text)?.ends_with("/udp");
+            for VariableUse { variable, value } in interpolation.uses {
+                let Ok(number) = value.parse() else { continue };
+                published.push(PublishedPort { variable, number, is_udp });
+            }
+        }
+        Ok(published)
     }
 
     /// Returns the role from `x-ensemble-role`, the build argument `ROLE` or the image name.

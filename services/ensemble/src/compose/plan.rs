@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use chassis::Role;
+use command::Node;
 use serde::{Deserialize, Serialize};
 
 use super::file::{Condition, Restart};
@@ -22,14 +23,25 @@ pub(crate) struct Plan {
 }
 
 /// A service that runs as a child process.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Unit {
     pub(crate) service: String,
     #[serde(with = "roles::by_name")]
     pub(crate) role: &'static Role,
     pub(crate) environment: BTreeMap<String, String>,
+    /// The working directory, and so the base of relative paths in its settings.
+    pub(crate) directory: PathBuf,
+    /// A running service whose environment and directory this one gets, so that a further node has
+    /// the settings of the others. `environment` then has only the differences.
+    pub(crate) copy_of: Option<String>,
     pub(crate) address: SocketAddr,
     pub(crate) other_addresses: Vec<SocketAddr>,
+    /// The ports in its settings, also those of other services.
+    pub(crate) ports: Ports,
+    /// Whether it is a member that has joined the initial ones.
+    pub(crate) has_joined: bool,
+    /// What `ensemble up` prints about it, beside the warnings about its settings.
+    pub(crate) notes: Vec<String>,
     /// The services that it depends on.
     pub(crate) after: Vec<(String, Condition)>,
     pub(crate) restart: Restart,
@@ -58,6 +70,41 @@ impl Unit {
         let variable = format!("{}ID", self.role.variables.0);
         self.environment.get(&variable).map(String::as_str)
     }
+
+    /// Returns it as the commands of its system see it.
+    pub(crate) fn node(&self) -> Node {
+        let id = self.id().unwrap_or(&self.service).to_owned();
+        Node { id, service: self.service.clone(), address: self.address.to_string() }
+    }
+
+    /// Returns all addresses at which it listens.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        std::iter::once(self.address).chain(self.other_addresses.iter().copied())
+    }
+}
+
+/// Ports by the variables that set them, such as `RAFT_1_PORT`.
+pub(crate) type Ports = BTreeMap<String, Port>;
+
+/// A port on loopback.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Port {
+    pub(crate) number: u16,
+    pub(crate) is_udp: bool,
+    /// The ports of one group move together. A system is a group.
+    pub(crate) group: String,
+    pub(crate) choice: PortChoice,
+}
+
+/// Which numbers a port may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum PortChoice {
+    /// Only the one that the user has set.
+    Set,
+    /// The documented one if it is free, or else any free one.
+    Documented,
+    /// Any free one but the documented one.
+    Other,
 }
 
 /// A path on this machine that a service uses.

@@ -7,9 +7,11 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail};
-use chassis::{CommonSettings, Role, Settings as _};
+use chassis::client::channel::needs_tls;
+use chassis::{CommonSettings, Environment, Role, Settings as _};
 
 use crate::compose::plan::Unit;
+use crate::compose::roles;
 use crate::terminal::suggest::nearest;
 
 /// Variables that a user cannot set, and what to do instead.
@@ -23,7 +25,7 @@ const RESERVED: [(&str, &str); 3] = [
 /// The end of the name of a setting that lists other variables for its role, as `NAME,…`.
 const VARIABLE_LIST: &str = "_VARIABLES";
 
-/// The variables of the user's environment and of `.env`.
+/// The variables of the user's environment and of `--env-file`.
 #[derive(Clone, Debug)]
 pub(crate) struct UserSettings {
     values: BTreeMap<String, String>,
@@ -41,16 +43,27 @@ pub(crate) enum Conflict {
 }
 
 impl UserSettings {
-    /// Later variables replace earlier ones. Empty ones count as unset.
-    pub(crate) fn new(variables: impl Iterator<Item = (String, String)>, compose: &str) -> Self {
+    /// `compose` is the text of the compose file.
+    pub(crate) fn new(environment: &Environment, compose: &str) -> Self {
         let name = |rest: &str| {
             let name = rest.trim_start_matches('{').chars();
             name.take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect()
         };
+        let values = environment.iter();
+        let values = values.filter(|(name, _)| !CommonSettings::is_for_another_program(name));
         Self {
-            values: variables.filter(|(_, value)| !value.is_empty()).collect(),
+            values: values.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             interpolated: compose.split('$').skip(1).map(name).collect(),
         }
+    }
+
+    /// Whether a variable is a setting of a role, or sets the port of one.
+    pub(crate) fn is_ours(&self, name: &str) -> bool {
+        roles::all().any(|role| {
+            let is_for_role = !role.variables.1.is_empty() && name.starts_with(role.variables.0);
+            settings(role).any(|setting| setting == name)
+                || (is_for_role && self.interpolated.contains(name))
+        })
     }
 
     /// Adds the settings to the environments of the services, and validates them. Returns a warning
@@ -110,6 +123,28 @@ impl UserSettings {
         }
         Ok(())
     }
+}
+
+/// Unsets the collectors of OpenTelemetry that no role could use, and returns a warning for each.
+/// A shell often has these variables for other programs, so they must not prevent a start.
+pub(crate) fn remove_unusable_collectors(
+    environment: &mut Environment,
+    has_tls: bool,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for signal in ["", "TRACES_", "METRICS_"] {
+        let name = format!("OTEL_EXPORTER_OTLP_{signal}ENDPOINT");
+        let Some(url) = environment.get(&name) else { continue };
+        if !needs_tls(url).is_ok_and(|needs_tls| has_tls || !needs_tls) {
+            // The URL may contain a password.
+            warnings.push(format!(
+                "{name} is ignored: Ensemble exports by gRPC to http://HOST:PORT, and to \
+                 https://HOST:PORT only with --tls"
+            ));
+            environment.remove(&name);
+        }
+    }
+    warnings
 }
 
 /// Returns the names of all settings of a role.

@@ -7,23 +7,23 @@ use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use chassis::Environment;
+use chassis::client::channel::is_loopback;
 use chassis::platform::DirBuilderExt as _;
 
 use crate::compose::dotenv;
 use crate::compose::embedded;
-use crate::compose::file::{Compose, Service};
-use crate::compose::plan::{MountedPath, Plan, Unit};
+use crate::compose::file::{Compose, PublishedPort, Service};
+use crate::compose::plan::{MountedPath, Plan, Port, PortChoice, Ports, Unit};
 use crate::compose::roles;
-use crate::compose::settings::UserSettings;
+use crate::compose::settings::{UserSettings, remove_unusable_collectors};
+use crate::compose::sizes::{self, Scaling, Sizes};
 use crate::compose::substitute::{LOOPBACK, to_addresses, to_source, to_tls};
 use crate::terminal::suggest::{nearest, suggestion};
 
-/// Searched for in the current directory and its parents.
-const FILE: &str = "compose.yaml";
 /// The name in errors of the file in the binary, which its user has never seen.
 const EMBEDDED_NAME: &str = "the built-in topology";
-/// Contains locks, state, logs and volumes.
-pub(crate) const STATE_DIRECTORY: &str = ".ensemble";
+/// The setting of the console that lists the nodes of all systems.
+const CONSOLE_NODES: &str = "CONSOLE_NODES";
 /// The variable with the default profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
 /// Variables that child processes inherit. Case-insensitive, because Windows has `Path`.
@@ -45,19 +45,23 @@ const INHERITED_VARIABLES: [&str; 11] = [
 
 #[derive(Clone)]
 pub(crate) struct Topology {
-    /// The directory of the compose file, or the current directory if there is none.
-    pub(crate) project_directory: PathBuf,
     /// The name of the file in errors.
     file: String,
+    /// The text of the file, with the variables still in it.
+    text: String,
+    /// The same, parsed.
+    compose: Compose,
     /// The base of relative paths in the file.
-    pub(crate) directory: PathBuf,
-    /// Whether the file comes from the binary. It is then written to `directory` before services
-    /// start.
+    directory: PathBuf,
+    /// Whether the file comes from the binary. The files that it mounts are then written to
+    /// `directory` before services start.
     embedded: bool,
+    /// Contains a directory for each volume.
+    volumes: PathBuf,
+    /// The user's variables.
+    caller: Environment,
+    /// With the variables filled in.
     services: BTreeMap<String, Service>,
-    /// From `COMPOSE_PROFILES`.
-    default_profiles: Vec<String>,
-    pub(crate) settings: UserSettings,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -71,61 +75,111 @@ pub(crate) struct Selection {
 }
 
 impl Topology {
-    /// Loads `file`, or the nearest `compose.yaml` in the current directory and its parents, or the
-    /// one in the binary. Also loads `.env` from the directory of the file, or from the current
-    /// one. The caller's environment takes precedence.
-    pub(crate) fn load(file: Option<&Path>, caller: &Environment) -> Result<Self> {
-        let (project, file) = locate(file)?;
-        let dotenv = match fs::read_to_string(project.join(".env")) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            read => {
-                read.with_context(|| format!("cannot read the .env in {}", project.display()))?
-            }
-        };
+    /// Loads `file`, or else the topology in the binary. `cluster` is the directory of the cluster.
+    pub(crate) fn load(file: Option<&Path>, cluster: &Path, caller: &Environment) -> Result<Self> {
         let Some(file) = file else {
-            let directory = project.join(STATE_DIRECTORY).join("topology");
-            let text = embedded::text(FILE).context("the binary contains no topology")?;
-            let mut topology = Self::parse(EMBEDDED_NAME, &project, text, &dotenv, caller)?;
-            if topology.default_profiles.is_empty() {
-                let defaults = dotenv::parse(embedded::text(".env").unwrap_or_default(), |_| None)?;
-                topology.default_profiles = names(&defaults[PROFILES]);
-            }
-            return Ok(Self { directory, embedded: true, ..topology });
+            let topology = Self::parse(EMBEDDED_NAME, embedded::COMPOSE, cluster, caller)?;
+            return Ok(Self { embedded: true, ..topology });
         };
         let name = file.display().to_string();
-        let text = fs::read_to_string(&file).with_context(|| format!("cannot read {name}"))?;
-        Self::parse(&name, &project, &text, &dotenv, caller)
+        let text = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
+        let directory = file.parent().unwrap_or(file).to_owned();
+        Ok(Self { directory, ..Self::parse(&name, &text, cluster, caller)? })
     }
 
-    /// Parses a compose file with relative paths based on `directory`.
-    pub(crate) fn parse(
-        file: &str,
-        directory: &Path,
-        text: &str,
-        dotenv: &str,
-        caller: &Environment,
-    ) -> Result<Self> {
-        let outer = |name: &str| caller.get(name).map(str::to_owned);
-        let variables = dotenv::parse(dotenv, outer)
-            .with_context(|| format!("{}", directory.join(".env").display()))?;
-        let lookup = |name: &str| outer(name).or_else(|| variables.get(name).cloned());
-        let mut compose = Compose::parse(text).with_context(|| file.to_owned())?;
-        compose.interpolate(&lookup).with_context(|| file.to_owned())?;
-        let profiles = lookup(PROFILES).unwrap_or_default();
-        let from_caller = caller.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Ok(Self {
-            settings: UserSettings::new(variables.into_iter().chain(from_caller), text),
-            project_directory: directory.to_owned(),
+    fn parse(file: &str, text: &str, cluster: &Path, caller: &Environment) -> Result<Self> {
+        let topology = Self {
             file: file.to_owned(),
-            directory: directory.to_owned(),
+            text: text.to_owned(),
+            compose: Compose::parse(text).with_context(|| file.to_owned())?,
+            directory: cluster.join("topology"),
             embedded: false,
-            services: compose.services,
-            default_profiles: names(&profiles),
+            volumes: cluster.join("volumes"),
+            caller: caller.clone(),
+            services: BTreeMap::new(),
+        };
+        topology.interpolated()
+    }
+
+    fn interpolated(self) -> Result<Self> {
+        let mut compose = self.compose.clone();
+        let lookup = |name: &str| self.caller.get(name).map(str::to_owned);
+        compose.interpolate(&lookup).with_context(|| self.file.clone())?;
+        Ok(Self { services: compose.services, ..self })
+    }
+
+    /// Returns the topology with these numbers of nodes.
+    pub(crate) fn with_sizes(&self, sizes: &Sizes) -> Result<Self> {
+        let mut sizes = sizes.clone();
+        sizes.retain(|system, size| self.size(system, None).ok() != Some(*size));
+        if sizes.is_empty() {
+            return Ok(self.clone());
+        }
+        // JSON is YAML.
+        let text = self.document(&sizes)?.to_string();
+        let compose = Compose::parse(&text).with_context(|| self.file.clone())?;
+        Self { text, compose, ..self.clone() }.interpolated()
+    }
+
+    /// Returns the topology with these ports.
+    pub(crate) fn with_ports(mut self, ports: &Ports) -> Result<Self> {
+        for (variable, port) in ports {
+            self.caller.set(variable, port.number.to_string());
+        }
+        self.interpolated()
+    }
+
+    /// Returns the topology without the user's collectors that no role could use, and a warning for
+    /// each.
+    pub(crate) fn with_usable_collectors(mut self, has_tls: bool) -> Result<(Self, Vec<String>)> {
+        let warnings = remove_unusable_collectors(&mut self.caller, has_tls);
+        Ok((self.interpolated()?, warnings))
+    }
+
+    /// Returns the whole file with these numbers of nodes, and with the variables still in it.
+    pub(crate) fn document(&self, sizes: &Sizes) -> Result<serde_json::Value> {
+        sizes::derive(&self.text, &self.compose.sizes, sizes).with_context(|| self.file.clone())
+    }
+
+    pub(crate) fn settings(&self) -> UserSettings {
+        UserSettings::new(&self.caller, &self.text)
+    }
+
+    /// Returns how each system changes its size.
+    pub(crate) fn scalings(&self) -> &BTreeMap<String, Scaling> {
+        &self.compose.sizes
+    }
+
+    /// Returns how a system changes its size.
+    pub(crate) fn scaling(&self, system: &str) -> Result<&Scaling> {
+        self.scalings().get(system).with_context(|| {
+            let systems = self.scalings().keys().map(String::as_str);
+            match self.profiles().contains(system) {
+                true => {
+                    let others = systems.collect::<Vec<_>>().join(", ");
+                    format!("{system} has a fixed size; these have other sizes too: {others}")
+                }
+                false => format!("there is no system {system}{}", suggestion(system, systems)),
+            }
         })
     }
 
+    /// Returns the size of a system that starts with so many nodes, or with those in the file.
+    pub(crate) fn size(&self, system: &str, nodes: Option<u32>) -> Result<sizes::Size> {
+        let scaling = self.scaling(system)?;
+        let nodes = nodes.unwrap_or_else(|| scaling.count(self.services.keys()));
+        scaling.new_size(system, nodes, &self.text, &self.caller)
+    }
+
+    /// Returns the directories of the volumes of a service.
+    pub(crate) fn volumes_of(&self, service: &str) -> Vec<PathBuf> {
+        let mounts = self.services.get(service).map(|it| self.mounts(it)).unwrap_or_default();
+        let volumes = mounts.into_iter().filter(|(_, mount)| mount.is_volume);
+        volumes.map(|(_, mount)| mount.path).collect()
+    }
+
     pub(crate) fn write_if_embedded(&self) -> Result<()> {
-        if self.embedded { embedded::write(&self.directory) } else { Ok(()) }
+        if self.embedded { embedded::write_mounted(&self.directory) } else { Ok(()) }
     }
 
     pub(crate) fn profiles(&self) -> BTreeSet<&str> {
@@ -134,7 +188,9 @@ impl Topology {
 
     /// Returns all services that are roles, regardless of their profiles.
     pub(crate) fn role_services(&self) -> impl Iterator<Item = &str> {
-        let is_role = |service: &Service| service.role().is_some_and(|role| role != roles::HOST);
+        let is_role = |service: &Service| {
+            !service.is_removed && service.role().is_some_and(|role| role != roles::HOST)
+        };
         self.services
             .iter()
             .filter(move |(_, service)| is_role(service))
@@ -157,8 +213,45 @@ impl Topology {
         names
     }
 
+    /// Returns the ports in the settings of the selected services.
+    pub(crate) fn ports(&self, selection: &Selection) -> Result<Ports> {
+        let (_, active) = self.select(&selection.names)?;
+        let published = self.published_ports(selection);
+        let services = active.into_iter().map(|name| &self.services[name]);
+        let roles = services.filter(|service| service.role().is_some());
+        Ok(roles.flat_map(|service| used_ports(service, &published)).collect())
+    }
+
+    /// Returns the ports that variables set. With `--host`, those of the hosts are left out,
+    /// because they are not on loopback, and the other machines must know them.
+    fn published_ports(&self, selection: &Selection) -> Ports {
+        let collector = self.caller.get("OTEL_EXPORTER_OTLP_ENDPOINT").unwrap_or_default();
+        let collector = collector.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        let mut ports = Ports::new();
+        let is_machine = |it: &Service| selection.host.is_some() && !it.addresses().is_empty();
+        for service in self.services.values().filter(|service| !is_machine(service)) {
+            for PublishedPort { variable, number, is_udp } in service.published.clone() {
+                let choice = if self.caller.get(&variable).is_some() {
+                    PortChoice::Set
+                } else if is_loopback(collector) && collector.ends_with(&format!(":{number}")) {
+                    // The user's own collector has this port, even if it does not run now.
+                    PortChoice::Other
+                } else {
+                    PortChoice::Documented
+                };
+                // The console is in many profiles, and each of its ports moves alone.
+                let group = if let [system] = &service.profiles[..] { system } else { &variable };
+                ports.insert(
+                    variable.clone(),
+                    Port { number, is_udp, group: group.clone(), choice },
+                );
+            }
+        }
+        ports
+    }
+
     /// Selects the services to run and prepares their settings.
-    pub(crate) fn plan(&self, selection: &Selection, caller: &Environment) -> Result<Plan> {
+    pub(crate) fn plan(&self, selection: &Selection) -> Result<Plan> {
         let (profiles, active) = self.select(&selection.names)?;
         let host = selection.host.map(|number| self.host(number)).transpose()?;
         let mut chosen = BTreeMap::new();
@@ -188,19 +281,20 @@ impl Topology {
         }
         let order = self.order(&chosen, &active)?;
         let mut units = Vec::with_capacity(order.len());
+        let published = self.published_ports(selection);
         for name in &order {
             let (role, service) = chosen[name];
-            let unit = self.unit(name, role, service, selection, &order, caller);
+            let unit = self.unit(name, role, selection, &order, used_ports(service, &published));
             units.push(unit.with_context(|| format!("{}: service {name}", self.file))?);
         }
         Ok(Plan { profiles, units, skipped })
     }
 
     /// Like [`Self::plan`], but leaves no files behind. This is used to find the addresses of
-    /// services that are not running.
-    pub(crate) fn preview(&self, selection: &Selection, caller: &Environment) -> Result<Plan> {
+    /// containers.
+    pub(crate) fn preview(&self, selection: &Selection) -> Result<Plan> {
         if !self.embedded {
-            return self.plan(selection, caller);
+            return self.plan(selection);
         }
         // Roles read their configuration files to find their addresses.
         let directory =
@@ -208,7 +302,7 @@ impl Topology {
         let created = DirBuilder::new().mode(0o700).create(&directory);
         created.with_context(|| format!("cannot create the directory {}", directory.display()))?;
         let topology = Self { directory: directory.clone(), ..self.clone() };
-        let plan = topology.write_if_embedded().and_then(|()| topology.plan(selection, caller));
+        let plan = topology.write_if_embedded().and_then(|()| topology.plan(selection));
         let _ = fs::remove_dir_all(directory);
         plan
     }
@@ -229,12 +323,19 @@ impl Topology {
 
     /// Returns the profiles among these names, and the services that the names select. A named
     /// service brings its dependencies, whatever their profiles. A name of both means the profile.
-    fn select(&self, names: &[String]) -> Result<(Vec<String>, BTreeSet<&str>)> {
+    pub(crate) fn select(&self, names: &[String]) -> Result<(Vec<String>, BTreeSet<&str>)> {
         let known = self.profiles();
-        let names = if names.is_empty() { &self.default_profiles } else { names };
+        let default_profiles = self.default_profiles()?;
+        let names = if names.is_empty() { &default_profiles } else { names };
         let (profiles, mut pending): (Vec<_>, Vec<_>) =
             names.iter().cloned().partition(|name| name == "*" || known.contains(name.as_str()));
-        if let Some(name) = pending.iter().find(|name| !self.services.contains_key(*name)) {
+        let is_unknown = |name: &&String| self.services.get(*name).is_none_or(|it| it.is_removed);
+        if let Some(name) = pending.iter().find(is_unknown) {
+            for (system, scaling) in self.scalings() {
+                if let Some(number) = scaling.number_of(name) {
+                    bail!("there is no {name}; `ensemble scale {system} {number}` adds it");
+                }
+            }
             let all: Vec<_> = known.iter().copied().chain(self.role_services()).collect();
             let hint = suggestion(name, nearest(name, &all).map_or(known, |it| [it].into()));
             bail!("{} has no profile or service {name}{hint}", self.file);
@@ -254,6 +355,18 @@ impl Topology {
             active.extend(of_profiles.map(|(name, _)| name.as_str()));
         }
         Ok((profiles, active))
+    }
+
+    /// Returns the profiles in `COMPOSE_PROFILES`, or else the built-in default. Those that the file
+    /// lacks are left out, because the variable may be meant for another project.
+    fn default_profiles(&self) -> Result<Vec<String>> {
+        let is_known = |name: &String| name == "*" || self.profiles().contains(name.as_str());
+        let known = |list: &str| names(list).into_iter().filter(is_known).collect::<Vec<_>>();
+        let chosen = known(self.caller.get(PROFILES).unwrap_or_default());
+        if !chosen.is_empty() {
+            return Ok(chosen);
+        }
+        Ok(known(&dotenv::parse(embedded::DOTENV, |_| None)?[PROFILES]))
     }
 
     fn list_profiles(&self) -> String {
@@ -316,14 +429,14 @@ impl Topology {
         &self,
         name: &str,
         role: &str,
-        service: &Service,
         selection: &Selection,
         order: &[&str],
-        caller: &Environment,
+        ports: Ports,
     ) -> Result<Unit> {
+        let service = &self.services[name];
         let role = roles::find(role)?;
         let mounts = self.mounts(service);
-        let mut environment = self.environment(name, service, &mounts, selection, caller);
+        let mut environment = self.environment(name, service, &mounts, selection);
         crate::compose::security::remove_generated_tokens(&mut environment, &mounts);
         let variables = environment.clone().into_iter().collect();
         let address = role.check(&variables)?;
@@ -331,10 +444,18 @@ impl Topology {
             service.depends_on.0.iter().filter(|(other, _)| order.contains(&other.as_str()));
         let after = after.map(|(other, dependency)| (other.clone(), dependency.condition));
         let blank = service.environment.0.iter().filter(|(_, value)| value.as_deref() == Some(""));
+        let mut joins = self.scalings().values().filter_map(|scaling| scaling.join.as_ref());
+        // If the current directory has been deleted, the supervisor chooses another.
+        let directory = if self.embedded { Path::new(".") } else { &self.directory };
         Ok(Unit {
             service: name.to_owned(),
             role,
+            has_joined: joins.any(|setting| environment.contains_key(setting)),
             environment,
+            directory: absolute(directory).unwrap_or_default(),
+            copy_of: None,
+            ports,
+            notes: Vec::new(),
             address,
             other_addresses: (role.other_addresses)(&variables)?,
             after: after.collect(),
@@ -355,7 +476,7 @@ impl Topology {
         let resolve = |source: &str| {
             let is_volume = !source.starts_with(['.', '/', '~']);
             let path = match is_volume {
-                true => state_directory_in(&self.project_directory).join("volumes").join(source),
+                true => self.volumes.join(source),
                 false => self.directory.join(source.trim_start_matches("./")),
             };
             MountedPath { path: absolute(&path).unwrap_or(path), is_volume }
@@ -370,14 +491,14 @@ impl Topology {
         service: &Service,
         mounts: &[(String, MountedPath)],
         selection: &Selection,
-        caller: &Environment,
     ) -> BTreeMap<String, String> {
         let is_inherited = |variable: &&str| {
             // The service name of the caller must not be inherited.
             INHERITED_VARIABLES.iter().any(|name| name.eq_ignore_ascii_case(variable))
                 || (variable.starts_with("OTEL_") && *variable != "OTEL_SERVICE_NAME")
         };
-        let mut environment: BTreeMap<String, String> = caller
+        let mut environment: BTreeMap<String, String> = self
+            .caller
             .iter()
             .filter(|(variable, value)| is_inherited(variable) && !value.is_empty())
             .map(|(variable, value)| (variable.to_owned(), value.to_owned()))
@@ -396,6 +517,16 @@ impl Topology {
             };
             let value = to_addresses(&to_source(value, &mounts), &hosts);
             environment.insert(variable.clone(), value);
+        }
+        if let Some(nodes) = environment.get_mut(CONSOLE_NODES) {
+            // The supervisor tells the console where its services listen. Another user's cluster
+            // may have the ports of the others.
+            let is_service_on_loopback = |node: &String| {
+                let (name, address) = node.split_once('=').unwrap_or_default();
+                services.contains(name) && is_loopback(address)
+            };
+            let others = names(nodes).into_iter().filter(|node| !is_service_on_loopback(node));
+            *nodes = others.collect::<Vec<_>>().join(",");
         }
         // Only a container has several networks.
         environment.remove("ENSEMBLE_ALL_INTERFACES");
@@ -422,32 +553,21 @@ impl Topology {
     }
 }
 
-/// Returns the project directory and the compose file. If there is no file, returns the current
-/// directory and `None`.
-fn locate(file: Option<&Path>) -> Result<(PathBuf, Option<PathBuf>)> {
-    let current = std::env::current_dir().context("cannot find the current directory")?;
-    let found = match file {
-        Some(file) => Some(current.join(file)),
-        None => {
-            current.ancestors().map(|directory| directory.join(FILE)).find(|file| file.is_file())
-        }
+/// Returns those of the published ports that the settings of a service contain.
+fn used_ports(service: &Service, published: &Ports) -> Ports {
+    // The console names the ports of all systems, but gets them from its supervisor.
+    let variables: Vec<_> = if service.environment.0.contains_key(CONSOLE_NODES) {
+        service.published.iter().map(|port| &port.variable).collect()
+    } else {
+        service.uses.iter().map(|used| &used.variable).collect()
     };
-    let directory = found.as_deref().and_then(Path::parent).unwrap_or(&current).to_owned();
-    Ok((directory, found))
-}
-
-/// Returns the state directory. Works even if the compose file is invalid.
-pub(crate) fn state_directory(file: Option<&Path>) -> Result<PathBuf> {
-    Ok(state_directory_in(&locate(file)?.0))
-}
-
-fn state_directory_in(project: &Path) -> PathBuf {
-    project.join(STATE_DIRECTORY)
+    let port = |variable: &String| Some((variable.clone(), published.get(variable)?.clone()));
+    variables.into_iter().filter_map(port).collect()
 }
 
 fn is_active(service: &Service, profiles: &[String]) -> bool {
-    service.profiles.is_empty()
-        || profiles.iter().any(|profile| profile == "*" || service.profiles.contains(profile))
+    let is_selected = |profile: &String| profile == "*" || service.profiles.contains(profile);
+    !service.is_removed && (service.profiles.is_empty() || profiles.iter().any(is_selected))
 }
 
 /// Splits a comma-separated list.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::platform;
+use chassis::{Environment, platform};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -22,16 +22,16 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub(crate) struct Launcher {
     pub(super) executable: PathBuf,
-    /// The `--file` of `ensemble up`.
-    pub(super) file: Option<PathBuf>,
-    /// The working directory, and so the base of relative paths in settings.
-    directory: PathBuf,
+    /// The variables of `ensemble up`, for the commands that the console starts.
+    pub(super) environment: Environment,
+    /// The working directory of a service whose own has been deleted, or is closed to this user.
+    fallback_directory: PathBuf,
 }
 
 impl Launcher {
-    pub(crate) fn new(directory: &Path, file: Option<PathBuf>) -> anyhow::Result<Self> {
+    pub(crate) fn new(cluster: &Path, environment: Environment) -> anyhow::Result<Self> {
         let executable = std::env::current_exe().context("cannot find the path of this binary")?;
-        Ok(Self { executable, file, directory: directory.to_owned() })
+        Ok(Self { executable, environment, fallback_directory: cluster.to_owned() })
     }
 }
 
@@ -49,11 +49,12 @@ impl Process {
         let mut command = Command::new(&launcher.executable);
         // Ctrl-C in the terminal must reach only the supervisor, which stops the children itself.
         platform::detach_from_terminal(command.as_std_mut());
+        let can_enter = unit.directory.is_absolute() && unit.directory.join(".").is_dir();
         let mut child = command
             .args(["role", unit.role.name])
             .env_clear()
             .envs(&unit.environment)
-            .current_dir(&launcher.directory)
+            .current_dir(if can_enter { &unit.directory } else { &launcher.fallback_directory })
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

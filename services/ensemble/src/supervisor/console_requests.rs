@@ -59,11 +59,12 @@ impl Services {
             Verb::Kill => Request::Kill { names: vec![name], downtime: DOWNTIME },
             Verb::Resume => Request::Resume(name),
             Verb::Up => {
-                let command = self.up_command(&name);
-                // That command sends requests to this supervisor, which must not wait for it.
-                tokio::spawn(async move { respond(responder, run(command).await) });
-                return;
+                let host = self.state.host.map(|host| format!("--host={host}"));
+                let options = ["up", "--detach"].into_iter().chain(host.as_deref());
+                return self.run_command(options, &[&name], responder);
             }
+            Verb::Grow => return self.run_command(["scale"], &[&name, "+1"], responder),
+            Verb::Shrink => return self.run_command(["scale"], &[&name, "-1"], responder),
         };
         respond(responder, self.execute(request));
     }
@@ -77,29 +78,34 @@ impl Services {
                 Phase::Stopped | Phase::Failed => Process::Stopped,
                 Phase::Finished => Process::Finished,
             };
-            Service { name: it.service.clone(), process }
+            Service { name: it.service.clone(), address: it.address, process }
         };
+        let nodes = self.state.services.iter().filter(|it| it.role != console::CONSOLE.name);
         Status {
-            services: self.state.services.iter().map(service).collect(),
+            services: nodes.map(service).collect(),
             events: self.events.iter().filter(|event| event.number > after).cloned().collect(),
         }
     }
 
-    /// `ensemble up NAME`, with the settings and the working directory of this supervisor.
-    fn up_command(&self, name: &str) -> Command {
+    /// Runs `ensemble` with the settings of this supervisor, and responds when it has ended.
+    /// `arguments` come from the page, and are never taken for options.
+    fn run_command<'a>(
+        &self,
+        options: impl IntoIterator<Item = &'a str>,
+        arguments: &[&str],
+        responder: Responder,
+    ) {
         let mut command = Command::new(&self.launcher.executable);
-        if let Some(file) = &self.launcher.file {
-            command.arg("--file").arg(file);
-        }
-        command.args(["up", "--detach", "--timeout", &UP_TIMEOUT.as_secs().to_string()]);
-        command.args(self.state.host.map(|host| format!("--host={host}")));
-        command.args(["--", name]).stdin(Stdio::null()).kill_on_drop(true);
-        command
+        command.args(options).args(["--timeout", &UP_TIMEOUT.as_secs().to_string()]);
+        command.arg("--").args(arguments).envs(self.launcher.environment.iter());
+        command.stdin(Stdio::null()).kill_on_drop(true);
+        // That command sends requests to this supervisor, which must not wait for it.
+        tokio::spawn(async move { respond(responder, run(command).await) });
     }
 }
 
 async fn run(mut command: Command) -> Result<()> {
-    let output = command.output().await.context("cannot run `ensemble up`")?;
+    let output = command.output().await.context("cannot run `ensemble`")?;
     let printed = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{}", printed.trim().trim_start_matches("ensemble: "));
     Ok(())

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::platform::OpenOptionsExt as _;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -18,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::compose::plan::Unit;
+use crate::compose::plan::{Ports, Unit};
 use crate::supervisor::state::StateDirectory;
 
 /// The file with the port and the secret.
@@ -28,10 +29,14 @@ const REQUEST_LIMIT: u64 = 4 << 20;
 const QUEUE_LIMIT: usize = 16;
 /// Timeout of a request and its response.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+const OTHER_VERSION: &str = "another version has started the cluster; stop it with `ensemble down`";
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
+    /// Chooses and claims the ports of services that will be added. The response is an
+    /// [`Assignment`](super::ports::Assignment).
+    AssignPorts(Ports),
     /// Adds services, with the profiles they belong to.
     Add { profiles: Vec<String>, units: Vec<Unit> },
     /// Fails unless services run with these settings. The state file does not list them, because
@@ -123,7 +128,7 @@ async fn serve(
     match serde_json::from_slice(&text) {
         Ok(request) => requests.send((request, responder)).await?,
         // The binary may have been rebuilt while the topology was running.
-        Err(error) => respond(responder, Err::<(), _>(anyhow!("malformed request ({error})"))),
+        Err(error) => respond(responder, Err::<(), _>(anyhow!("{OTHER_VERSION} ({error})"))),
     }
     // A response may depend on later requests.
     tokio::spawn(async move {
@@ -136,7 +141,15 @@ async fn serve(
 
 /// Sends a request to the running supervisor and waits until it is accepted.
 pub(crate) async fn send(directory: &StateDirectory, request: &Request) -> Result<()> {
+    call(directory, request).await
+}
+
+/// Sends a request to the running supervisor and returns its response.
+pub(crate) async fn call<T: DeserializeOwned>(
+    directory: &StateDirectory,
+    request: &Request,
+) -> Result<T> {
     let file = directory.path().join(FILE);
     let response = console::supervisor::exchange(&file, request, 2 * EXCHANGE_TIMEOUT).await?;
-    response.map_err(|reason| anyhow!("the supervisor rejected the request: {reason}"))
+    response.map_err(|reason| anyhow!(reason))
 }

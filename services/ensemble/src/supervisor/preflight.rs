@@ -13,6 +13,7 @@ use chassis::platform::{PortOwner, RESERVED_PORTS, add_address_command};
 use tokio::time::{Instant, sleep};
 
 use crate::compose::plan::{MountedPath, Plan, Unit};
+use crate::supervisor::state::{ServiceState, State};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Longer because each poll reads large tables in `/proc`.
@@ -20,14 +21,30 @@ const CONNECTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a closed connection may occupy a port: Linux assigns our ports to outgoing connections
 /// too, and reserves them for a minute after they close (`TIME_WAIT`, RFC 9293 3.6.1).
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(65);
+/// How long the services of a killed supervisor may take to stop.
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Checks all requirements of the plan. `timeout` is how long to wait for stopping processes that
-/// still listen on the ports. Closed connections get a minute.
-pub(crate) async fn check(plan: &Plan, certs: Option<&Path>, timeout: Duration) -> Result<()> {
+/// Waits for the services of a supervisor that was killed. While they stop, they still have their
+/// ports and their data.
+pub(crate) async fn wait_for_orphans(last: &State) {
+    let started = Instant::now();
+    // After a restart of the machine, another cluster may have claimed the port.
+    let is_orphaned = |service: &ServiceState| {
+        service.pid.is_some()
+            && UdpSocket::bind(service.address).is_ok()
+            && TcpListener::bind(service.address).is_err_and(|it| it.kind() == ErrorKind::AddrInUse)
+    };
+    while last.services.iter().any(is_orphaned) && started.elapsed() < ORPHAN_TIMEOUT {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Checks all requirements of the plan. Waits a minute for the ports of closed connections.
+pub(crate) async fn check(plan: &Plan, certs: Option<&Path>) -> Result<()> {
     let mut owners: BTreeMap<SocketAddr, &str> = BTreeMap::new();
     for unit in &plan.units {
         let service = &unit.service;
-        for address in addresses(unit) {
+        for address in unit.addresses() {
             if let Some(other) = owners.insert(address, service) {
                 let remedy = remedy(unit, address);
                 bail!("services {other} and {service} have the same address {address}{remedy}");
@@ -43,8 +60,8 @@ pub(crate) async fn check(plan: &Plan, certs: Option<&Path>, timeout: Duration) 
     }
     let started = Instant::now();
     for unit in &plan.units {
-        for address in addresses(unit) {
-            wait_until_free(unit, address, started, timeout)
+        for address in unit.addresses() {
+            wait_until_free(unit, address, started)
                 .await
                 .with_context(|| format!("service {}", unit.service))?;
         }
@@ -52,12 +69,7 @@ pub(crate) async fn check(plan: &Plan, certs: Option<&Path>, timeout: Duration) 
     Ok(())
 }
 
-async fn wait_until_free(
-    unit: &Unit,
-    address: SocketAddr,
-    started: Instant,
-    timeout: Duration,
-) -> Result<()> {
+async fn wait_until_free(unit: &Unit, address: SocketAddr, started: Instant) -> Result<()> {
     let port = address.port();
     let mut reported = false;
     loop {
@@ -71,17 +83,15 @@ async fn wait_until_free(
                 return Err(error).with_context(|| format!("cannot listen on {address}"));
             }
         };
-        let is_connection = owner == PortOwner::Connection;
-        let waited = started.elapsed();
-        if waited >= if is_connection { CONNECTION_TIMEOUT } else { timeout } {
+        if owner != PortOwner::Connection || started.elapsed() >= CONNECTION_TIMEOUT {
             bail!("port {port} is in use{owner}{}", remedy(unit, address));
         }
-        if is_connection && !reported {
+        if !reported {
             let longest = CONNECTION_TIMEOUT.as_secs();
             eprintln!("ensemble: waiting up to {longest} s for port {port}: it is in use{owner}");
             reported = true;
         }
-        sleep(if is_connection { CONNECTION_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+        sleep(CONNECTION_POLL_INTERVAL).await;
     }
 }
 
@@ -94,10 +104,6 @@ fn prepare_mount(MountedPath { path, is_volume }: &MountedPath) -> Result<()> {
     }
     ensure!(path.exists(), "its volume {shown} does not exist");
     Ok(())
-}
-
-pub(crate) fn addresses(unit: &Unit) -> impl Iterator<Item = SocketAddr> {
-    std::iter::once(unit.address).chain(unit.other_addresses.iter().copied())
 }
 
 /// Returns a hint with the variable that changes this port.

@@ -23,12 +23,10 @@ use crate::supervisor::state::Phase;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// A service that was healthy for this long has its backoff reset.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
-/// Interval of the first health checks of a new process.
-const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// How long after the start the fast interval applies.
-const FAST_CHECK_PERIOD: Duration = Duration::from_secs(3);
-/// Interval of later checks, until the service is healthy for the first time.
-const SLOW_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The intervals of health checks until a new process is healthy. They grow with its age, so that
+/// the checks of a hundred processes leave them time to start.
+const MIN_START_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_START_INTERVAL: Duration = Duration::from_millis(500);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -293,10 +291,8 @@ impl<'a> HealthMonitor<'a> {
     fn interval(&self) -> Duration {
         if self.was_healthy {
             self.unit.health_interval
-        } else if self.started.elapsed() < FAST_CHECK_PERIOD {
-            FAST_CHECK_INTERVAL
         } else {
-            SLOW_CHECK_INTERVAL
+            (self.started.elapsed() / 8).clamp(MIN_START_INTERVAL, MAX_START_INTERVAL)
         }
     }
 

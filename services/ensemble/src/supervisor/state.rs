@@ -1,18 +1,35 @@
-//! The directory `.ensemble`: the supervisor's lock, its state and the logs.
+//! The directory of a cluster: the supervisor's lock and state, sizes, logs and volumes.
+//!
+//! A cluster belongs to a user and has a name. The default one is in the user's home for Ensemble,
+//! and each other one in `clusters/NAME` below that.
 
-use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use chassis::platform::{make_private, replace_file};
+use anyhow::{Context, Result, bail, ensure};
+use chassis::Environment;
+use chassis::disk::write_durably;
+use chassis::platform::{self, DirBuilderExt as _, is_own, make_private, replace_file};
 use command::{Node, has_role};
 use serde::{Deserialize, Serialize};
 
 use crate::compose::roles::system_of;
-use crate::compose::topology::STATE_DIRECTORY;
+use crate::compose::sizes::Size;
+
+/// The variable with the directory of all clusters of a user.
+const HOME: &str = "ENSEMBLE_HOME";
+/// The variable with the name of a cluster, which `--name` sets.
+pub(crate) const NAME: &str = "ENSEMBLE_NAME";
+const DEFAULT_NAME: &str = "default";
+/// The most characters of a name.
+const NAME_LIMIT: usize = 40;
+/// Contains the clusters that have other names.
+const CLUSTERS: &str = "clusters";
+const CHOOSE_HOME: &str = "set ENSEMBLE_HOME to a directory of your own that you can write to";
 
 /// How long `ensemble ps` may hold the lock while it checks for a supervisor.
 const CHECK_TIME: Duration = Duration::from_millis(200);
@@ -22,7 +39,11 @@ const PID_FILE: &str = "pid";
 const STATE_FILE: &str = "state.json";
 
 #[derive(Clone, Debug)]
-pub(crate) struct StateDirectory(PathBuf);
+pub(crate) struct StateDirectory {
+    home: PathBuf,
+    name: String,
+    path: PathBuf,
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct State {
@@ -30,12 +51,22 @@ pub(crate) struct State {
     pub(crate) started_unix_ms: u64,
     pub(crate) profiles: Vec<String>,
     pub(crate) host: Option<u32>,
+    /// The `--file` and `--env-file` of the first `ensemble up`, which later commands use too.
+    #[serde(default)]
+    pub(crate) files: Files,
     /// The client certificates for connections to the services.
     pub(crate) client_certs: Option<PathBuf>,
     /// Whether the console was started alone, and so outlives the systems.
     #[serde(default)]
     pub(crate) keeps_console: bool,
     pub(crate) services: Vec<ServiceState>,
+}
+
+/// The files that a user has named, by their absolute paths.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Files {
+    pub(crate) compose: Option<PathBuf>,
+    pub(crate) variables: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,6 +76,9 @@ pub(crate) struct ServiceState {
     /// The name within its system, such as `A`, if its settings contain one.
     pub(crate) id: Option<String>,
     pub(crate) address: SocketAddr,
+    /// All addresses at which it listens, by the variables that set their ports.
+    #[serde(default)]
+    pub(crate) listeners: BTreeMap<String, SocketAddr>,
     pub(crate) pid: Option<u32>,
     pub(crate) started_unix_ms: Option<u64>,
     pub(crate) restarts: u32,
@@ -112,6 +146,11 @@ impl State {
         self.services.iter().find(|service| service.service == name)
     }
 
+    /// Returns the directory that contains the certificates of all services.
+    pub(crate) fn certs(&self) -> Option<&Path> {
+        self.client_certs.as_deref()?.parent()
+    }
+
     pub(crate) fn names(&self) -> Vec<String> {
         self.services.iter().map(|service| service.service.clone()).collect()
     }
@@ -140,33 +179,136 @@ impl State {
 }
 
 impl StateDirectory {
-    pub(crate) fn at(path: &Path) -> Self {
-        Self(path.to_owned())
+    /// The directory of the cluster that the user's variables select. It need not exist.
+    ///
+    /// # Errors
+    ///
+    /// The name is invalid, or the directory belongs to another user. That user could otherwise
+    /// make this one run their commands, or send data to their nodes.
+    pub(crate) fn of_user(environment: &Environment) -> Result<Self> {
+        let usual = || Some(platform::state_directory(environment)?.join("ensemble"));
+        let home = environment.get(HOME).map(PathBuf::from).or_else(usual);
+        let home =
+            home.with_context(|| format!("this user has no home directory; {CHOOSE_HOME}"))?;
+        let home = absolute(&home).with_context(|| format!("{HOME}={}", home.display()))?;
+        let name = environment.get(NAME).unwrap_or(DEFAULT_NAME);
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+        ensure!(
+            name.len() <= NAME_LIMIT && name.chars().all(is_allowed) && !name.starts_with('-'),
+            "{name}: not a name for a cluster; use up to {NAME_LIMIT} letters, digits, `-` and `_`"
+        );
+        let directory = Self::at(&home).named(name);
+        directory.check_owner()?;
+        Ok(directory)
     }
 
-    /// The state directory inside this directory.
-    pub(crate) fn within(parent: &Path) -> Self {
-        Self(parent.join(STATE_DIRECTORY))
+    /// The directory of the default cluster in this home.
+    pub(crate) fn at(home: &Path) -> Self {
+        Self { home: home.to_owned(), name: DEFAULT_NAME.to_owned(), path: home.to_owned() }
+    }
+
+    fn named(&self, name: &str) -> Self {
+        let home = self.home.clone();
+        let path = if name == DEFAULT_NAME { home.clone() } else { home.join(CLUSTERS).join(name) };
+        Self { home, name: name.to_owned(), path }
+    }
+
+    pub(crate) fn check_owner(&self) -> Result<()> {
+        for path in [&self.home, &self.path] {
+            let is_foreign = fs::metadata(path).is_ok_and(|directory| !is_own(&directory));
+            ensure!(!is_foreign, "{} belongs to another user; {CHOOSE_HOME}", path.display());
+        }
+        Ok(())
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
-    /// Creates the directory with a `.gitignore`. Only this user can read the logs and the volumes.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn is_default(&self) -> bool {
+        self.name == DEFAULT_NAME
+    }
+
+    /// Sets the variables that select this cluster, in any working directory.
+    pub(crate) fn select_in(&self, environment: &mut Environment) {
+        environment.set(HOME, self.home.display().to_string());
+        environment.set(NAME, self.name.clone());
+    }
+
+    /// Adds the name of this cluster to the commands in a text, unless it is the default one.
+    pub(crate) fn address_commands(&self, text: &str) -> String {
+        if self.is_default() || text.contains("`ensemble --name ") {
+            return text.to_owned();
+        }
+        text.replace("`ensemble ", &format!("`ensemble --name {} ", self.name))
+    }
+
+    /// Returns the names of this user's other clusters that are running.
+    pub(crate) fn others_running(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.home.join(CLUSTERS)).into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        let mut names: BTreeSet<_> = names.chain([DEFAULT_NAME.to_owned()]).collect();
+        names.remove(&self.name);
+        let runs = |name: &String| self.named(name).holder().is_ok_and(|pid| pid.is_some());
+        names.into_iter().filter(runs).collect()
+    }
+
+    /// Creates the directory. Only this user can read the logs and the volumes.
     pub(crate) fn create(&self) -> Result<()> {
-        let create = || {
-            for private in [self.logs(), self.0.join("volumes")] {
-                fs::create_dir_all(&private)?;
-                make_private(&private)?;
-            }
-            fs::write(self.0.join(".gitignore"), "*\n")
+        let unwritable = || format!("cannot write to {}; {CHOOSE_HOME}", self.path.display());
+        let create = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
+        create(&self.path).with_context(unwritable)?;
+        // Another user may have been faster.
+        self.check_owner()?;
+        for private in [self.logs(), self.volumes()] {
+            create(&private).and_then(|()| make_private(&private)).with_context(unwritable)?;
+        }
+        open_lock(&self.path.join(LOCK_FILE)).map(drop).with_context(unwritable)
+    }
+
+    pub(crate) fn volumes(&self) -> PathBuf {
+        self.path.join("volumes")
+    }
+
+    /// Returns the default directory of `ensemble certs`.
+    pub(crate) fn certs(&self) -> PathBuf {
+        self.path.join("certs")
+    }
+
+    /// Returns the size with which a system was last started or to which it was scaled.
+    pub(crate) fn size(&self, system: &str) -> Result<Option<Size>> {
+        let path = self.path.join(format!("{system}.size"));
+        let text = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        create().with_context(|| format!("cannot create the directory {}", self.0.display()))
+        let remedy = format!("`ensemble down {system} --volumes` deletes the system's data");
+        let size = serde_json::from_slice(&text);
+        size.map(Some).with_context(|| format!("{} is damaged; {remedy}", path.display()))
+    }
+
+    /// Stores the size durably, because the nodes need it to use their data.
+    pub(crate) fn write_size(&self, system: &str, size: Size) -> Result<()> {
+        let path = self.path.join(format!("{system}.size"));
+        write_durably(&path, serde_json::to_string(&size)?)
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// Keeps other commands from changing the size of a system, until the file is closed.
+    pub(crate) fn lock_size(&self, system: &str) -> Result<File> {
+        let file = open_lock(&self.path.join(format!("{system}.size.lock")))?;
+        file.try_lock().ok().with_context(|| {
+            format!("another command is changing the size of {system}; try again when it has ended")
+        })?;
+        Ok(file)
     }
 
     pub(crate) fn logs(&self) -> PathBuf {
-        self.0.join("logs")
+        self.path.join("logs")
     }
 
     pub(crate) fn log(&self, service: &str) -> PathBuf {
@@ -175,17 +317,15 @@ impl StateDirectory {
 
     /// Returns the file with the lines typed into the shell of a system.
     pub(crate) fn history(&self, system: &str) -> PathBuf {
-        self.0.join(format!("{system}.history"))
+        self.path.join(format!("{system}.history"))
     }
 
     /// Locks the directory and writes this process id beside the lock. Fails if another supervisor
     /// is running. The operating system releases the lock when the file is closed or the process
     /// exits.
     pub(crate) async fn lock(&self) -> Result<File> {
-        let path = self.0.join(LOCK_FILE);
-        let open =
-            OpenOptions::new().create(true).read(true).write(true).truncate(false).open(&path);
-        let file = open.with_context(|| format!("cannot open {}", path.display()))?;
+        let path = self.path.join(LOCK_FILE);
+        let file = open_lock(&path)?;
         let started = tokio::time::Instant::now();
         loop {
             match file.try_lock() {
@@ -200,7 +340,7 @@ impl StateDirectory {
                 }
             }
         }
-        fs::write(self.0.join(PID_FILE), std::process::id().to_string())?;
+        fs::write(self.path.join(PID_FILE), std::process::id().to_string())?;
         Ok(file)
     }
 
@@ -211,7 +351,7 @@ impl StateDirectory {
             _ => String::new(),
         };
         format!(
-            "a topology is already running here: process{pid}{profiles}; see `ensemble ps`, or \
+            "the cluster is already running: process{pid}{profiles}; see `ensemble ps`, or \
              stop it with `ensemble down`"
         )
     }
@@ -219,27 +359,40 @@ impl StateDirectory {
     /// Returns the process id of the running supervisor. For a moment after the start, it may be
     /// missing or belong to the previous supervisor.
     pub(crate) fn holder(&self) -> Result<Option<u32>> {
-        let path = self.0.join(LOCK_FILE);
+        let path = self.path.join(LOCK_FILE);
         let file = match File::open(&path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            opened => opened.with_context(|| format!("cannot open {}", path.display()))?,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => {
+                opened.with_context(|| format!("cannot open {}; {CHOOSE_HOME}", path.display()))?
+            }
         };
         match file.try_lock_shared() {
             Ok(()) => Ok(None),
             Err(TryLockError::Error(error)) => {
                 Err(error).with_context(|| format!("cannot lock {}", path.display()))
             }
-            Err(TryLockError::WouldBlock) => Ok(fs::read_to_string(self.0.join(PID_FILE))
+            Err(TryLockError::WouldBlock) => Ok(fs::read_to_string(self.path.join(PID_FILE))
                 .ok()
                 .and_then(|text| text.parse().ok())),
         }
     }
 
+    /// Whether commands can no longer find this supervisor, because its files have been deleted.
+    pub(crate) fn has_lost_this_process(&self) -> bool {
+        match fs::read_to_string(self.path.join(PID_FILE)) {
+            Ok(pid) => {
+                pid != std::process::id().to_string()
+                    || self.path.join(LOCK_FILE).try_exists().is_ok_and(|exists| !exists)
+            }
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        }
+    }
+
     /// Returns the last state, even if its supervisor has exited.
     pub(crate) fn read(&self) -> Result<Option<State>> {
-        let path = self.0.join(STATE_FILE);
+        let path = self.path.join(STATE_FILE);
         let text = match fs::read(&path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
         let state = serde_json::from_slice(&text);
@@ -256,7 +409,7 @@ impl StateDirectory {
 
     /// Replaces the state atomically.
     pub(crate) fn write(&self, state: &State) -> Result<()> {
-        let path = self.0.join(STATE_FILE);
+        let path = self.path.join(STATE_FILE);
         let temporary = path.with_extension("json.new");
         let mut text = serde_json::to_string_pretty(state)?;
         text.push('\n');
@@ -267,8 +420,13 @@ impl StateDirectory {
 
     pub(crate) fn remove_state(&self) {
         // If this fails, the lock still shows that no supervisor is running.
-        let _ = fs::remove_file(self.0.join(STATE_FILE));
+        let _ = fs::remove_file(self.path.join(STATE_FILE));
     }
+}
+
+fn open_lock(path: &Path) -> Result<File> {
+    let open = OpenOptions::new().create(true).read(true).write(true).truncate(false).open(path);
+    open.with_context(|| format!("cannot open {}", path.display()))
 }
 
 #[cfg(test)]
@@ -297,6 +455,7 @@ mod tests {
             role: role.to_owned(),
             id: id.map(str::to_owned),
             address: ([127, 0, 0, 1], 1).into(),
+            listeners: BTreeMap::new(),
             pid: Some(7),
             started_unix_ms: Some(1),
             restarts: 2,
@@ -310,6 +469,7 @@ mod tests {
             started_unix_ms: 1,
             profiles: vec!["p".to_owned()],
             host: None,
+            files: Files::default(),
             client_certs: None,
             services: vec![
                 service("overlay-c", "overlay-worker", Some("C")),

@@ -10,6 +10,8 @@ use crate::compose::plan::Unit;
 pub(super) struct StopOrder {
     /// The services that each service depends on.
     dependencies: BTreeMap<String, BTreeSet<String>>,
+    /// The members that have joined the initial ones, and need them in order to leave.
+    joined: BTreeSet<String>,
     /// The services that must stop, or stay stopped.
     requested: BTreeSet<String>,
 }
@@ -18,6 +20,8 @@ impl StopOrder {
     pub(super) fn add(&mut self, unit: &Unit) {
         let dependencies = unit.after.iter().map(|(name, _)| name.clone()).collect();
         self.dependencies.insert(unit.service.clone(), dependencies);
+        self.joined.remove(&unit.service);
+        self.joined.extend(unit.has_joined.then(|| unit.service.clone()));
     }
 
     pub(super) fn request(&mut self, service: &str) {
@@ -31,10 +35,10 @@ impl StopOrder {
     /// The positions of the services that must stop, and that no other stopping service needs.
     pub(super) fn due(&self, services: &[ServiceState]) -> Vec<usize> {
         let is_requested = |it: &ServiceState| self.requested.contains(&it.service);
-        // Peers depend on each other only for the order of their start. One after the other, each
-        // would hand its data over to the rest.
+        // Other peers depend on each other only for the order of their start. One after the other,
+        // each would hand its data over to the rest.
         let needs = |dependent: &ServiceState, other: &ServiceState| {
-            dependent.role != other.role
+            (dependent.role != other.role || self.joined.contains(&dependent.service))
                 && self.dependencies[&dependent.service].contains(&other.service)
         };
         let stopping = || services.iter().filter(|it| is_requested(it) && !it.state.is_over());

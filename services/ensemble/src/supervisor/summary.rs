@@ -30,9 +30,10 @@ pub(crate) fn summary(state: &State, elapsed: Duration, directory: &StateDirecto
         .map_or_else(String::new, |page| format!("Console: {}\n", paint(Colour::Green, page)));
     let warnings = state.services.iter().flat_map(|service| &service.warnings);
     let warnings: String = warnings.map(|warning| paint(Colour::Yellow, warning) + "\n").collect();
+    let warnings = directory.address_commands(&warnings);
     let logs = directory.logs();
     let logs = logs.display();
-    let next = suggestions(state).join("\n  ");
+    let next = suggestions(state, directory).join("\n  ");
     let speed = if cfg!(debug_assertions) { UNOPTIMISED } else { "" };
     format!("\n{headline}\n\n{table}\n\n{page}{warnings}{speed}Logs: {logs}\nTry next:\n  {next}\n")
 }
@@ -45,8 +46,11 @@ fn console_url(state: &State) -> Option<String> {
 }
 
 /// Returns two examples for a running system, and a command that kills a service.
-fn suggestions(state: &State) -> Vec<String> {
-    let program = std::env::args().next().unwrap_or_else(|| "ensemble".to_owned());
+fn suggestions(state: &State, directory: &StateDirectory) -> Vec<String> {
+    let mut program = std::env::args().next().unwrap_or_else(|| "ensemble".to_owned());
+    if !directory.is_default() {
+        program = format!("{program} --name {}", directory.name());
+    }
     let runs = |commands: &&&Commands| {
         let system = commands.definition().get_name().to_owned();
         state.services.iter().any(|service| is_of_system(&service.role, &system))

@@ -11,9 +11,9 @@ use crate::sandbox::{Sandbox, send};
 
 #[test]
 fn interpolation_error_names_file_service_and_field() {
-    let sandbox = Sandbox::new();
+    let mut sandbox = Sandbox::new();
     let text = "services:\n  s:\n    environment: { A: '${B:?set B to a number}' }\n";
-    sandbox.write("compose.yaml", text);
+    sandbox.use_topology(text);
     let error = sandbox.fail(&[], 1);
     let expected =
         "compose.yaml: service s: environment A: `${B:?set B to a number}`: set B to a number\n";
@@ -86,8 +86,10 @@ fn completions_exist_for_every_shell() {
 #[test]
 fn help_of_every_command_has_examples() {
     let sandbox = Sandbox::new();
-    let commands =
-        ["up", "ps", "logs", "down", "stop", "start", "restart", "kill", "health", "certs"];
+    let commands = [
+        "up", "ps", "logs", "down", "stop", "start", "restart", "kill", "health", "certs", "scale",
+        "env", "config",
+    ];
     for command in commands.into_iter().chain(["list", "raft", "chord", "role", "completions"]) {
         let help = sandbox.succeed(&[command, "--help"]);
         assert!(help.contains("Examples:\n  "), "{command}: {help}");
@@ -138,7 +140,7 @@ fn closed_pipe_and_ctrl_c_exit_with_an_error_code() {
 }
 
 #[test]
-fn dotenv_is_read_without_a_compose_file() {
+fn invalid_setting_in_an_env_file_is_named() {
     let sandbox = Sandbox::empty();
     for (line, expected) in [
         ("RAFT_HEARTBEAT_MS=soon", "RAFT_HEARTBEAT_MS=soon"),
@@ -146,7 +148,7 @@ fn dotenv_is_read_without_a_compose_file() {
         ("ENSEMBLE_ALL_INTERFACES=on", "does not fit the loopback address"),
     ] {
         sandbox.write(".env", line);
-        let error = sandbox.fail(&["up", "raft", "--detach"], 1);
+        let error = sandbox.fail(&["up", "raft", "--detach", "--env-file", ".env"], 1);
         assert!(error.contains(expected), "{line}: {error}");
     }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,9 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
+use testing::process::free_address;
 
+use crate::raft_cluster::Process;
 use crate::sandbox::{SERVICES, Sandbox, eventually, send};
 
 /// The timeout of a response. Only a failing test reaches it.
@@ -181,6 +184,28 @@ fn page_starts_a_system_and_lists_the_faults_of_the_terminal() {
 }
 
 #[test]
+fn console_follows_nodes_that_are_added_by_the_page_or_by_hand() {
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["raft", "--nodes", "1"]);
+    let console = Console::of(&sandbox);
+    let control = |verb| console.post("/control", &json!({ "verb": verb, "name": "raft" }));
+    assert_eq!(control("grow"), (200, json!({ "ok": true })));
+    console.wait_for_node("raft/2", |node| node["process"] == "running");
+    assert_eq!(control("shrink"), (200, json!({ "ok": true })));
+    eventually("the removed node is gone", || {
+        let snapshot = console.events().next().expect("a snapshot");
+        (snapshot["nodes"].as_array()?.len() == 1).then_some(())
+    });
+    let mut by_hand = sandbox.command(&["role", "raft-node", "6"]);
+    let variables = sandbox.succeed(&["env"]);
+    let variables = variables.lines().filter_map(|it| it.strip_prefix("export ")?.split_once('='));
+    by_hand.envs(variables).env("RAFT_MEMBERS", format!("1={}", sandbox.address("RAFT_1")));
+    let _node = Process::start(by_hand.env("RAFT_ADDRESS", free_address()).stdout(Stdio::null()));
+    let node = console.wait_for_node("raft/6", |node| node["health"] == "serving");
+    assert_eq!(node["service"], "raft-6");
+}
+
+#[test]
 fn console_observes_runs_commands_and_injects_faults() {
     let mut sandbox = Sandbox::new();
     sandbox.up(&[]);
@@ -329,8 +354,11 @@ fn viewers_above_the_limit_are_rejected() {
     // minute.
     let mut viewers = Vec::new();
     let mut sandbox = Sandbox::new();
-    sandbox.up(&[]);
     let console = Console::of(&sandbox);
+    let mut command = sandbox.command(&["role", "console", &console.address]);
+    command.env_clear().env("CONSOLE_TRACES", format!("127.0.0.1:{}", sandbox.console[1]));
+    sandbox.spawn(command);
+    sandbox.wait_for_output("serving");
     let open = || console.send("GET", "/events", "", "");
     let status_of = |viewer: &mut Box<dyn Connection>| {
         let mut head = [0; 12];
@@ -354,7 +382,7 @@ fn viewers_above_the_limit_are_rejected() {
 
 /// The TLS configuration of a browser that trusts the authority, but has no certificate.
 fn browser(sandbox: &Sandbox) -> Arc<ClientConfig> {
-    let pem = fs::read(sandbox.path().join("certs/ca.crt")).expect("created");
+    let pem = fs::read(sandbox.home().join("certs/ca.crt")).expect("created");
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(&pem).expect("a certificate")).expect("an authority");
     let provider = rustls::crypto::ring::default_provider();

@@ -1,6 +1,6 @@
 //! `ensemble fault` has an effect that clients notice, until `heal`.
 
-use crate::sandbox::{Sandbox, eventually, free_ports};
+use crate::sandbox::{Sandbox, eventually};
 
 #[test]
 fn minority_of_a_partition_serves_nothing_until_it_is_healed() {
@@ -42,19 +42,6 @@ fn service_without_peers_is_partitioned_from_its_clients() {
     }
     assert!(sandbox.fail(&["fault", "freeze", "txt"], 1).contains("did you mean text?"));
     assert!(sandbox.fail(&["fault", "loss", "raft-1"], 1).contains("raft-1"));
-}
-
-#[test]
-fn heal_leaves_the_services_of_another_directory_alone() {
-    let (mut ours, mut theirs) = (Sandbox::new(), Sandbox::new());
-    let ports = free_ports(3).into_iter().map(|port| port.to_string());
-    let ports =
-        ["TEXT_PORT", "PRIMES_PORT", "PRIMES_SIDE_PORT"].map(str::to_owned).into_iter().zip(ports);
-    ours.variables.extend(ports);
-    theirs.variables.clone_from(&ours.variables);
-    theirs.up(&["text"]);
-    ours.up(&["primes"]);
-    assert_eq!(ours.succeed(&["fault", "heal"]), "primes: healed\n");
 }
 
 /// Waits until `ps` shows these words.

@@ -2,16 +2,12 @@
 
 use serde_json::Value;
 
-use crate::sandbox::{Sandbox, free_ports};
+use crate::sandbox::Sandbox;
 
 #[test]
 fn stores_have_the_same_verbs_and_exit_codes() {
     for (system, services) in [("raft", "raft"), ("chord", "chord-3"), ("gossip", "gossip-1")] {
         let mut sandbox = Sandbox::new();
-        let ports = (1..).zip(free_ports(6));
-        sandbox
-            .variables
-            .extend(ports.map(|(id, port)| (format!("GOSSIP_{id}_PORT"), port.to_string())));
         sandbox.up(&[services]);
         let words = |line: &'static str| {
             [system, "--timeout=60"].into_iter().chain(line.split(' ')).collect::<Vec<_>>()

@@ -1,5 +1,6 @@
 //! Tests the binary as a user runs it, with real processes on loopback.
 
+mod clusters;
 mod commands;
 mod console;
 mod faults;
@@ -19,6 +20,7 @@ mod sandbox;
 mod services;
 mod shim;
 mod simulate;
+mod sizes;
 mod tasks;
 mod tokenring;
 mod traces;

@@ -53,7 +53,7 @@ fn commands_find_running_services_without_their_variables() {
     sandbox.up(&[]);
     // Another terminal may not have the variables of `up`.
     let mut command = sandbox.command(&["overlay", "status", "--json"]);
-    let output = command.env_clear().output().expect("started");
+    let output = command.env_clear().env("ENSEMBLE_HOME", sandbox.home()).output().expect("started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     let nodes = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
     let addresses: Vec<_> = nodes.map(|node| node.expect("JSON")["address"].clone()).collect();
@@ -82,8 +82,6 @@ fn invalid_requests_name_the_remedy() {
     let sandbox = Sandbox::new();
     for (arguments, expected) in [
         (&["overlay", "forward", "hello"][..], "`ensemble up overlay`"),
-        (&["overlay", "forward", "--at", "Z", "hello"], "use HOST:PORT or one of A, B, C, D, E, F"),
-        (&["overlay", "forward", "--at", "http://127.0.0.1:1", "x"], "use HOST:PORT"),
         (&["overlay", "forward", "--timeout", "0", "x"], "0.01 to 3600"),
         (&["overlay", "forward", "--file", "nowhere"], "nowhere"),
     ] {
@@ -114,22 +112,21 @@ fn only_partial_results_are_marked_as_incomplete() {
 }
 
 #[test]
-fn commands_with_addresses_work_in_any_directory() {
+fn another_cluster_is_reached_only_by_its_addresses() {
     let (running, mut sandbox) = (start_with_long_timeouts(), Sandbox::empty());
     let address = format!("127.0.0.1:{}", running.ports[0]);
-    let forward = ["overlay", "forward", "--at", &address, "hello"];
-    assert_eq!(sandbox.succeed(&forward), COMPLETE);
+    assert_eq!(sandbox.succeed(&["overlay", "forward", "--at", &address, "hello"]), COMPLETE);
     sandbox.succeed(&["health", &address]);
-    // Without a compose file, the binary uses its own copy, with the ports of the environment.
+    let error = running.fail(&["overlay", "forward", "--at", "Z", "hello"], 1);
+    assert!(error.contains("use HOST:PORT or one of A, B, C, D, E, F"), "{error}");
+    // The same ports, as for two users who have set none.
     sandbox.ports.clone_from(&running.ports);
-    sandbox.console = running.console;
-    assert_eq!(sandbox.succeed(&["health"]).matches("SERVING").count(), 7);
-    assert_eq!(sandbox.succeed(&["overlay", "forward", "hello"]), COMPLETE);
-    assert!(!sandbox.path().join(".ensemble").exists(), "no files are created");
-    sandbox.write("compose.yaml", "services: { mine: { image: mine } }");
-    assert_eq!(sandbox.succeed(&forward), COMPLETE);
-    sandbox.succeed(&["health", &address]);
-    assert!(sandbox.fail(&["health"], 1).contains("or give addresses as HOST:PORT"));
+    for line in ["overlay forward hello", "overlay status", "overlay check", "health", "fault heal"]
+    {
+        let error = sandbox.fail(&line.split(' ').collect::<Vec<_>>(), 1);
+        assert!(error.contains("is not running; start it with `ensemble up"), "{line}: {error}");
+    }
+    assert!(!sandbox.home().exists(), "no files are created");
 }
 
 #[test]

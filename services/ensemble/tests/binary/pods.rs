@@ -10,7 +10,7 @@ use crate::sandbox::Sandbox;
 /// Starts a gossip node that its peers know as `pod-0.nodes`, and its clients as `group`.
 fn start_node(sandbox: &Sandbox) -> Process {
     let mut command = sandbox.command(&["role", "gossip-node"]);
-    command.env("ENSEMBLE_TLS_DIR", sandbox.path().join("certs/client"));
+    command.env("ENSEMBLE_TLS_DIR", sandbox.home().join("certs/client"));
     command.env("ENSEMBLE_TLS_NAMES", "localhost, group").env("ENSEMBLE_LISTEN", free_address());
     command.env("GOSSIP_ID", "1").env("GOSSIP_ADDRESS", "pod-0.nodes:50101");
     Process::run(command).expect("started")

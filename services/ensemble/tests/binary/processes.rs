@@ -86,8 +86,7 @@ fn broken_first(policy: &str) -> String {
 #[test]
 fn service_starts_only_after_its_dependency_is_healthy() {
     let mut sandbox = Sandbox::new();
-    sandbox.write("compose.yaml", &broken_first("always"));
-    sandbox.write(".env", "");
+    sandbox.use_topology(&broken_first("always"));
     let supervisor = sandbox.start(&[]);
     eventually("the first service has restarted three times", || {
         let ps = sandbox.ps();
@@ -104,8 +103,7 @@ fn restart_policy_limits_restarts() {
     let mut sandbox = Sandbox::new();
     let text = broken_first("on-failure:2");
     let only_first = text.split("  second:").next().expect("a service");
-    sandbox.write("compose.yaml", only_first);
-    sandbox.write(".env", "");
+    sandbox.use_topology(only_first);
     sandbox.start(&[]);
     assert_eq!(sandbox.wait_for_exit(), Some(1));
     let output = sandbox.wait_for_output("all services have ended");
@@ -182,9 +180,9 @@ fn detached_topology_runs_until_down() {
     let output = sandbox.succeed(&["down"]);
     assert!(output.starts_with("stopped after"), "{output}");
     sandbox.assert_all_stopped(&pids);
-    assert!(sandbox.succeed(&["down"]).contains("nothing is running here"));
-    assert!(sandbox.succeed(&["ps"]).contains("nothing is running here"));
-    assert!(sandbox.fail(&["health"], 1).is_empty(), "the table shows the unreachable services");
+    assert!(sandbox.succeed(&["down"]).contains("the cluster is not running"));
+    assert!(sandbox.succeed(&["ps"]).contains("the cluster is not running"));
+    assert!(sandbox.fail(&["health"], 1).contains("the cluster is not running"));
 }
 
 #[test]
@@ -204,14 +202,6 @@ fn followed_logs_show_new_lines() {
 }
 
 #[test]
-fn binary_alone_can_start_a_topology() {
-    let mut sandbox = Sandbox::empty();
-    sandbox.variables.push(("COMPOSE_PROFILES".to_owned(), "overlay".to_owned()));
-    sandbox.up(&[]);
-    assert!(sandbox.path().join(".ensemble/topology/compose.yaml").is_file());
-}
-
-#[test]
 fn services_use_the_created_certificates() {
     let mut sandbox = Sandbox::new();
     let error = sandbox.fail(&["up", "--tls"], 1);
@@ -222,7 +212,7 @@ fn services_use_the_created_certificates() {
         output.contains(" certificates for 825 days, signed by a new authority, in "),
         "{output}"
     );
-    let authority = || fs::read(sandbox.path().join("certs/ca.crt")).expect("created");
+    let authority = || fs::read(sandbox.home().join("certs/ca.crt")).expect("created");
     let before = authority();
     assert!(sandbox.succeed(&["certs"]).contains("signed by the existing authority"));
     sandbox.succeed(&["certs", "--force"]);
@@ -230,7 +220,7 @@ fn services_use_the_created_certificates() {
     sandbox.up(&["--tls"]);
     sandbox.succeed(&["health", "overlay-a"]);
     let address = format!("127.0.0.1:{}", sandbox.ports[0]);
-    sandbox.succeed(&["health", &address, "--tls-dir", "certs/client"]);
+    sandbox.succeed(&["health", &address, "--tls-dir", ".ensemble/certs/client"]);
 }
 
 #[test]
@@ -240,11 +230,11 @@ fn commands_use_the_certificate_of_administrators_if_there_is_one() {
         eventually("the command succeeds", || sandbox.run(command).status.success().then_some(()));
     };
     sandbox.succeed(&["certs"]);
-    sandbox.up(&["raft", "--tls"]);
+    sandbox.up(&["raft", "--tls", "--nodes", "1"]);
     succeeds(&sandbox, &["raft", "put", "key", "value"]);
     succeeds(&sandbox, &["raft", "snapshot", "1"]);
     sandbox.succeed(&["down"]);
-    fs::remove_dir_all(sandbox.path().join("certs/admin")).expect("removed");
+    fs::remove_dir_all(sandbox.home().join("certs/admin")).expect("removed");
     sandbox.up(&["raft", "--tls"]);
     succeeds(&sandbox, &["raft", "get", "key"]);
     let error = sandbox.fail(&["raft", "--timeout", "60", "snapshot", "1"], 1);

@@ -38,8 +38,7 @@ impl Drop for Process {
 impl Cluster {
     pub(crate) fn new(nodes: usize) -> Self {
         let mut sandbox = Sandbox::empty();
-        // Without the ports of the topology, which a node rejects as unknown settings.
-        sandbox.variables = vec![("PATH".to_owned(), "/usr/bin:/bin".to_owned())];
+        sandbox.variables.push(("PATH".to_owned(), "/usr/bin:/bin".to_owned()));
         let addresses = free_ports(nodes).iter().map(|port| format!("127.0.0.1:{port}")).collect();
         Self { nodes: BTreeMap::new(), addresses, sandbox }
     }

@@ -1,8 +1,8 @@
-//! A temporary directory with a copy of the topology, on its own ports, for one test.
+//! A temporary directory with a cluster on its own ports, for one test.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -25,6 +25,8 @@ pub(crate) struct Sandbox {
     directory: TempDir,
     /// Additional variables for every command.
     pub(crate) variables: Vec<(String, String)>,
+    /// Options before every command.
+    options: Vec<&'static str>,
     /// The ports of A to F.
     pub(crate) ports: Vec<u16>,
     /// The ports of the console, for the page and for spans.
@@ -71,29 +73,27 @@ pub(crate) fn nohup(command: &Command) -> Command {
     shell
 }
 
-/// Returns free ports below the ephemeral range, and below those of `ensemble test`, which another
-/// test may be running. Each port is returned once.
+/// Returns free ports below those of further nodes, and below those to which systems
+/// move. Each port is returned once.
 pub(crate) fn free_ports(count: usize) -> Vec<u16> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let start = std::process::id() * 61;
     let mut candidates = std::iter::repeat_with(|| {
         let offset = start + NEXT.fetch_add(1, Ordering::Relaxed);
-        12_000 + u16::try_from(offset % 10_000).expect("small")
+        12_000 + u16::try_from(offset % 8_000).expect("small")
     });
     let free = candidates.by_ref().filter(|port| is_free(*port));
     free.take(count).collect()
 }
 
 impl Sandbox {
-    /// A directory with the compose file and the files that it mounts.
+    /// A directory with the files that the topology mounts.
     pub(crate) fn new() -> Self {
         let sandbox = Self::empty();
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let mounted = catalog::FILES.iter().map(|(path, _)| *path);
-        for path in ["compose.yaml", ".env"].into_iter().chain(mounted) {
+        for (path, text) in catalog::FILES {
             let to = sandbox.path().join(path);
             fs::create_dir_all(to.parent().expect("a directory")).expect("created");
-            fs::copy(root.join(path), to).expect("copied");
+            fs::write(to, text).expect("written");
         }
         sandbox
     }
@@ -102,13 +102,32 @@ impl Sandbox {
         let directory = tempfile::tempdir().expect("a directory");
         let mut ports = free_ports(SERVICES.len() + 2);
         let console = [ports.remove(0), ports.remove(0)];
-        // Stopped services get unused ports, so that no service of another test is found there.
-        let names = (1..=5).map(|id| format!("RAFT_{id}_PORT"));
-        let names = names.chain((1..=9).map(|number| format!("CHORD_{number}_PORT")));
-        let names = names.chain(["CHORD_REGISTRY_PORT".to_owned()]).collect::<Vec<_>>();
-        let others = free_ports(names.len());
-        let variables = names.into_iter().zip(others.iter().map(u16::to_string)).collect();
-        Self { directory, variables, ports, console, children: Vec::new() }
+        Self {
+            directory,
+            variables: Vec::new(),
+            options: Vec::new(),
+            ports,
+            console,
+            children: Vec::new(),
+        }
+    }
+
+    /// Makes all commands use this topology instead of the built-in one.
+    pub(crate) fn use_topology(&mut self, text: &str) {
+        self.write("compose.yaml", text);
+        self.options = vec!["--file", "compose.yaml"];
+    }
+
+    /// The directory of the cluster.
+    pub(crate) fn home(&self) -> PathBuf {
+        self.path().join(".ensemble")
+    }
+
+    /// The address of a port, by its name in `ensemble env`, such as `RAFT_1`.
+    pub(crate) fn address(&self, port: &str) -> String {
+        let variables = self.succeed(&["env", "--json"]);
+        let variables: Value = serde_json::from_str(&variables).expect("JSON");
+        variables[format!("ENSEMBLE_{port}_ADDRESS")].as_str().expect("it is there").to_owned()
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -117,14 +136,14 @@ impl Sandbox {
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ensemble"));
-        command.args(arguments).current_dir(self.path()).env_clear().stdin(Stdio::null());
+        command.args(&self.options).args(arguments);
+        command.current_dir(self.path()).env_clear().stdin(Stdio::null());
         for (name, port) in ["A", "B", "C", "D", "E", "F"].iter().zip(&self.ports) {
             command.env(format!("OVERLAY_{name}_PORT"), port.to_string());
         }
         let [page, traces] = self.console.map(|port| port.to_string());
         command.env("CONSOLE_PORT", page).env("CONSOLE_TRACES_PORT", traces);
-        // Hides the topologies of other tests.
-        command.env("XDG_RUNTIME_DIR", self.path());
+        command.env("ENSEMBLE_HOME", self.home());
         // Hides the containers of this machine.
         command.env("DOCKER_HOST", "unix:///nowhere");
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));

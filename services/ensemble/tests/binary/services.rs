@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use rustix::process::Signal;
 
-use crate::sandbox::{Sandbox, eventually, free_ports, is_alive, send};
+use crate::sandbox::{Sandbox, eventually, is_alive, send};
 
 /// Two overlay workers, each in its own profile.
 fn two_profiles() -> Sandbox {
-    let sandbox = Sandbox::new();
+    let mut sandbox = Sandbox::new();
     let addresses =
         ["A", "B", "C", "D", "E", "F"].map(|id| format!("{id}=127.0.0.1:${{OVERLAY_{id}_PORT}}"));
     let addresses = addresses.join(",");
@@ -21,8 +21,8 @@ fn two_profiles() -> Sandbox {
              environment: {{ OVERLAY_ID: {id}, OVERLAY_ADDRESSES: '{addresses}' }}\n"
         );
     }
-    sandbox.write("compose.yaml", &text);
-    sandbox.write(".env", "COMPOSE_PROFILES=one\n");
+    sandbox.use_topology(&text);
+    sandbox.variables.push(("COMPOSE_PROFILES".to_owned(), "one".to_owned()));
     sandbox
 }
 
@@ -60,7 +60,7 @@ fn stopped_service_stays_down_until_start() {
     sandbox.succeed(&["down"]);
     assert_eq!(sandbox.wait_for_exit(), Some(0));
     let error = sandbox.fail(&["start", "green"], 1);
-    assert_eq!(error, "ensemble: nothing is running here; start it with `ensemble up`\n");
+    assert_eq!(error, "ensemble: the cluster is not running; start it with `ensemble up`\n");
 }
 
 #[test]
@@ -85,35 +85,11 @@ fn up_adds_services_to_a_running_topology() {
     eventually("all processes have stopped", || {
         (!pids.values().any(|pid| is_alive(*pid))).then_some(())
     });
-    let registered = fs::read_dir(sandbox.path().join("ensemble")).expect("the registry").count();
-    assert_eq!(registered, 0, "no topology is registered");
-}
-
-#[test]
-fn down_finds_the_only_topology_from_another_directory() {
-    let (mut first, mut second, mut other) = (two_profiles(), two_profiles(), Sandbox::new());
-    let registry = ("XDG_RUNTIME_DIR".to_owned(), first.path().display().to_string());
-    second.variables.push(registry.clone());
-    other.variables.push(registry);
-    first.up(&[]);
-    let supervisor = second.up(&[]);
-    let error = other.fail(&["down"], 1);
-    for sandbox in [&first, &second] {
-        assert!(error.contains(&format!("{} (one)", sandbox.path().display())), "{error}");
-    }
-    // A killed topology is no longer listed.
-    send(supervisor, Signal::KILL);
-    assert_eq!(second.wait_for_exit(), None);
-    other.fail(&["--file", "compose.yaml", "down"], 1);
-    assert!(other.succeed(&["status"]).contains("green"));
-    other.succeed(&["down"]);
-    assert_eq!(first.wait_for_exit(), Some(0));
 }
 
 #[test]
 fn systems_are_controlled_by_name_and_the_last_one_stops_everything() {
     let mut sandbox = Sandbox::empty();
-    sandbox.variables.push(("TEXT_PORT".to_owned(), free_ports(1)[0].to_string()));
     sandbox.up(&["console"]);
     assert_eq!(Vec::from_iter(sandbox.pids().keys()), ["console"]);
     sandbox.succeed(&["up", "raft", "text", "--detach"]);
@@ -152,7 +128,7 @@ fn commands_for_containers_name_the_command_of_compose() {
     sandbox.write(
         "docker",
         "#!/bin/sh
-        echo lab raft-1 localhost/ensemble/raft-node:dev running
+        echo lab raft-1 localhost/ensemble/raft-node:dev running '127.0.0.1:50071->50071/tcp'
         echo lab raft-2 localhost/ensemble/raft-node:dev exited
         echo old chord-1 localhost/ensemble/chord-node:dev exited
         echo shop broker rabbitmq running",
@@ -163,6 +139,9 @@ fn commands_for_containers_name_the_command_of_compose() {
     let advice = |it| format!("raft runs under Docker Compose; use `docker compose -p lab {it}`\n");
     // The script cannot run while a new process of another test has a copy of its open file.
     eventually("ps names Compose", || (sandbox.succeed(&["ps"]) == advice("ps")).then_some(()));
+    // Only a published port is known to belong to the containers.
+    let health = String::from_utf8(sandbox.run(&["health"]).stdout).expect("text");
+    assert!(health.contains("127.0.0.1:50071") && !health.contains("raft-2"), "{health}");
     for (line, command) in [
         ("logs raft --follow", "logs --follow raft-1 raft-2"),
         ("kill raft-1", "kill raft-1"),

@@ -1,30 +1,21 @@
 //! The parts of the task system that depend on this binary's allocator, terminal and settings.
 
 use std::io::Read as _;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 
 use chassis::platform::{Signal, send_signal};
 
 use crate::console::{Console, assert_demands_certificate};
-use crate::sandbox::{Sandbox, eventually, free_ports};
+use crate::sandbox::{Sandbox, eventually};
 
 const WARNING: &str = "Every local user";
 
-/// Returns a sandbox with free ports for tasks, and its REST port.
-fn sandbox() -> (Sandbox, u16) {
-    let mut sandbox = Sandbox::new();
-    let services = ["MASTER", "REST", "WORKER_1", "WORKER_2", "WORKER_3"];
-    let ports = free_ports(services.len());
-    for (service, port) in services.iter().zip(&ports) {
-        sandbox.variables.push((format!("TASKS_{service}_PORT"), port.to_string()));
-    }
-    (sandbox, ports[1])
-}
-
 #[test]
 fn configured_token_is_required_by_clients_and_the_console() {
-    let (mut sandbox, _) = sandbox();
+    let mut sandbox = Sandbox::new();
+    sandbox.variables.push(("TASKS_OTHER_USERS".into(), "on".into()));
     assert_eq!(sandbox.succeed(&["up", "tasks", "--detach"]).matches(WARNING).count(), 1);
     sandbox.variables.push(("TASKS_TOKEN".into(), "a secret token".into()));
     let error = sandbox.fail(&["up", "tasks", "--detach"], 1);
@@ -44,7 +35,7 @@ fn configured_token_is_required_by_clients_and_the_console() {
 
 #[test]
 fn worker_without_a_master_is_not_healthy() {
-    let (mut sandbox, _) = sandbox();
+    let mut sandbox = Sandbox::new();
     sandbox.up(&["tasks"]);
     let is_healthy = || sandbox.run(&["health", "tasks-worker-1"]).status.success();
     sandbox.succeed(&["stop", "tasks-master"]);
@@ -58,7 +49,7 @@ fn worker_without_a_master_is_not_healthy() {
 
 #[test]
 fn master_stops_after_its_workers_have_finished() {
-    let (mut sandbox, _) = sandbox();
+    let mut sandbox = Sandbox::new();
     sandbox.up(&["tasks"]);
     let [started, log] =
         ["started", ".ensemble/logs/tasks-master.log"].map(|it| sandbox.path().join(it));
@@ -72,15 +63,16 @@ fn master_stops_after_its_workers_have_finished() {
 
 #[test]
 fn rest_demands_a_certificate_with_tls() {
-    let (mut sandbox, rest) = sandbox();
+    let mut sandbox = Sandbox::new();
     sandbox.succeed(&["certs"]);
     sandbox.up(&["tasks", "--tls"]);
-    assert_demands_certificate(&sandbox, rest);
+    let rest: SocketAddr = sandbox.address("TASKS_REST").parse().expect("an address");
+    assert_demands_certificate(&sandbox, rest.port());
 }
 
 #[test]
 fn task_runs_within_a_memory_limit_until_its_client_is_gone() {
-    let (mut sandbox, _) = sandbox();
+    let mut sandbox = Sandbox::new();
     sandbox.variables.push(("TASKS_MEMORY_MIB".into(), "256".into()));
     sandbox.up(&["tasks"]);
     let endless = "while :; do ulimit -H -d; sleep 0.1; done";

@@ -1,19 +1,16 @@
 //! A new user's way through the page of a system, without scrolling and without a terminal: start
 //! it, use it, break it, and see it recover.
 
-use std::collections::BTreeSet;
-use std::fs;
-
 use serde_json::json;
 
 use crate::appearance::{inspect, set_scheme};
 use crate::page::Page;
-use crate::sandbox::{Sandbox, eventually, free_ports};
+use crate::sandbox::{Sandbox, eventually};
 
 /// Returns the parts of the screen that a user would have to scroll to.
 const OUT_OF_SIGHT: &str = "
     const parts = document.querySelectorAll('#drawing, #run, #command-output, .action button,'
-      + '#nemesis button, .screen .events li:nth-child(-n + 3)');
+      + '#size button, #nemesis button, .screen .events li:nth-child(-n + 3)');
     const drawing = document.getElementById('drawing');
     return [...parts].filter((it) => it.getBoundingClientRect().bottom + scrollY > innerHeight)
       .concat(drawing.scrollHeight > drawing.clientHeight + 1 ? [drawing] : [])
@@ -26,7 +23,7 @@ const ALL_SERVE: &str = "
       === arguments[0];";
 
 pub(crate) fn test(page: &mut Page, system: &str) {
-    let mut sandbox = sandbox_on_free_ports();
+    let mut sandbox = Sandbox::new();
     sandbox.up(&["console"]);
     page.open(&format!("127.0.0.1:{}", sandbox.console[0]));
     page.resize(1440, 900);
@@ -58,18 +55,6 @@ pub(crate) fn test(page: &mut Page, system: &str) {
     assert_eq!(first.to_lowercase(), system, "the running system is listed first");
     assert_eq!(page.count("#guarantees [data-state=failed]"), 0, "a guarantee is violated");
     page.assert_no_errors();
-}
-
-fn sandbox_on_free_ports() -> Sandbox {
-    let mut sandbox = Sandbox::new();
-    let compose = fs::read_to_string(sandbox.path().join("compose.yaml")).expect("readable");
-    let names = compose.split("${").filter_map(|rest| rest.split(':').next());
-    let names: BTreeSet<_> =
-        names.filter(|name| name.ends_with("_PORT") && !name.starts_with("CONSOLE_")).collect();
-    let ports = free_ports(names.len());
-    sandbox.variables =
-        names.into_iter().zip(ports).map(|(name, port)| (name.into(), port.to_string())).collect();
-    sandbox
 }
 
 fn wait_until_all_serve(sandbox: &Sandbox, page: &Page) {

@@ -5,16 +5,12 @@ use serde_json::{Value, json};
 use crate::appearance::{inspect, set_scheme};
 use crate::cluster::Cluster;
 use crate::page::{Page, keys};
-use crate::sandbox::{Sandbox, free_ports};
+use crate::sandbox::Sandbox;
 
 const MARKUP: &str = "<img src=x id=injected>";
 
 pub(crate) fn test(_: &mut Cluster, page: &mut Page) {
     let mut sandbox = Sandbox::new();
-    let services = ["MASTER", "MASTER_2", "REST", "WORKER_1", "WORKER_2", "WORKER_3"];
-    for (service, port) in services.iter().zip(free_ports(services.len())) {
-        sandbox.variables.push((format!("TASKS_{service}_PORT"), port.to_string()));
-    }
     sandbox.up(&["tasks"]);
     page.open(&format!("127.0.0.1:{}", sandbox.console[0]));
     page.visit("tasks");

@@ -5,6 +5,8 @@
 //! Each list is a static of its own, so that the linker leaves the services out of the console and
 //! the commands out of the roles' binaries.
 
+use std::path::Path;
+
 use chassis::{Environment, Role};
 use command::{Commands, Leader, Panel};
 use fault_test::Workload;
@@ -42,6 +44,15 @@ pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
 /// The systems that have warnings.
 pub static WARNINGS: &[Warnings] = enabled![
     "tasks" => tasks::warnings,
+];
+
+/// Returns the variables by which other people's clients find the nodes at these addresses. The
+/// path is a directory with a certificate, if the nodes require one.
+pub type ClientVariables = fn(&[String], Option<&Path>) -> Vec<(&'static str, String)>;
+
+/// The roles that have such clients, for `ensemble env`.
+pub static CLIENT_VARIABLES: &[(&str, ClientVariables)] = enabled![
+    "raft" => ("raft-node", raft::etcdctl_variables),
 ];
 
 /// The systems that have a leader.

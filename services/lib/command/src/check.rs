@@ -57,7 +57,7 @@ impl Check {
                 Failure::new(format!("--during {}: use 0.1 to 86,400", self.during)).code(2)
             );
         }
-        let nodes = session.nodes(panel.system);
+        let nodes = session.required_nodes(panel.system)?;
         let (guarantees, mut unobserved) = self.watch_nodes(session, panel, &nodes).await;
         let mut doubts = Vec::new();
         let mut is_silent = unobserved.len() == nodes.len();

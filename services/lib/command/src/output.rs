@@ -92,6 +92,11 @@ impl Failure {
         Self::new(format!("{key}: there is no such key")).code(3)
     }
 
+    /// The failure of a command that needs a process of a role or a system, when there is none.
+    pub fn not_running(role: &str) -> Self {
+        Self::new(format!("{role} is not running")).unreachable()
+    }
+
     /// A failure without a message, for a command whose responses already report the error.
     pub fn silent(code: u8) -> Self {
         Self { code, ..Self::new("") }

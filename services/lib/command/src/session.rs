@@ -52,8 +52,8 @@ pub fn is_of_system(name: &str, system: &str) -> bool {
 
 /// The command line, the shell or the web console.
 pub trait Frontend: Send + Sync + 'static {
-    /// The processes of a role: those that the user named, those that are running, or those that
-    /// the topology would start. See [`has_role`].
+    /// The processes of a role: those that the user named, or those of the user's cluster. Empty if
+    /// their system is not running. See [`has_role`].
     fn nodes(&self, role: &str) -> Vec<Node>;
 
     /// The addresses that the user named with `--endpoints` or `connect`. Clients use them as they
@@ -114,8 +114,7 @@ pub trait Frontend: Send + Sync + 'static {
     /// The clients that earlier commands have made.
     fn cache(&self) -> &Cache;
 
-    /// A setting of the nodes, such as a token that they require: from the user's environment, or
-    /// from the topology.
+    /// A setting of the nodes, such as a token that they require, from the user's environment.
     fn setting(&self, name: &str) -> Option<String>;
 
     /// The content of a file that the user named. May block.
@@ -243,6 +242,16 @@ impl Session {
         self.frontend.nodes(role)
     }
 
+    /// Like [`Self::nodes`], but there is at least one.
+    ///
+    /// # Errors
+    ///
+    /// The system is not running.
+    pub fn required_nodes(&self, role: &str) -> Result<Vec<Node>, Failure> {
+        let nodes = self.nodes(role);
+        if nodes.is_empty() { Err(Failure::not_running(role)) } else { Ok(nodes) }
+    }
+
     /// The process that has this id, runs as this service or listens at this `HOST:PORT`.
     ///
     /// # Errors
@@ -256,6 +265,9 @@ impl Session {
         if is_address(name) {
             let (id, service) = (name.to_owned(), name.to_owned());
             return Ok(Node { id, service, address: name.to_owned() });
+        }
+        if nodes.is_empty() {
+            return Err(Failure::not_running(role));
         }
         let ids = nodes.into_iter().map(|node| node.id).collect::<Vec<_>>().join(", ");
         Err(Failure::new(format!("there is no node {name}"))
@@ -284,8 +296,8 @@ impl Session {
         if let Some(address) = self.endpoint()? {
             return Ok(address);
         }
-        let mut problem = format!("no process of {role} is known");
-        for node in self.nodes(role) {
+        let mut problem = String::new();
+        for node in self.required_nodes(role)? {
             let host = node.address.rsplit_once(':').map_or("", |(host, _)| host);
             match view(self.connector().clone(), node.address.clone(), self.deadline()).await {
                 Ok(view) if view[field].is_u64() => return Ok(format!("{host}:{}", view[field])),
@@ -298,16 +310,20 @@ impl Session {
 
     /// The state of each process of a role, or of all roles of a system. `None` for processes that
     /// do not respond.
-    pub async fn views(&self, role: &str) -> Vec<(Node, Option<Value>)> {
+    ///
+    /// # Errors
+    ///
+    /// The system is not running.
+    pub async fn views(&self, role: &str) -> Result<Vec<(Node, Option<Value>)>, Failure> {
         // All at once, so that a frozen process does not delay the others.
         let mut requests = JoinSet::new();
-        for (position, node) in self.nodes(role).into_iter().enumerate() {
+        for (position, node) in self.required_nodes(role)?.into_iter().enumerate() {
             let view = view(self.connector().clone(), node.address.clone(), self.deadline());
             requests.spawn(async move { (position, node, view.await.ok()) });
         }
         let mut views = requests.join_all().await;
         views.sort_by_key(|(position, ..)| *position);
-        views.into_iter().map(|(_, node, view)| (node, view)).collect()
+        Ok(views.into_iter().map(|(_, node, view)| (node, view)).collect())
     }
 
     /// Makes connections, with the certificates that the nodes expect.
@@ -362,7 +378,8 @@ impl Session {
         role: &str,
         make: impl FnOnce(&[String]) -> Result<C, E>,
     ) -> Result<C, Failure> {
-        let addresses = self.nodes(role).into_iter().map(|node| node.address).collect::<Vec<_>>();
+        let nodes = self.required_nodes(role)?;
+        let addresses = nodes.into_iter().map(|node| node.address).collect::<Vec<_>>();
         let mut clients = self.frontend.cache().0.lock().expect("the lock is not poisoned");
         if let Some((cached_addresses, client)) = clients.get(&TypeId::of::<C>())
             && *cached_addresses == addresses

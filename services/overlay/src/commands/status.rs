@@ -40,7 +40,7 @@ impl Status {
         let named = self.nodes.iter().map(|name| session.node("overlay", name));
         let mut nodes = named.collect::<Result<Vec<_>, _>>()?;
         if nodes.is_empty() {
-            nodes = session.nodes("overlay");
+            nodes = session.required_nodes("overlay")?;
         }
         loop {
             let states = states(session, &nodes).await;

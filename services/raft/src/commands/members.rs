@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::status::{Member, members_of};
 use super::{failure, status};
-use crate::client::Client;
+use crate::client::{Client, Error};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
@@ -38,6 +38,9 @@ pub(super) enum Members {
     Remove {
         /// The member
         id: u64,
+        /// Succeed if it is not a member
+        #[arg(long)]
+        if_member: bool,
     },
     /// List the members
     List,
@@ -56,8 +59,12 @@ impl Members {
                 let result = client.send(pb::PromoteMemberRequest { id }).await.map(drop);
                 (id, result, format!("node {id} votes"))
             }
-            Self::Remove { id } => {
-                let result = client.send(pb::RemoveMemberRequest { id }).await.map(drop);
+            Self::Remove { id, if_member } => {
+                let mut result = client.send(pb::RemoveMemberRequest { id }).await.map(drop);
+                let is_rejected = matches!(result, Err(Error::Rejected(_)));
+                if if_member && is_rejected && is_absent(session, client, id).await {
+                    result = Ok(());
+                }
                 (id, result, format!("node {id} is removed"))
             }
         };
@@ -65,6 +72,12 @@ impl Members {
         session.respond(text, json!({ "done": true })).await;
         Ok(())
     }
+}
+
+/// Whether the latest configuration lacks this node.
+async fn is_absent(session: &Session, client: &Client, id: u64) -> bool {
+    let rows = status::rows(session, client).await;
+    status::latest(&rows).is_some_and(|it| members_of(it).iter().all(|member| member.id != id))
 }
 
 async fn list(session: &Session, client: &Client) -> Result<(), Failure> {

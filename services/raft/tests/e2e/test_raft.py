@@ -80,7 +80,7 @@ def cluster(module_containers) -> None:
 def test_five_nodes_elect_a_leader(cluster):
     assert leader() in NODES
     command = f"docker compose -p {topology.PROJECT} ps"
-    advice = cli.ensemble("--file", "compose.yaml", "ps")
+    advice = cli.ensemble("ps")
     assert f"under Docker Compose; use `{command}`" in advice
     assert "raft-1" in topology.run(*command.split())
     # Without this type, grpcurl prints the details of an error as base64.
@@ -144,3 +144,15 @@ def test_fault_test_passes_while_containers_are_killed_frozen_and_partitioned(cl
 # This test is the last one, because it removes the cluster.
 def test_nodes_stop_cleanly_and_compose_down_leaves_nothing(cluster):
     system.assert_shuts_down_cleanly("raft", NODES)
+
+
+def test_printed_compose_file_runs_seven_nodes_in_any_directory(containers, tmp_path):
+    file = tmp_path / "raft-7.yaml"
+    file.write_text(cli.ensemble("config", "raft", "--nodes", "7"))
+    compose = ["docker", "compose", "--file", str(file)]
+    try:
+        topology.run(*compose, "up", "--detach", "--wait")
+        wait_until("a key is set", lambda: cli.ensemble("raft", "put", "colour", "blue"))
+        assert cli.ensemble("raft", "member", "list").count("voter") == 7
+    finally:
+        topology.run(*compose, "down", "--volumes")

@@ -1,9 +1,7 @@
 //! The cluster under test: a topology that the test starts, or the one that is running.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,59 +14,64 @@ use fault_test::{Cluster, Failure, FaultKind, Work};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::commands::Context;
 use crate::commands::system::frontend::Terminal;
 use crate::commands::up::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
-use crate::compose::embedded;
-use crate::compose::plan::Unit;
+use crate::commands::{Context, sizes, up};
+use crate::compose::plan::{PortChoice, Ports, Unit};
 use crate::compose::settings::Conflict;
 use crate::compose::topology::Selection;
 use crate::supervisor::Supervisor;
 use crate::supervisor::child::Launcher;
 use crate::supervisor::control::{self, Request};
+use crate::supervisor::ports::Claims;
 use crate::supervisor::preflight;
-use crate::supervisor::state::StateDirectory;
+use crate::supervisor::state::{Files, StateDirectory};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one operation of a client may take, in seconds.
 pub(super) const OPERATION_TIMEOUT: f64 = 1.0;
-const COMPOSE: &str = "compose.yaml";
-const PORTS: Range<u16> = 22_000..32_000;
-/// The number of ports for one run.
-const BLOCK_SIZE: u16 = 200;
 
 /// The data directories of each service.
 pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
 
-/// Starts a system on free ports in an empty directory, runs `work` with it, and stops it.
+/// Starts a system on free ports, runs `work` with it, and stops it. [`prepare`] has returned the
+/// context.
 pub(super) async fn with_topology<T>(
     system: &str,
-    project: &Path,
-    settings: &[(&str, &str)],
+    nodes: Option<u32>,
     context: &Context,
     work: impl AsyncFnOnce(&Context, Volumes) -> Result<T>,
 ) -> Result<T> {
-    let (_claim, ports) = claim_ports()?;
-    let context = prepare(project, settings, context, ports)?;
-    let (topology, directory) = (context.topology()?, context.directory()?);
-    let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
-    let mut plan = topology.plan(&selection, &context.environment)?;
-    plan.units.retain(|unit| is_of_system(unit.role.name, system));
-    for warning in topology.settings.apply(&mut plan.units, Conflict::Reject)? {
-        eprintln!("ensemble: {warning}");
-    }
-    let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
+    let directory = context.directory()?;
     directory.create()?;
     let lock = directory.lock().await?;
-    preflight::check(&plan, None, Duration::ZERO).await?;
+    let topology = context.topology()?;
+    up::warn_about_dotenv(&topology, context);
+    let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
+    let sizes = sizes::choose(&topology, &directory, None, &selection.names, nodes)?;
+    let mut claims = Claims::new(directory.path());
+    let assign = async |mut wanted: Ports| {
+        // The documented ports and those that the user has set are for the user's own cluster.
+        wanted.values_mut().for_each(|port| port.choice = PortChoice::Other);
+        claims.assign(wanted, &Ports::new())
+    };
+    let mut plan =
+        up::plan(topology.with_sizes(&sizes)?, &selection, Conflict::Reject, assign).await?;
+    plan.units.retain(|unit| is_of_system(unit.role.name, system));
+    // The commands of the clients must not write into the directory of the user.
+    plan.units.iter_mut().for_each(|unit| unit.directory = directory.path().to_owned());
+    let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
+    preflight::check(&plan, None).await?;
     let started = Instant::now();
     let supervisor = Supervisor {
         plan,
         host: None,
+        files: Files::default(),
         directory: directory.clone(),
+        claims,
         lock,
-        launcher: Launcher::new(&topology.directory, None)?,
+        launcher: Launcher::new(directory.path(), context.environment.clone())?,
         client_certs: None,
         palette: context.palette,
         background: true,
@@ -78,7 +81,7 @@ pub(super) async fn with_topology<T>(
     let work = async {
         let healthy = wait_until_healthy(started, DEFAULT_TIMEOUT_S, || directory.read());
         let result = match healthy.await {
-            Ok(_) => work(&context, volumes).await,
+            Ok(_) => work(context, volumes).await,
             Err(error) => Err(error),
         };
         // All services may have exited already.
@@ -91,19 +94,15 @@ pub(super) async fn with_topology<T>(
     Ok(result)
 }
 
-/// Writes the topology to an empty directory, and assigns `ports` to its services.
-fn prepare(
-    project: &Path,
+/// Empties a directory, and returns the context of a cluster in it that has the built-in topology.
+pub(super) fn prepare(
+    home: &Path,
     settings: &[(&str, &str)],
     context: &Context,
-    ports: impl Iterator<Item = u16>,
 ) -> Result<Context> {
-    let (file, palette) = (Some(project.join(COMPOSE)), context.palette);
+    let directory = StateDirectory::at(home);
     let mut environment = context.environment.clone();
-    let compose = embedded::text(COMPOSE).unwrap_or_default();
-    for (variable, port) in port_variables(compose).into_iter().zip(ports) {
-        environment.set(variable, port.to_string());
-    }
+    directory.select_in(&mut environment);
     for (name, value) in settings.iter().filter(|(name, _)| context.environment.get(name).is_none())
     {
         environment.set(name, (*value).to_owned());
@@ -113,39 +112,21 @@ fn prepare(
     environment.set("OTEL_TRACES_EXPORTER", "none".to_owned());
     // Otherwise every local user could run commands during the test.
     environment.set("TASKS_TOKEN", chassis::secret());
-    let context = Context { file, environment, palette };
+    let shown = home.display();
     ensure!(
-        context.directory()?.holder()?.is_none(),
-        "another test is running in {}; choose another directory with --output",
-        project.display()
+        directory.holder()?.is_none(),
+        "another test is running in {shown}; choose another directory with --output"
     );
-    if project.exists() {
-        fs::remove_dir_all(project)
-            .with_context(|| format!("cannot empty {}", project.display()))?;
+    if home.exists() {
+        fs::remove_dir_all(home).with_context(|| format!("cannot empty {shown}"))?;
     }
-    embedded::write(project)?;
-    Ok(context)
+    let files = Files { compose: None, ..context.files.clone() };
+    Ok(Context { files, environment, palette: context.palette })
 }
 
 fn volumes(unit: &Unit) -> Vec<PathBuf> {
     let volumes = unit.mounts.iter().filter(|mount| mount.is_volume);
     volumes.map(|mount| mount.path.clone()).collect()
-}
-
-/// Returns the variables of a compose file that set published ports, such as `RAFT_1_PORT`.
-fn port_variables(compose: &str) -> BTreeSet<&str> {
-    let published = compose.split("127.0.0.1:${").skip(1);
-    published.filter_map(|rest| rest.split(":-").next()).collect()
-}
-
-/// Returns the free ports of a block below the range that outgoing connections use. The listener on
-/// its first port reserves the block against other runs.
-pub(super) fn claim_ports() -> Result<(TcpListener, impl Iterator<Item = u16>)> {
-    let listen = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
-    let claimed = PORTS.step_by(BLOCK_SIZE.into()).find_map(|first| Some((listen(first)?, first)));
-    let (claim, first) =
-        claimed.with_context(|| format!("the ports {PORTS:?} are in use; stop other tests"))?;
-    Ok((claim, (first + 1..first + BLOCK_SIZE).filter(move |port| listen(*port).is_some())))
 }
 
 /// The processes of a running topology.
@@ -158,8 +139,8 @@ pub(super) struct Processes {
 }
 
 impl Processes {
-    pub(super) fn new(system: &str, context: &Context, volumes: Volumes) -> Result<Self> {
-        let terminal = Arc::new(Terminal::with_timeout(OPERATION_TIMEOUT, system, context)?);
+    pub(super) async fn new(system: &str, context: &Context, volumes: Volumes) -> Result<Self> {
+        let terminal = Arc::new(Terminal::with_timeout(OPERATION_TIMEOUT, system, context).await?);
         ensure!(
             !terminal.nodes(system).is_empty(),
             "{system} is not running; start it with `ensemble up {system}`"
@@ -258,23 +239,5 @@ async fn wait_until_over(directory: &StateDirectory, services: &[String]) -> Res
             return Ok(());
         }
         sleep(POLL_INTERVAL).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_port_of_the_topology_can_be_moved() {
-        let variables = port_variables(embedded::text(COMPOSE).expect("it is in the binary"));
-        for expected in ["CONSOLE_PORT", "RAFT_5_PORT", "BROKER_CLIENT_INPUTS"] {
-            assert!(variables.contains(expected), "{variables:?}");
-        }
-        let ((_claim, ports), (_other_claim, mut others)) =
-            (claim_ports().unwrap(), claim_ports().unwrap());
-        let ports: BTreeSet<_> = ports.take(variables.len()).collect();
-        assert!(others.all(|port| !ports.contains(&port)), "two runs share a port");
-        assert_eq!(ports.len(), variables.len());
     }
 }

@@ -31,9 +31,10 @@ impl Output {
     pub(crate) fn new(name: &str, chosen: Option<&Path>, context: &Context) -> Result<Self> {
         let chosen = chosen.map(absolute).transpose()?;
         // The processes run in a state directory, because nothing outside of one may be deleted.
-        let state = chosen
-            .as_deref()
-            .map_or_else(|| context.directory(), |it| Ok(StateDirectory::within(it)))?;
+        let state = match &chosen {
+            Some(chosen) => StateDirectory::at(&chosen.join(".ensemble")),
+            None => context.directory()?,
+        };
         let own = state.path().join("test").join(name);
         let directory = chosen.unwrap_or_else(|| own.clone());
         if directory != own {
@@ -42,9 +43,15 @@ impl Output {
                 text.starts_with("{\n  \"tested\":")
             })?;
         }
-        state.create()?;
-        fs::create_dir_all(&directory)
-            .with_context(|| format!("cannot make {}", directory.display()))?;
+        let unwritable =
+            || format!("cannot write to {}; choose another --output", directory.display());
+        if directory == own {
+            state.create()?;
+        } else {
+            fs::create_dir_all(state.path()).with_context(unwritable)?;
+            state.check_owner().with_context(unwritable)?;
+        }
+        fs::create_dir_all(&directory).with_context(unwritable)?;
         Ok(Self { directory, own })
     }
 

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal as _};
-use std::net::TcpListener;
+use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use chassis::Tls;
 use chassis::client::channel::{Connector, describe};
 use chassis::client::inject::Injection;
@@ -26,8 +26,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Options;
-use super::cluster::{OPERATION_TIMEOUT, claim_ports};
+use super::cluster::OPERATION_TIMEOUT;
 use super::kubectl::{Kubectl, Pod};
+use crate::supervisor::ports::Claims;
 
 /// The faults that delete pods. The processes inject all others into themselves.
 pub(super) const DELETIONS: [FaultKind; 2] = [FaultKind::Kill, FaultKind::KillAll];
@@ -59,7 +60,7 @@ struct ForwardedPorts {
     connector: Connector,
     cache: Cache,
     _forwarding: JoinSet<()>,
-    _claim: TcpListener,
+    _claims: Claims,
 }
 
 impl Pods {
@@ -92,10 +93,10 @@ impl Pods {
             deleted: Sender::default(),
             forwarding_error: None.into(),
         });
-        let (claim, mut ports) = claim_ports()?;
+        let mut claims = Claims::new(Path::new(workload.system));
         let (mut forwarding, mut nodes) = (JoinSet::new(), Vec::new());
         for pod in pods {
-            let port = ports.next().context("there are more pods than free ports; scale down")?;
+            let port = claims.claim_any()?;
             let (service, address) = (pod.name.clone(), format!("127.0.0.1:{port}"));
             forwarding.spawn(tracker.clone().forward(service.clone(), port));
             let id = node_id(&connector, &address).await.map_err(|reason| {
@@ -114,7 +115,7 @@ impl Pods {
             connector,
             cache: Cache::default(),
             _forwarding: forwarding,
-            _claim: claim,
+            _claims: claims,
         };
         Ok(Self { tracker, frontend: Arc::new(frontend) })
     }

@@ -1,6 +1,5 @@
 //! Runs the command of a system for a terminal or a script.
 
-use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use std::path::PathBuf;
@@ -16,14 +15,13 @@ use chassis::platform::StopSignals;
 use clap::{ArgMatches, Args};
 use command::{
     Cache, Certs, Commands, Frontend, INTERRUPTED, Node, Output, OutputStream, Program, Response,
-    Usage, has_role, is_of_system,
+    Usage, has_role,
 };
 use tokio_stream::StreamExt as _;
 
-use super::Context;
+use crate::commands::{Context, containers};
 use crate::compose::plan::Unit;
-use crate::compose::topology::{Selection, Topology};
-use crate::supervisor::state::State;
+use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::palette::Palette;
 
 /// The deadline of a request, unless the user sets another.
@@ -37,7 +35,7 @@ const COMMON_OPTIONS: &str = "Shared options (a command rejects those that it do
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = COMMON_OPTIONS)]
 pub(super) struct Options {
-    /// The addresses that clients use, as HOST:PORT,… [default: the running nodes]
+    /// The addresses that clients use, as HOST:PORT,… [default: the nodes of your cluster]
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',')]
     endpoints: Vec<String>,
     /// The deadline of a request in seconds, including retries [default: 5; none for a lock]
@@ -86,17 +84,16 @@ impl Options {
 }
 
 /// Provides nodes, certificates and files for commands.
-#[derive(Debug)]
 pub(crate) struct Terminal {
     endpoints: Vec<String>,
-    /// The compose file, if it is not the default one.
-    file: Option<PathBuf>,
-    /// The running topology.
+    /// The directory of the user's cluster. With `--endpoints` there need not be one.
+    directory: Option<StateDirectory>,
+    /// The cluster when the command started.
     state: Option<State>,
-    /// The nodes that `ensemble up SYSTEM` would start, with their roles.
-    planned: Vec<(&'static str, Node)>,
-    /// The environment of the planned nodes, overridden by the user's.
-    settings: BTreeMap<String, String>,
+    /// The services of the system under Docker Compose, if the cluster does not have it.
+    containers: Vec<Unit>,
+    /// The user's variables.
+    environment: Environment,
     system: String,
     connector: Connector,
     /// The deadline of a request that the user has set.
@@ -108,27 +105,24 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    pub(super) fn new(options: &Options, system: &str, context: &Context) -> Result<Self> {
+    pub(super) async fn new(options: &Options, system: &str, context: &Context) -> Result<Self> {
         if let Some(seconds) = options.timeout {
             ensure!((0.01..=3600.0).contains(&seconds), "--timeout {seconds}: use 0.01 to 3600");
         }
         options.endpoints.iter().try_for_each(|address| check_address(address))?;
-        let state = context.directory()?.running()?;
+        let cluster = context.directory().and_then(|it| Ok((it.running()?, Some(it))));
+        let has_endpoints = !options.endpoints.is_empty();
+        let (state, directory) = if has_endpoints { cluster.unwrap_or_default() } else { cluster? };
         let running = state.as_ref().and_then(|state| state.client_certs.as_deref());
         let tls = options.certs.as_deref().or(running).map(Tls::read).transpose()?;
-        let units = planned_units(context.topology().ok().as_ref(), system, context);
-        // The first service wins: a master has the token of clients, and a worker may not.
-        let planned_settings = units.iter().rev().flat_map(|unit| unit.environment.clone());
-        let user_settings = context.environment.iter();
-        let user_settings = user_settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let settings = planned_settings.chain(user_settings).collect();
-        let planned = units.iter().map(|unit| (unit.role.name, planned_node(unit)));
+        let is_found =
+            has_endpoints || state.as_ref().is_some_and(|it| it.systems().contains(system));
         Ok(Self {
             endpoints: options.endpoints.clone(),
-            file: context.file.clone(),
+            directory,
             state,
-            planned: planned.collect(),
-            settings,
+            containers: containers::units(context, |it| it == system && !is_found).await,
+            environment: context.environment_for_commands(),
             system: system.to_owned(),
             connector: Connector::new(tls),
             timeout: options.timeout.map(Duration::from_secs_f64),
@@ -139,8 +133,12 @@ impl Terminal {
     }
 
     /// Creates a terminal with default options, and a request deadline of `timeout` seconds.
-    pub(crate) fn with_timeout(timeout: f64, system: &str, context: &Context) -> Result<Self> {
-        Self::new(&Options { timeout: Some(timeout), ..Options::default() }, system, context)
+    pub(crate) async fn with_timeout(
+        timeout: f64,
+        system: &str,
+        context: &Context,
+    ) -> Result<Self> {
+        Self::new(&Options { timeout: Some(timeout), ..Options::default() }, system, context).await
     }
 
     pub(super) fn in_shell(self) -> Self {
@@ -154,29 +152,13 @@ impl Terminal {
     }
 
     /// Returns how to start the nodes if none is running and the user named none.
-    fn advice(&self) -> Option<String> {
-        let runs = self.state.as_ref().is_some_and(|state| {
-            state.services.iter().any(|it| is_of_system(&it.role, &self.system))
-        });
-        let missing = self.endpoints.is_empty() && !runs;
-        missing.then(|| format!("start it with `ensemble up {}`", self.system))
+    fn advice(&self, usage: Usage) -> Option<String> {
+        let system = &self.system;
+        let others = if usage.endpoints { ", or name nodes with --endpoints" } else { "" };
+        let advice = format!("start it with `ensemble up {system}`{others}");
+        let directory = self.directory.as_ref().filter(|_| self.nodes(system).is_empty())?;
+        Some(directory.address_commands(&advice))
     }
-}
-
-/// Returns the services that `ensemble up SYSTEM` would start, or none if it would fail.
-pub(crate) fn planned_units(
-    topology: Option<&Topology>,
-    system: &str,
-    context: &Context,
-) -> Vec<Unit> {
-    let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
-    let plan = topology.and_then(|it| it.preview(&selection, &context.environment).ok());
-    plan.map(|plan| plan.units).unwrap_or_default()
-}
-
-pub(crate) fn planned_node(unit: &Unit) -> Node {
-    let id = unit.id().unwrap_or(&unit.service).to_owned();
-    Node { id, service: unit.service.clone(), address: unit.address.to_string() }
 }
 
 fn check_address(address: &str) -> Result<()> {
@@ -204,14 +186,16 @@ impl Frontend for Terminal {
             };
             return self.endpoints.iter().map(node).collect();
         }
-        let running = self.state.as_ref().map(|state| state.nodes(role));
-        let mut nodes = running.unwrap_or_default();
+        // A shell may outlive its cluster, whose ports another user then gets.
+        let now = self.directory.as_ref().filter(|_| self.is_shell);
+        let now = now.map(|directory| directory.running().ok().flatten());
+        let state = now.as_ref().unwrap_or(&self.state);
+        let in_containers = self.containers.iter().filter(|unit| has_role(unit.role.name, role));
+        let mut nodes = state.as_ref().map(|state| state.nodes(role)).unwrap_or_default();
         if nodes.is_empty() {
-            // They may run in containers, which publish the same ports.
-            let planned = self.planned.iter().filter(|(name, _)| has_role(name, role));
-            nodes = planned.map(|(_, node)| node.clone()).collect();
+            nodes = in_containers.map(Unit::node).collect();
+            nodes.sort();
         }
-        nodes.sort();
         nodes
     }
 
@@ -250,9 +234,7 @@ impl Frontend for Terminal {
 
     fn ensemble(&self) -> io::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
-        if let Some(file) = &self.file {
-            command.arg("--file").arg(file);
-        }
+        command.envs(self.environment.iter());
         Ok(command)
     }
 
@@ -265,7 +247,7 @@ impl Frontend for Terminal {
     }
 
     fn setting(&self, name: &str) -> Option<String> {
-        self.settings.get(name).cloned()
+        self.environment.get(name).map(str::to_owned)
     }
 
     fn read(&self, name: &OsStr) -> io::Result<Vec<u8>> {
@@ -351,7 +333,7 @@ impl Printer {
                 Some(Output::Progress(text)) => eprintln!("ensemble: {text}"),
                 Some(Output::Failure(mut failure)) => {
                     if failure.unreachable
-                        && let Some(advice) = terminal.advice()
+                        && let Some(advice) = terminal.advice(usage)
                     {
                         failure.remedy = advice;
                     }

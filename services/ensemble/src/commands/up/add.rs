@@ -1,4 +1,4 @@
-//! Adds services to a running topology, for `ensemble up`.
+//! Adds services to a running cluster, for `ensemble up` and `scale`.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -11,10 +11,12 @@ use chassis::{CommonSettings, Settings as _};
 use tokio::time::{Instant, sleep};
 
 use super::{Arguments, detach};
-use crate::commands::{Context, logs};
-use crate::compose::plan::Unit;
+use crate::commands::{Context, logs, sizes};
+use crate::compose::plan::{Plan, Ports, Unit};
+use crate::compose::settings::Conflict;
 use crate::compose::topology::{Selection, Topology};
 use crate::supervisor::control::{self, Request, Setting};
+use crate::supervisor::ports::Assignment;
 use crate::supervisor::preflight;
 use crate::supervisor::state::{State, StateDirectory};
 use crate::supervisor::stop_signals;
@@ -29,20 +31,24 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn run(
     arguments: &Arguments,
     context: &Context,
-    topology: &Topology,
+    topology: Topology,
     directory: &StateDirectory,
     mut selection: Selection,
 ) -> Result<ExitCode> {
     let state = wait_for_state(directory).await?;
-    let running_certs = state.client_certs.as_deref().and_then(Path::parent);
+    let running_certs = state.certs();
     ensure!(
         arguments.host == state.host
             && (selection.certs.is_none() || selection.certs.as_deref() == running_certs),
-        "the running topology uses another --host or other certificates; stop it first with \
+        "the running cluster uses another --host or other certificates; stop it first with \
          `ensemble down`"
     );
     selection.certs = running_certs.map(Path::to_owned);
-    let mut plan = super::plan(topology, &selection, context)?;
+    let names = &selection.names;
+    let sizes = sizes::choose(&topology, directory, Some(&state), names, arguments.nodes)?;
+    let assign = async |wanted| assign_ports(directory, wanted).await;
+    let resized = topology.with_sizes(&sizes)?;
+    let mut plan = super::plan(resized, &selection, Conflict::Replace, assign).await?;
     let runs = |name: &str| state.service(name).is_some_and(|known| !known.state.is_over());
     let running: Vec<_> = plan.units.extract_if(.., |unit| runs(&unit.service)).collect();
     check_settings(directory, &running, plan.units.is_empty()).await?;
@@ -51,19 +57,16 @@ pub(crate) async fn run(
         writeln!(io::stdout(), "{} is already running; see `ensemble ps`", names.join(", "))?;
         return Ok(ExitCode::SUCCESS);
     }
-    preflight::check(&plan, running_certs, Duration::ZERO).await?;
-    let names = plan.units.iter().map(|unit| unit.service.clone()).collect();
+    preflight::check(&plan, running_certs).await?;
+    sizes::store(&topology, directory, Some(&state), &sizes)?;
     let signals = stop_signals()?;
-    let request = Request::Add { profiles: plan.profiles.clone(), units: plan.units };
-    control::send(directory, &request).await?;
-    let added = AddedServices {
-        directory,
-        profiles: plan.profiles,
-        names,
-        context,
-        started: Instant::now(),
-    };
+    let added = AddedServices::start(plan, directory, context).await?;
     if arguments.detach { added.wait(arguments.timeout).await } else { added.follow(signals).await }
+}
+
+/// Lets the supervisor choose ports, because it must hold the claims on them.
+pub(crate) async fn assign_ports(directory: &StateDirectory, wanted: Ports) -> Result<Assignment> {
+    control::call(directory, &Request::AssignPorts(wanted)).await
 }
 
 /// Fails if services that are running lack a setting that the user has set now. A setting that all
@@ -97,14 +100,14 @@ async fn wait_for_state(directory: &StateDirectory) -> Result<State> {
         }
         ensure!(
             started.elapsed() < START_TIMEOUT,
-            "another `ensemble up` is starting here; try again later"
+            "another `ensemble up` is starting the cluster; try again later"
         );
         sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The services that this command has added.
-struct AddedServices<'a> {
+pub(crate) struct AddedServices<'a> {
     directory: &'a StateDirectory,
     profiles: Vec<String>,
     names: Vec<String>,
@@ -112,7 +115,18 @@ struct AddedServices<'a> {
     started: Instant,
 }
 
-impl AddedServices<'_> {
+impl<'a> AddedServices<'a> {
+    pub(crate) async fn start(
+        plan: Plan,
+        directory: &'a StateDirectory,
+        context: &'a Context,
+    ) -> Result<Self> {
+        let Plan { profiles, units, .. } = plan;
+        let names = units.iter().map(|unit| unit.service.clone()).collect();
+        control::send(directory, &Request::Add { profiles: profiles.clone(), units }).await?;
+        Ok(Self { directory, profiles, names, context, started: Instant::now() })
+    }
+
     /// Returns the state of the services, or `None` if the supervisor has exited.
     fn state(&self) -> Result<Option<State>> {
         let profiles = self.profiles.clone();
@@ -124,10 +138,14 @@ impl AddedServices<'_> {
         writeln!(io::stdout(), "{}", self.context.palette.apply(text))
     }
 
+    /// Waits for at most so many seconds until the services are healthy, and returns their state.
+    pub(crate) async fn until_healthy(&self, seconds: u64) -> Result<State> {
+        let state = || self.state()?.context("the cluster has stopped").map(Some);
+        detach::wait_until_healthy(self.started, seconds, state).await
+    }
+
     async fn wait(&self, seconds: u64) -> Result<ExitCode> {
-        let state = || self.state()?.context("the topology has stopped").map(Some);
-        let state = detach::wait_until_healthy(self.started, seconds, state).await?;
-        self.print_summary(&state)?;
+        self.print_summary(&self.until_healthy(seconds).await?)?;
         Ok(ExitCode::SUCCESS)
     }
 
@@ -151,7 +169,7 @@ impl AddedServices<'_> {
                 logs::show(log.read_new_labelled()?, false, palette)?;
             }
             let Some(state) = self.state()? else {
-                eprintln!("ensemble: the topology has stopped, including these services");
+                eprintln!("ensemble: the cluster has stopped, including these services");
                 return Ok(ExitCode::SUCCESS);
             };
             if state.services.iter().all(|service| service.state.is_over()) {

@@ -60,7 +60,8 @@ pub(crate) async fn run(
     };
     let state = wait_until_healthy(started, arguments.timeout, state).await?;
     let text = context.palette.apply(summary(&state, started.elapsed(), directory));
-    writeln!(io::stdout(), "{text}\nstop it with `ensemble down`")?;
+    let hint = directory.address_commands("stop it with `ensemble down`");
+    writeln!(io::stdout(), "{text}\n{hint}")?;
     Ok(ExitCode::SUCCESS)
 }
 

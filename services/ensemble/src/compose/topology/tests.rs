@@ -9,18 +9,19 @@ fn environment(pairs: &[(&str, &str)]) -> Environment {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
+const CLUSTER: &str = "/cluster";
+
 fn repository() -> PathBuf {
     absolute(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).expect("a path")
 }
 
 fn repository_topology(caller: &Environment) -> Topology {
-    let text = embedded::text("compose.yaml").expect("embedded");
-    let dotenv = embedded::text(".env").expect("embedded");
-    Topology::parse("compose.yaml", &repository(), text, dotenv, caller).expect("well formed")
+    let parsed = Topology::parse("compose.yaml", embedded::COMPOSE, Path::new(CLUSTER), caller);
+    Topology { directory: repository(), ..parsed.expect("well formed") }
 }
 
 fn parse(text: &str) -> Topology {
-    Topology::parse("compose.yaml", Path::new("/x"), text, "", &environment(&[])).expect(text)
+    Topology::parse("compose.yaml", text, Path::new(CLUSTER), &environment(&[])).expect(text)
 }
 
 fn profiles(names: &[&str]) -> Selection {
@@ -31,7 +32,7 @@ fn profiles(names: &[&str]) -> Selection {
 }
 
 fn plan_error(topology: &Topology, selection: &Selection) -> String {
-    let plan = topology.plan(selection, &environment(&[]));
+    let plan = topology.plan(selection);
     format!("{:#}", plan.err().expect("an error"))
 }
 
@@ -40,14 +41,90 @@ fn nodes(plan: &Plan) -> Vec<&Unit> {
     plan.units.iter().filter(|unit| unit.role.name != "console").collect()
 }
 
+/// Asserts that `CONSOLE_NODES` in the file has exactly these nodes, with their ports.
+fn assert_console_lists_the_nodes(topology: &Topology, plan: &Plan) {
+    let listed = topology.services["console"].environment.0[CONSOLE_NODES].as_ref().expect("set");
+    let entry = |node: &str| {
+        let (service, address) = node.split_once('=').expect("an entry");
+        format!("{service} {}", address.rsplit(':').next().expect("a port"))
+    };
+    let expected = |unit: &Unit| format!("{} {}", unit.service, unit.address.port());
+    let listed: BTreeSet<_> = names(listed).iter().map(|node| entry(node)).collect();
+    assert_eq!(listed, nodes(plan).into_iter().map(expected).collect());
+}
+
 #[test]
-fn console_and_roles_get_each_others_addresses() {
+fn every_system_has_a_plan_at_its_smallest_and_its_largest_size() {
+    let written = repository_topology(&environment(&[]));
+    for is_largest in [false, true] {
+        let size = |(system, scaling): (&String, &Scaling)| {
+            let nodes = if is_largest { scaling.max } else { 1 };
+            (system.clone(), written.size(system, Some(nodes)).expect("a size"))
+        };
+        let sizes: Sizes = written.scalings().iter().map(size).collect();
+        let topology = written.with_sizes(&sizes).expect("derived");
+        let plan = topology.plan(&profiles(&["*"])).expect("a plan");
+        assert_console_lists_the_nodes(&topology, &plan);
+        for (system, scaling) in written.scalings() {
+            let services = plan.units.iter().map(|unit| &unit.service);
+            assert_eq!(scaling.count(services), sizes[system].nodes, "{system}");
+        }
+        let mut seen = BTreeSet::new();
+        for unit in &plan.units {
+            let addresses = unit.addresses().map(|address| address.to_string());
+            let id = unit.id().map(|id| format!("{} {id}", unit.role.name));
+            let mounts =
+                unit.mounts.iter().filter(|it| it.is_volume && !it.path.ends_with("secrets"));
+            for own in addresses.chain(id).chain(mounts.map(|it| it.path.display().to_string())) {
+                assert!(seen.insert(own.clone()), "{} shares {own}", unit.service);
+            }
+        }
+    }
+}
+
+#[test]
+fn initial_members_stay_the_same_at_every_size() {
+    let written = repository_topology(&environment(&[]));
+    let three = written.size("raft", Some(3)).expect("a size");
+    for (count, joined) in [(1, 0), (3, 0), (7, 4)] {
+        let sizes = [("raft".to_owned(), three.scaled_to(count))].into();
+        let plan = written.with_sizes(&sizes).and_then(|it| it.plan(&profiles(&["raft"])));
+        let plan = plan.expect("a plan");
+        assert_eq!(nodes(&plan).len(), count as usize);
+        assert_eq!(plan.units.iter().filter(|unit| unit.has_joined).count(), joined);
+        for unit in nodes(&plan) {
+            let members = "1=127.0.0.1:50071, 2=127.0.0.1:50072, 3=127.0.0.1:50073";
+            assert_eq!(unit.environment["RAFT_MEMBERS"], members);
+        }
+    }
+}
+
+#[test]
+fn impossible_size_names_the_remedy() {
+    let topology = repository_topology(&environment(&[]));
+    for (system, nodes, expected) in [
+        ("raft", 10, "use 1 to 9"),
+        ("raft", 0, "use 1 to 9"),
+        ("chord", 33, "only 32 ids with CHORD_BITS=5; `ensemble down chord --volumes`"),
+        ("tokenring", 4, "then `ensemble up tokenring --nodes 4` starts it with fewer"),
+        ("overlay", 7, "overlay has a fixed size"),
+        ("rft", 3, "did you mean raft?"),
+    ] {
+        let scale =
+            |size: sizes::Size| topology.scaling(system)?.check(system, size.scaled_to(nodes));
+        let error = topology.size(system, None).and_then(scale).expect_err(system).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn console_of_containers_has_all_addresses_and_that_of_processes_none() {
     let caller = environment(&[("CHORD_6_PORT", "40006"), ("CONSOLE_TRACES_PORT", "40317")]);
-    let plan = repository_topology(&caller).plan(&profiles(&["*"]), &caller).expect("a plan");
+    let topology = repository_topology(&caller);
+    let plan = topology.plan(&profiles(&["*"])).expect("a plan");
     let console = plan.units.iter().find(|unit| unit.role.name == "console").expect("it runs");
-    let observed: BTreeSet<_> = names(&console.environment["CONSOLE_NODES"]).into_iter().collect();
-    let entry = |unit: &Unit| format!("{}={}", unit.service, unit.address);
-    assert_eq!(observed, nodes(&plan).into_iter().map(entry).collect());
+    assert_eq!(console.environment[CONSOLE_NODES], "");
+    assert_console_lists_the_nodes(&topology, &plan);
     let traces = console.environment["CONSOLE_TRACES"].clone();
     for unit in nodes(&plan) {
         let variable = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT";
@@ -64,7 +141,7 @@ fn overlay_has_six_roles_and_the_console() {
         ("OTEL_RESOURCE_ATTRIBUTES", "a=b"),
         ("OVERLAY_F_PORT", "40006"),
     ]);
-    let plan = repository_topology(&caller).plan(&Selection::default(), &caller).expect("a plan");
+    let plan = repository_topology(&caller).plan(&Selection::default()).expect("a plan");
     assert_eq!(plan.profiles, ["overlay"]);
     let found: Vec<_> = plan
         .units
@@ -100,8 +177,8 @@ fn overlay_has_six_roles_and_the_console() {
 #[test]
 fn raft_has_five_nodes_with_separate_volumes() {
     let caller = environment(&[("RAFT_5_PORT", "40005")]);
-    let plan = repository_topology(&caller).plan(&profiles(&["raft"]), &caller).expect("a plan");
-    let volumes = repository().join(STATE_DIRECTORY).join("volumes");
+    let plan = repository_topology(&caller).plan(&profiles(&["raft"])).expect("a plan");
+    let volumes = Path::new(CLUSTER).join("volumes");
     let members = "1=127.0.0.1:50071, 2=127.0.0.1:50072, 3=127.0.0.1:50073, 4=127.0.0.1:50074, \
                    5=127.0.0.1:40005";
     let ports = [50071, 50072, 50073, 50074, 40005];
@@ -117,8 +194,7 @@ fn raft_has_five_nodes_with_separate_volumes() {
         assert_eq!(unit.mounts, [MountedPath { path: volume, is_volume: true }]);
         assert_eq!(unit.health_service, "etcdserverpb.KV");
     }
-    let overlay =
-        repository_topology(&caller).plan(&Selection::default(), &caller).expect("a plan");
+    let overlay = repository_topology(&caller).plan(&Selection::default()).expect("a plan");
     assert_eq!(overlay.units[1].health_service, "");
 }
 
@@ -127,7 +203,7 @@ fn host_selects_three_roles_with_real_addresses() {
     let caller = environment(&[("HOST_1", "10.1.1.1"), ("HOST_2", "10.1.1.2")]);
     let topology = repository_topology(&caller);
     let selection = Selection { host: Some(2), ..Selection::default() };
-    let plan = topology.plan(&selection, &caller).expect("a plan");
+    let plan = topology.plan(&selection).expect("a plan");
     let found: Vec<_> =
         plan.units.iter().map(|unit| (unit.service.as_str(), unit.address.to_string())).collect();
     let at = |port: u16| format!("10.1.1.2:{port}");
@@ -141,6 +217,8 @@ fn host_selects_three_roles_with_real_addresses() {
     // The console of each machine observes both.
     let observed = &plan.units[0].environment["CONSOLE_NODES"];
     assert!(observed.contains("overlay-a=10.1.1.1:50051"), "{observed}");
+    let movable = topology.ports(&selection).expect("ports");
+    assert!(movable.keys().eq(["CONSOLE_PORT", "CONSOLE_TRACES_PORT"]), "{movable:?}");
     let spans = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT";
     assert_eq!(plan.units[1].environment[spans], "http://127.0.0.1:4317");
     assert_eq!(topology.host_address(1).expect("a host"), "10.1.1.1");
@@ -159,8 +237,8 @@ fn host_selects_three_roles_with_real_addresses() {
 fn configured(profile: &str, variables: &[(&str, &str)]) -> Result<(Plan, Vec<String>)> {
     let caller = environment(variables);
     let topology = repository_topology(&caller);
-    let mut plan = topology.plan(&profiles(&[profile]), &caller)?;
-    let warnings = topology.settings.apply(&mut plan.units, Conflict::Replace)?;
+    let mut plan = topology.plan(&profiles(&[profile]))?;
+    let warnings = topology.settings().apply(&mut plan.units, Conflict::Replace)?;
     Ok((plan, warnings))
 }
 
@@ -244,8 +322,8 @@ fn faults_are_on_only_on_loopback() {
     let caller = environment(&[]);
     let topology = repository_topology(&caller);
     let selection = Selection { host: Some(1), ..Selection::default() };
-    let mut plan = topology.plan(&selection, &caller).expect("a plan");
-    topology.settings.apply(&mut plan.units, Conflict::Replace).expect("valid");
+    let mut plan = topology.plan(&selection).expect("a plan");
+    topology.settings().apply(&mut plan.units, Conflict::Replace).expect("valid");
     assert_eq!(faults(nodes(&plan)[0]), None);
     assert!(!nodes(&plan)[0].environment.contains_key("ENSEMBLE_ALL_INTERFACES"));
 }
@@ -260,7 +338,10 @@ fn binary_contains_all_mounted_files() {
             }
             let path = mounted.path.strip_prefix(repository()).expect("in the repository");
             let name = path.to_str().expect("unicode");
-            assert!(embedded::text(name).is_some(), "add {name} to catalog::FILES");
+            assert!(
+                catalog::FILES.iter().any(|(it, _)| *it == name),
+                "add {name} to catalog::FILES"
+            );
         }
     }
 }
@@ -269,7 +350,7 @@ fn binary_contains_all_mounted_files() {
 fn services_use_their_own_certificates() {
     let caller = environment(&[]);
     let selection = Selection { certs: Some("/certs".into()), ..Selection::default() };
-    let plan = repository_topology(&caller).plan(&selection, &caller).expect("a plan");
+    let plan = repository_topology(&caller).plan(&selection).expect("a plan");
     let environment = &plan.units[2].environment;
     assert_eq!(environment["ENSEMBLE_TLS_DIR"], "/certs/overlay-b");
     assert_eq!(environment["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"], "https://127.0.0.1:4317");
@@ -306,15 +387,16 @@ fn named_service_is_planned_with_its_dependencies_only() {
         (&["chord-2"], &["chord-registry", "chord-1", "chord-2"]),
         (&["overlay-a", "text"], &["console", "overlay-a", "text"]),
     ] {
-        let plan = repository_topology(&caller).plan(&profiles(names), &caller).expect("a plan");
+        let plan = repository_topology(&caller).plan(&profiles(names)).expect("a plan");
         assert_eq!(plan.units.iter().map(|unit| &unit.service).collect::<Vec<_>>(), expected);
     }
 }
 
 #[test]
 fn services_with_profiles_need_a_selection() {
-    let error = plan_error(&parse(TWO_PROFILES), &Selection::default());
-    assert!(error.contains("nothing to run; choose one of its profiles overlay, p"), "{error}");
+    let topology = parse(&TWO_PROFILES.replace("overlay", "q"));
+    let error = plan_error(&topology, &Selection::default());
+    assert!(error.contains("nothing to run; choose one of its profiles p, q"), "{error}");
 }
 
 #[test]

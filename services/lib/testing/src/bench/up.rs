@@ -11,60 +11,61 @@ use tempfile::TempDir;
 
 use super::figures::{Goal, Section};
 use super::load::Tally;
-use super::process::{POLL_INTERVAL, Process, START_DEADLINE, free_addresses};
+use super::process::{POLL_INTERVAL, Process, START_DEADLINE};
 use super::rounds::Rounds;
 
-const COMPOSE: &str = include_str!("../../../../../compose.yaml");
-
-/// A system on free ports. Dropping this stops it and removes its data.
+/// A system in a cluster of its own. Dropping this stops it and removes its data.
 #[derive(Debug)]
 pub struct Up {
     /// The token of a system that needs one.
     pub token: String,
     program: PathBuf,
-    /// By the variable that sets the port.
-    addresses: BTreeMap<&'static str, SocketAddr>,
+    /// The output of `ensemble env`.
+    variables: BTreeMap<String, String>,
     supervisor: Option<Process>,
     directory: TempDir,
 }
 
 impl Up {
-    async fn start(system: &str, variables: &[(&str, &str)]) -> anyhow::Result<Self> {
+    /// Runs `ensemble up` with these arguments and variables, and waits until all are healthy.
+    pub async fn start(arguments: &[&str], variables: &[(&str, &str)]) -> anyhow::Result<Self> {
         let benchmark = std::env::current_exe()?;
         let program = benchmark.ancestors().nth(2).context("no target directory")?.join("ensemble");
         ensure!(program.exists(), "{} is not built; use scripts/bench", program.display());
-        let names = COMPOSE.split("${").filter_map(|rest| rest.split(':').next());
-        let is_port =
-            |name: &&str| ["_PORT", "_INPUTS", "_OUTPUTS"].iter().any(|it| name.ends_with(it));
-        let addresses =
-            names.filter(is_port).map(|name| (name, free_addresses::<1>()[0])).collect();
         // Unlike /tmp, this directory is always on a disk.
         let directory = tempfile::tempdir_in("/var/tmp")?;
-        let mut up =
-            Self { token: chassis::secret(), program, addresses, supervisor: None, directory };
+        let mut up = Self {
+            token: chassis::secret(),
+            program,
+            variables: BTreeMap::new(),
+            supervisor: None,
+            directory,
+        };
         let mut command = up.command();
-        command.args(["up", system]).envs(variables.iter().copied());
+        command.arg("up").args(arguments).envs(variables.iter().copied());
         let supervisor = up.supervisor.insert(Process::start("ensemble up", command)?);
         let deadline = Instant::now() + START_DEADLINE;
         while !supervisor.log().contains("are healthy") {
             supervisor.ensure_running()?;
-            ensure!(Instant::now() < deadline, "{system} is not healthy: {}", supervisor.log());
+            ensure!(Instant::now() < deadline, "it is not healthy: {}", supervisor.log());
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+        up.variables =
+            serde_json::from_slice(&up.command().args(["env", "--json"]).output()?.stdout)?;
         Ok(up)
     }
 
     fn command(&self) -> Command {
         let mut command = super::process::command(&self.program);
-        command.current_dir(&self.directory).env("XDG_RUNTIME_DIR", self.directory.path());
-        command.envs(self.addresses.iter().map(|(name, it)| (name, it.port().to_string())));
+        command.current_dir(&self.directory).env("ENSEMBLE_HOME", self.directory.path());
         command.env("TASKS_TOKEN", &self.token);
         command
     }
 
     /// The address whose port this variable of `compose.yaml` sets.
     pub fn address(&self, variable: &str) -> SocketAddr {
-        self.addresses[variable]
+        let name = format!("ENSEMBLE_{}_ADDRESS", variable.trim_end_matches("_PORT"));
+        self.variables[&name].parse().expect("`ensemble env` prints addresses")
     }
 
     /// The addresses from `PREFIX_1_PORT` to `PREFIX_COUNT_PORT`.
@@ -90,8 +91,8 @@ pub async fn measure(
 ) -> anyhow::Result<Vec<Section>> {
     let (count, round) = if quick { (2, 300) } else { (7, 1000) };
     let round = Duration::from_millis(round);
-    let traced = Up::start(system, &[]).await?;
-    let untraced = Up::start(system, &[("OTEL_TRACES_EXPORTER", "none")]).await?;
+    let traced = Up::start(&[system], &[]).await?;
+    let untraced = Up::start(&[system], &[("OTEL_TRACES_EXPORTER", "none")]).await?;
     let mut sides = [traced, untraced].map(|up| (up, Rounds::new(&[])));
     for (up, _) in &sides {
         load(up, round).await?;

@@ -1,0 +1,80 @@
+//! `ensemble config`: prints a file for Docker Compose with some systems at some size.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+use anyhow::Result;
+use serde_json::{Map, Value};
+
+use super::Context;
+use crate::compose::sizes::Sizes;
+
+const HEADER: &str = "\
+# Written by `ensemble config`. Start it with `docker compose --file THIS_FILE up`.
+# To build the images, or to run the overlay, add `--project-directory` with the path of Ensemble's
+# repository, unless the file is there.
+";
+
+/// Print a file for Docker Compose with a system at any size
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  ensemble config raft --nodes 7 > raft-7.yaml
+  docker compose --file raft-7.yaml up --build")]
+pub(crate) struct Arguments {
+    /// Systems from `ensemble list`, or other profiles
+    #[arg(value_name = "SYSTEM", required = true)]
+    systems: Vec<String>,
+    /// The number of nodes or workers of each system [default: the usual]
+    #[arg(long, value_name = "NUMBER")]
+    nodes: Option<u32>,
+}
+
+pub(crate) fn run(Arguments { systems, nodes }: &Arguments, context: &Context) -> Result<ExitCode> {
+    let topology = context.topology()?;
+    let mut sizes = Sizes::new();
+    for system in systems.iter().filter(|_| nodes.is_some()) {
+        sizes.insert(system.clone(), topology.size(system, *nodes)?);
+    }
+    let resized = topology.with_sizes(&sizes)?;
+    let (_, selected) = resized.select(systems)?;
+    let mut document = topology.document(&sizes)?;
+    keep_only(&selected, &mut document);
+    // A project of its own, because the volumes of another size would contradict this one.
+    let size = nodes.map(|nodes| format!("-{nodes}")).unwrap_or_default();
+    document["name"] = format!("ensemble-{}{size}", systems.join("-").replace('*', "all")).into();
+    write!(io::stdout(), "{HEADER}{}", serde_saphyr::to_string(&document)?)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Removes the other services from a compose file, and what only they use. The selected ones lose
+/// their profiles, so that `up` starts them all.
+fn keep_only(selected: &BTreeSet<&str>, document: &mut Value) {
+    retain(document, "services", |name| selected.contains(name));
+    let mut volumes = BTreeSet::new();
+    let mut networks = BTreeSet::new();
+    for service in document["services"].as_object_mut().into_iter().flat_map(Map::values_mut) {
+        service.as_object_mut().and_then(|service| service.shift_remove("profiles"));
+        retain(service, "depends_on", |name| selected.contains(name));
+        let mounts = service["volumes"].as_array().into_iter().flatten();
+        let source = |mount: &Value| match mount.as_str() {
+            Some(short) => short.split(':').next().map(str::to_owned),
+            None => mount["source"].as_str().map(str::to_owned),
+        };
+        volumes.extend(mounts.filter_map(source));
+        networks.extend(service["networks"].as_object().into_iter().flat_map(Map::keys).cloned());
+        let listed = service["networks"].as_array().into_iter().flatten();
+        networks.extend(listed.filter_map(|name| name.as_str().map(str::to_owned)));
+    }
+    retain(document, "volumes", |name| volumes.contains(name));
+    retain(document, "networks", |name| networks.contains(name));
+    // The file no longer has the nodes from which other sizes are derived.
+    document.as_object_mut().and_then(|document| document.shift_remove("x-sizes"));
+}
+
+/// Filters the entries of a mapping in `parent`, if there is one.
+fn retain(parent: &mut Value, key: &str, keeps: impl Fn(&str) -> bool) {
+    if let Some(Value::Object(entries)) = parent.get_mut(key) {
+        entries.retain(|name, _| keeps(name));
+    }
+}

@@ -1,0 +1,110 @@
+//! Decides with how many nodes a system starts. Its running nodes and its data take precedence.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+
+use crate::compose::roles::system_of;
+use crate::compose::sizes::{Scaling, Size, Sizes};
+use crate::compose::topology::Topology;
+use crate::supervisor::state::{State, StateDirectory};
+
+/// Returns the sizes of the systems that `names` select. `requested` is the user's `--nodes`.
+///
+/// # Errors
+///
+/// A system cannot have the requested size, or it has another one already.
+pub(super) fn choose(
+    topology: &Topology,
+    directory: &StateDirectory,
+    running: Option<&State>,
+    names: &[String],
+    requested: Option<u32>,
+) -> Result<Sizes> {
+    let names = if names.is_empty() { topology.select(&[])?.0 } else { names.to_vec() };
+    if requested.is_some() {
+        names.iter().try_for_each(|name| topology.scaling(name).map(drop))?;
+    }
+    let mut sizes = Sizes::new();
+    for (system, scaling) in topology.scalings() {
+        let selects = |name: &String| name == "*" || system_of(name).unwrap_or(name) == system;
+        if !names.iter().any(selects) {
+            continue;
+        }
+        let is_running = is_running(scaling, running);
+        let has_members_on_disk = scaling.join.is_some() && has_data(directory, scaling);
+        if !is_running && !has_members_on_disk {
+            sizes.insert(system.clone(), topology.size(system, requested)?);
+            continue;
+        }
+        let size = present(topology, directory, system)?;
+        if let Some(nodes) = requested {
+            topology.size(system, Some(nodes))?;
+            ensure!(nodes == size.nodes, contradiction(system, scaling, size, nodes, is_running));
+        }
+        sizes.insert(system.clone(), size);
+    }
+    Ok(sizes)
+}
+
+/// Returns the size of a system that is running or has data.
+pub(super) fn present(
+    topology: &Topology,
+    directory: &StateDirectory,
+    system: &str,
+) -> Result<Size> {
+    directory.size(system)?.map_or_else(|| topology.size(system, None), Ok)
+}
+
+/// Explains how a system of this size gets `nodes`.
+fn contradiction(
+    system: &str,
+    scaling: &Scaling,
+    size: Size,
+    nodes: u32,
+    is_running: bool,
+) -> String {
+    let present = size.nodes;
+    let scale = format!("`ensemble scale {system} {nodes}`");
+    match (scaling.check(system, size.scaled_to(nodes)), is_running) {
+        (Err(error), _) => error.to_string(),
+        (Ok(()), true) => format!("{system} is running with {present} nodes; {scale} changes that"),
+        (Ok(()), false) => format!(
+            "{system} has the data of {present} nodes; start it without --nodes and run {scale}, \
+             or delete the data with `ensemble down {system} --volumes`"
+        ),
+    }
+}
+
+/// Stores the sizes of the systems that start. That of a running one belongs to `ensemble scale`,
+/// which may be changing it at this moment.
+pub(super) fn store(
+    topology: &Topology,
+    directory: &StateDirectory,
+    running: Option<&State>,
+    sizes: &Sizes,
+) -> Result<()> {
+    for (system, size) in sizes {
+        if !is_running(topology.scaling(system)?, running) {
+            directory.write_size(system, *size)?;
+        }
+    }
+    Ok(())
+}
+
+fn is_running(scaling: &Scaling, running: Option<&State>) -> bool {
+    running.is_some_and(|state| scaling.count(state.names()) > 0)
+}
+
+/// Returns the volumes of a system's nodes with their names, whatever its present size is.
+pub(super) fn volumes(directory: &StateDirectory, scaling: &Scaling) -> Vec<(String, PathBuf)> {
+    let entries = fs::read_dir(directory.volumes()).into_iter().flatten().flatten();
+    let named = entries.filter_map(|it| Some((it.file_name().into_string().ok()?, it.path())));
+    named.filter(|(name, _)| scaling.number_of(name).is_some()).collect()
+}
+
+fn has_data(directory: &StateDirectory, scaling: &Scaling) -> bool {
+    let has_files = |path: &PathBuf| fs::read_dir(path).is_ok_and(|mut it| it.next().is_some());
+    volumes(directory, scaling).iter().any(|(_, path)| has_files(path))
+}

@@ -1,0 +1,286 @@
+//! Derives another number of nodes from a compose file, by the rules in its `x-sizes`.
+//!
+//! A further node is a copy of node 2, with its own number in every value in which nodes 1 and 2
+//! differ. Lists of nodes, such as `RAFT_MEMBERS`, have the *initial members*: the nodes with which
+//! the system first started. They never change, because nodes with different lists would count
+//! different majorities. Later nodes join by the system's own membership change.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use chassis::Environment;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+/// The distance between two ports of one further node.
+const PORT_STEP: u32 = 50;
+/// The bits of an id for a system that starts with more nodes than the default allows.
+const LARGE_ID_BITS: u32 = 8;
+
+/// How a system changes its size: an entry of `x-sizes`, which `compose.yaml` explains.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Scaling {
+    nodes: BTreeMap<String, u32>,
+    pub(crate) max: u32,
+    pub(crate) join: Option<String>,
+    pub(crate) leave: Option<Vec<String>>,
+    id_bits: Option<String>,
+}
+
+/// The size of each system.
+pub(crate) type Sizes = BTreeMap<String, Size>;
+
+/// The size of a system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Size {
+    /// The number of nodes with which it first started.
+    pub(crate) initial: u32,
+    /// The present number.
+    pub(crate) nodes: u32,
+    /// The number of bits of an id, for a system that has such a setting.
+    id_bits: Option<u32>,
+}
+
+impl Size {
+    /// The size after the system has grown or shrunk to so many nodes.
+    pub(crate) fn scaled_to(self, nodes: u32) -> Self {
+        Self { nodes, ..self }
+    }
+}
+
+impl Scaling {
+    /// Returns the number in the name of a node, if the service is one of this system's.
+    pub(crate) fn number_of(&self, service: &str) -> Option<u32> {
+        self.nodes.keys().find_map(|prefix| number_of(service, prefix))
+    }
+
+    /// Returns the number of nodes among these services.
+    pub(crate) fn count(&self, services: impl IntoIterator<Item = impl AsRef<str>>) -> u32 {
+        services.into_iter().filter_map(|name| self.number_of(name.as_ref())).max().unwrap_or(0)
+    }
+
+    /// Returns the size of a system that starts with so many nodes. `compose` is the text of the
+    /// file.
+    pub(super) fn new_size(
+        &self,
+        system: &str,
+        nodes: u32,
+        compose: &str,
+        caller: &Environment,
+    ) -> Result<Size> {
+        let id_bits = self.id_bits.as_ref().and_then(|variable| match caller.get(variable) {
+            Some(set) => set.parse().ok(),
+            None => {
+                let bits = default_of(variable, compose)?;
+                Some(if nodes <= count_ids(bits) { bits } else { LARGE_ID_BITS })
+            }
+        });
+        let size = Size { initial: nodes, nodes, id_bits };
+        self.check(system, size)?;
+        Ok(size)
+    }
+
+    /// Fails if the system cannot have this size.
+    pub(crate) fn check(&self, system: &str, size: Size) -> Result<()> {
+        let Size { initial, nodes, id_bits } = size;
+        let max = self.max;
+        ensure!((1..=max).contains(&nodes), "{system} cannot have {nodes} nodes; use 1 to {max}");
+        let restart = format!(
+            "`ensemble down {system} --volumes` deletes its data, and then `ensemble up {system} \
+             --nodes {nodes}` starts it"
+        );
+        if let Some((variable, bits)) = self.id_bits.as_ref().zip(id_bits) {
+            let ids = count_ids(bits);
+            ensure!(
+                nodes <= ids,
+                "{system} has only {ids} ids with {variable}={bits}; {restart} with more, unless \
+                 you set {variable}"
+            );
+        }
+        ensure!(
+            initial <= nodes || self.join.is_none() || self.leave.is_some(),
+            "the {initial} initial members of {system} always count for a majority, so none can \
+             leave; {restart} with fewer"
+        );
+        Ok(())
+    }
+}
+
+fn count_ids(bits: u32) -> u32 {
+    2_u32.saturating_pow(bits)
+}
+
+/// Returns the number in `${VARIABLE:-NUMBER}`.
+fn default_of(variable: &str, compose: &str) -> Option<u32> {
+    let (_, rest) = compose.split_once(&format!("${{{variable}:-"))?;
+    rest.split('}').next()?.parse().ok()
+}
+
+/// Returns 3 for `PREFIX-3`, and 1 for `PREFIX` alone.
+fn number_of(service: &str, prefix: &str) -> Option<u32> {
+    match service.strip_prefix(prefix)? {
+        "" => Some(1),
+        rest => rest.strip_prefix('-')?.parse().ok(),
+    }
+}
+
+/// Returns a compose file with these sizes. Anchors are resolved, and variables are not.
+pub(super) fn derive(
+    compose: &str,
+    scalings: &BTreeMap<String, Scaling>,
+    sizes: &Sizes,
+) -> Result<Value> {
+    let mut text = compose.to_owned();
+    for (system, size) in sizes {
+        if let Some((variable, bits)) = scalings[system].id_bits.as_ref().zip(size.id_bits)
+            && let Some(default) = default_of(variable, compose)
+        {
+            let expression = |bits| format!("${{{variable}:-{bits}}}");
+            text = text.replace(&expression(default), &expression(bits));
+        }
+    }
+    // Otherwise the value `on` would become `true`.
+    let options = serde_saphyr::options! { strict_booleans: true };
+    let mut document: Map<String, Value> = serde_saphyr::from_str_with_options(&text, options)
+        .map_err(|error| anyhow!("{}", error.without_snippet()))?;
+    document.retain(|key, _| !key.starts_with("x-") || key == "x-sizes");
+    let services = document.get_mut("services").and_then(Value::as_object_mut);
+    let services = services.context("there are no services")?;
+    for (system, size) in sizes {
+        let scaling = &scalings[system];
+        for (prefix, base_port) in &scaling.nodes {
+            Nodes::find(services, prefix, *base_port)?.resize(services, scaling, *size);
+        }
+    }
+    Ok(document.into())
+}
+
+/// The numbered nodes of one role, as the file has them.
+struct Nodes<'a> {
+    prefix: &'a str,
+    base_port: u32,
+    /// The names of the nodes in the file, in the order of their numbers.
+    written: Vec<String>,
+    first: Value,
+    second: Value,
+}
+
+impl<'a> Nodes<'a> {
+    fn find(services: &Map<String, Value>, prefix: &'a str, base_port: u32) -> Result<Self> {
+        let numbered = services.keys().filter_map(|it| Some((number_of(it, prefix)?, it.clone())));
+        let written: Vec<_> = numbered.collect::<BTreeMap<_, _>>().into_values().collect();
+        ensure!(written.len() >= 2, "x-sizes: {prefix} needs two nodes to derive others from");
+        let first = services[&written[0]].clone();
+        let second = services[&written[1]].clone();
+        Ok(Self { prefix, base_port, written, first, second })
+    }
+
+    fn name(&self, number: u32) -> String {
+        let written = self.written.get(number as usize - 1).cloned();
+        written.unwrap_or_else(|| format!("{}-{number}", self.prefix))
+    }
+
+    fn resize(&self, services: &mut Map<String, Value>, scaling: &Scaling, size: Size) {
+        let written = self.written.len() as u32;
+        // Without initial members, a list has only seeds, and a few are enough.
+        let listed = if scaling.join.is_some() { size.initial } else { size.initial.min(written) };
+        let kept = listed.max(size.nodes);
+        services.retain(|name, _| number_of(name, self.prefix).is_none_or(|it| it <= kept));
+        for number in written + 1..=kept {
+            let mut node = self.copy(&self.second, &self.first, number);
+            if node["depends_on"] == json!([self.name(1)]) {
+                // The first nodes start in order, and form the system. A node that started before
+                // them would try to form one of its own.
+                let condition = json!({ "condition": "service_healthy", "required": false });
+                node["depends_on"] = json!({ self.name(written): condition });
+            }
+            services.insert(self.name(number), node);
+        }
+        for (name, service) in services.iter_mut() {
+            // The console lists the present nodes, and the system its initial members.
+            let is_of_system = service["profiles"] == self.second["profiles"];
+            let count = if is_of_system { listed } else { size.nodes };
+            let settings = service.get_mut("environment").and_then(Value::as_object_mut);
+            for value in settings.into_iter().flat_map(Map::values_mut) {
+                self.resize_list(value, count);
+            }
+            match (number_of(name, self.prefix), &scaling.join) {
+                (None, _) => self.resize_dependencies(service, size.nodes),
+                (Some(number), _) if number > size.nodes => service["x-removed"] = true.into(),
+                (Some(number), Some(setting)) if number > listed => {
+                    self.let_join(service, name, setting, listed);
+                }
+                (Some(_), _) => (),
+            }
+        }
+    }
+
+    /// Copies a value of node 2 for a further node. `first` is the same value of node 1.
+    fn copy(&self, second: &Value, first: &Value, number: u32) -> Value {
+        match second {
+            _ if second == first => second.clone(),
+            Value::String(text) => self.renumber(text, number).into(),
+            Value::Array(items) => {
+                let items = items.iter().enumerate();
+                items.map(|(index, item)| self.copy(item, &first[index], number)).collect()
+            }
+            Value::Object(entries) => {
+                let entry =
+                    |(key, it): (&String, _)| (key.clone(), self.copy(it, &first[key], number));
+                entries.iter().map(entry).collect::<Map<_, _>>().into()
+            }
+            Value::Null | Value::Bool(_) | Value::Number(_) => second.clone(),
+        }
+    }
+
+    /// Replaces the number and the ports of node 2 by those of a further node.
+    fn renumber(&self, text: &str, number: u32) -> String {
+        let ports = self.second["ports"].as_array().into_iter().flatten();
+        let defaults =
+            ports.filter_map(|port| port.as_str()?.rsplit(":-").next()?.split('}').next());
+        let further = (0..).map(|index| self.base_port + number + index * PORT_STEP);
+        let replacements: BTreeMap<_, _> = defaults.zip(further).chain([("2", number)]).collect();
+        let characters: Vec<_> = text.chars().collect();
+        let words = characters.chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit());
+        let replace = |word: String| replacements.get(&*word).map_or(word, u32::to_string);
+        words.map(String::from_iter).map(replace).collect()
+    }
+
+    /// Gives a list such as `1=raft-1:50071, 2=raft-2:50072` the first `count` nodes. Other values
+    /// stay as they are.
+    fn resize_list(&self, value: &mut Value, count: u32) {
+        let number = |entry: &str| {
+            let (host, _) = entry.rsplit('=').next()?.split_once(':')?;
+            number_of(host, self.prefix)
+        };
+        let Some(list) = value.as_str() else { return };
+        let entries: Vec<_> = list.split(',').map(str::trim).collect();
+        let find = |wanted| entries.iter().find(|entry| number(entry) == Some(wanted));
+        let (Some(_), Some(second)) = (find(1), find(2)) else { return };
+        let kept = entries.iter().filter(|entry| number(entry).is_none_or(|it| it <= count));
+        let further = (self.written.len() as u32 + 1..=count).map(|it| self.renumber(second, it));
+        let resized: Vec<_> = kept.map(|entry| (*entry).to_owned()).chain(further).collect();
+        *value = resized.join(", ").into();
+    }
+
+    /// Lets a service that depends on node 2 depend on all nodes in the same way.
+    fn resize_dependencies(&self, service: &mut Value, count: u32) {
+        let dependencies = service.get_mut("depends_on").and_then(Value::as_object_mut);
+        let Some(dependencies) = dependencies else { return };
+        let Some(condition) = dependencies.get(&self.name(2)).cloned() else { return };
+        dependencies.retain(|name, _| number_of(name, self.prefix).is_none());
+        dependencies.extend((1..=count).map(|number| (self.name(number), condition.clone())));
+    }
+
+    /// Lets a node join the initial members. It depends on them, so that it stops before them and
+    /// still finds a majority that lets it leave.
+    fn let_join(&self, service: &mut Value, name: &str, setting: &str, initial: u32) {
+        let published = service["ports"][0].as_str().unwrap_or_default();
+        let port = published.rfind("${").map_or("", |start| &published[start..]);
+        service["environment"][setting] = format!("{name}:{port}").into();
+        let condition = json!({ "condition": "service_started", "required": false });
+        let members = (1..=initial).map(|number| (self.name(number), condition.clone()));
+        service["depends_on"] = members.collect::<Map<_, _>>().into();
+    }
+}

@@ -1,0 +1,70 @@
+//! A cluster belongs to a user and has a name. The current directory means nothing.
+
+use std::fs;
+
+use crate::sandbox::{Sandbox, eventually, is_alive};
+
+#[test]
+fn files_and_variables_of_another_project_are_not_obeyed() {
+    let mut sandbox = Sandbox::empty();
+    sandbox.write("compose.yaml", "services: { db: { image: postgres } }");
+    sandbox.write(".env", "KEY=\"two\nlines\"\nGRAFANA_PORT=1\nexport TEXT_PORT=wrong\n");
+    fs::create_dir_all(sandbox.path().join("python/.env")).expect("created");
+    let collector = "https://collector.example.org".to_owned();
+    sandbox.variables.push(("OTEL_EXPORTER_OTLP_ENDPOINT".to_owned(), collector));
+    let output = sandbox.run(&["up", "text", "--detach"]);
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{warnings}");
+    assert!(warnings.contains(".env sets TEXT_PORT, but is not read without"), "{warnings}");
+    assert!(warnings.contains("OTEL_EXPORTER_OTLP_ENDPOINT is ignored"), "{warnings}");
+    for line in [&["text", "--timeout=60", "reverse", "ab"][..], &["up", "text"], &["down"]] {
+        let output = sandbox.command(line).current_dir(sandbox.path().join("python")).output();
+        assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{line:?}: {output:?}");
+    }
+    assert_eq!(sandbox.ps()["running"], false);
+}
+
+#[test]
+fn second_cluster_has_its_own_ports_and_data() {
+    let first = Sandbox::empty();
+    // The same home, and other ports only for the console.
+    let mut second = Sandbox::empty();
+    second.variables.push(("ENSEMBLE_HOME".to_owned(), first.home().display().to_string()));
+    second.variables.push(("ENSEMBLE_NAME".to_owned(), "second".to_owned()));
+    first.succeed(&["up", "raft", "--nodes", "1", "--detach"]);
+    let error = second.fail(&["raft", "put", "key", "second"], 1);
+    assert!(error.contains("start it with `ensemble --name second up raft`"), "{error}");
+    let summary = second.succeed(&["up", "raft", "--nodes", "1", "--detach"]);
+    assert!(summary.contains("Port 50071 is in use, so raft has moved"), "{summary}");
+    let endpoints = format!("export ETCDCTL_ENDPOINTS={}\n", second.address("RAFT_1"));
+    assert!(second.succeed(&["env"]).contains(&endpoints));
+    first.succeed(&["raft", "--timeout=60", "put", "key", "first"]);
+    second.succeed(&["raft", "--timeout=60", "put", "key", "second"]);
+    assert_eq!(first.succeed(&["raft", "--timeout=60", "get", "key"]), "first");
+    fs::write(first.home().join("volumes/notes"), "mine").expect("written");
+    assert!(first.succeed(&["down", "--volumes"]).contains("deleted the volumes raft-1"));
+    assert!(first.home().join("volumes/notes").exists());
+    assert!(first.succeed(&["ps"]).contains("for another cluster, add `--name second`"));
+    let get = ["raft", "--timeout=60", "get", "key", "--name", "second"];
+    assert_eq!(first.succeed(&get), "second");
+}
+
+#[test]
+fn services_stop_when_the_directory_of_their_cluster_is_deleted() {
+    let mut sandbox = Sandbox::empty();
+    let supervisor = sandbox.up(&["text"]);
+    let pids = sandbox.pids();
+    // The supervisor may write a file meanwhile.
+    eventually("it is deleted", || fs::remove_dir_all(sandbox.home()).ok());
+    assert_eq!(sandbox.wait_for_exit(), Some(0));
+    assert!(!pids.values().chain([&supervisor]).any(|pid| is_alive(*pid)));
+}
+
+#[test]
+fn unusable_home_or_name_is_an_error_with_a_remedy() {
+    let mut sandbox = Sandbox::empty();
+    assert!(sandbox.fail(&["up", "--name", "../other"], 1).contains("use up to 40 letters"));
+    sandbox.write("file", "");
+    sandbox.variables.push(("ENSEMBLE_HOME".to_owned(), "file/home".to_owned()));
+    assert!(sandbox.fail(&["up"], 1).contains("set ENSEMBLE_HOME to a directory of your own"));
+}

@@ -1,0 +1,111 @@
+//! Systems start at any size, and grow and shrink under load.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use crate::sandbox::{Sandbox, eventually};
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// Scales a system to these sizes while a client runs `command` again and again, with `#` replaced
+/// by a number. Returns the number and the output of each run that has succeeded.
+fn scale_under_load(
+    sandbox: &Sandbox,
+    system: &str,
+    sizes: &[u32],
+    command: &str,
+) -> Vec<(u32, String)> {
+    let is_done = AtomicBool::new(false);
+    let request = |number: u32| {
+        let line = format!("{system} --timeout=60 {}", command.replace('#', &number.to_string()));
+        let output = sandbox.run(&words(&line));
+        output.status.success().then(|| (number, String::from_utf8_lossy(&output.stdout).into()))
+    };
+    thread::scope(|scope| {
+        let running = (0..).take_while(|_| !is_done.load(Ordering::Relaxed));
+        let client = scope.spawn(|| running.filter_map(request).collect::<Vec<_>>());
+        let scale = |size| sandbox.run(&words(&format!("scale {system} {size} --timeout 200")));
+        let failure = sizes.iter().map(scale).find(|output| !output.status.success());
+        is_done.store(true, Ordering::Relaxed);
+        assert!(failure.is_none(), "{failure:?}");
+        let acknowledged = client.join().expect("no panic");
+        assert!(!acknowledged.is_empty(), "no request of {system} has succeeded");
+        acknowledged
+    })
+}
+
+/// Asserts that a store keeps every acknowledged key at these sizes.
+fn assert_keeps_keys(sandbox: &Sandbox, system: &str, sizes: &[u32]) {
+    let acknowledged = scale_under_load(sandbox, system, sizes, "put key-#. value");
+    // Gossip's replicas converge a moment later.
+    eventually("every key is there", || {
+        let keys =
+            sandbox.succeed(&words(&format!("{system} --timeout=60 list --json --limit 100000")));
+        acknowledged
+            .iter()
+            .all(|(number, _)| keys.contains(&format!("key-{number}.")))
+            .then_some(())
+    });
+}
+
+#[test]
+fn raft_grows_and_shrinks_under_load_and_keeps_its_size() {
+    let mut sandbox = Sandbox::empty();
+    sandbox.variables.push(("RAFT_CLUSTER".to_owned(), "lab".to_owned()));
+    sandbox.succeed(&words("up raft --nodes 2 --detach"));
+    // A new node without this setting would be rejected.
+    sandbox.variables.clear();
+    assert!(sandbox.fail(&words("up raft --nodes 5"), 1).contains("`ensemble scale raft 5`"));
+    assert_keeps_keys(&sandbox, "raft", &[1, 3]);
+    eventually("all vote", || {
+        let members = sandbox.succeed(&words("raft --timeout=60 member list"));
+        (members.matches("voter").count() == 3).then_some(())
+    });
+    sandbox.succeed(&words("raft --timeout=60 put city Kazan"));
+    sandbox.succeed(&words("stop raft-1"));
+    assert!(sandbox.fail(&words("scale raft 2"), 1).contains("`ensemble start raft-1`"));
+    sandbox.succeed(&["down"]);
+    let error = sandbox.fail(&words("up raft --nodes 5"), 1);
+    assert!(error.contains("data of 3 nodes") && error.contains("down raft --volumes"), "{error}");
+    sandbox.variables.push(("RAFT_CLUSTER".to_owned(), "lab".to_owned()));
+    assert!(sandbox.succeed(&words("up raft --detach")).contains("4 services are healthy"));
+    assert_eq!(sandbox.succeed(&words("raft --timeout=60 get city")), "Kazan");
+}
+
+#[test]
+#[ignore = "takes half a minute; CI runs it with --ignored"]
+fn every_other_system_grows_and_shrinks_under_load() {
+    let start = |system: &str| {
+        let sandbox = Sandbox::empty();
+        sandbox.succeed(&["up", system, "--nodes", "3", "--detach", "--timeout", "200"]);
+        sandbox
+    };
+    assert_keeps_keys(&start("chord"), "chord", &[8, 2]);
+    assert_keeps_keys(&start("gossip"), "gossip", &[8, 2]);
+
+    let chat = start("multicast");
+    let sent = scale_under_load(&chat, "multicast", &[7, 3], "send text-#.");
+    let latest = format!("multicast --timeout=60 watch --latest 100000 --count {}", sent.len());
+    let delivered = chat.succeed(&words(&latest));
+    assert!(sent.iter().all(|(number, _)| delivered.contains(&format!("text-{number}."))));
+
+    let lock = "lock -- /usr/bin/printenv ENSEMBLE_FENCE";
+    let locks = scale_under_load(&start("tokenring"), "tokenring", &[7, 3], lock);
+    let tokens: Vec<u64> =
+        locks.iter().map(|(_, it)| it.trim().parse().expect("a token")).collect();
+    assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
+
+    for (system, command) in
+        [("tasks", "run -- echo #"), ("broker", "gcd 12 18"), ("pipeline", "members")]
+    {
+        let succeeded = scale_under_load(&start(system), system, &[5, 1], command);
+        let numbers: BTreeSet<_> = succeeded.iter().map(|(number, _)| *number).collect();
+        assert!(
+            numbers.iter().copied().eq(0..numbers.len() as u32),
+            "a request of {system} has failed"
+        );
+    }
+}

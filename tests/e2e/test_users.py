@@ -1,0 +1,108 @@
+"""Several users of one machine, each with a cluster of their own. Only root can act as them."""
+
+import concurrent.futures
+import json
+import os
+import pathlib
+import shutil
+import subprocess
+import tempfile
+
+import pytest
+
+from support import cli
+from support.wait import TIMEOUT
+
+FIRST_USER_ID = 61001
+
+
+class User:
+    """A user without rights, who works inside some other project."""
+
+    def __init__(self, number: int, directory: pathlib.Path):
+        self.id = FIRST_USER_ID + number
+        self.home = directory / str(self.id)
+        self.path = f"{directory}:/usr/bin:/bin"
+        self.home.mkdir(mode=0o700)
+        os.chown(self.home, self.id, self.id)
+        self.run("echo 'services: { db: { image: postgres } }' >compose.yaml; mkdir .env")
+
+    def run(self, commands: str) -> str:
+        """Runs commands that must all succeed, and returns their output."""
+        result = subprocess.run(
+            ["bash", "-euc", commands],
+            user=self.id,
+            group=self.id,
+            extra_groups=[],
+            cwd=self.home,
+            env={"HOME": str(self.home), "PATH": self.path},
+            capture_output=True,
+            text=True,
+            timeout=5 * TIMEOUT,
+        )
+        assert result.returncode == 0, f"{commands}\n{result.stdout}{result.stderr}"
+        return result.stdout
+
+    def variables(self) -> dict[str, str]:
+        """The addresses of this user's cluster."""
+        return json.loads(self.run("ensemble env --json"))
+
+
+@pytest.fixture
+def new_user(request):
+    """A function that creates a user, whose cluster is stopped after the test."""
+    if os.geteuid() != 0:
+        pytest.skip("needs root, to act as other users")
+    # The directories of pytest are closed to other users.
+    directory = pathlib.Path(tempfile.mkdtemp())
+    request.addfinalizer(lambda: shutil.rmtree(directory))
+    directory.chmod(0o755)
+    shutil.copy(cli.build(), directory)
+
+    def create(number: int) -> User:
+        user = User(number, directory)
+        request.addfinalizer(lambda: user.run("ensemble down"))
+        return user
+
+    return create
+
+
+@pytest.mark.smoke
+def test_ten_users_who_start_at_once_see_only_their_own_data(new_user):
+    users = [new_user(number) for number in range(10)]
+    raft = f"ensemble raft --timeout {TIMEOUT}"
+
+    def start(user: User) -> None:
+        user.run(f"ensemble up raft --nodes 3 --detach --timeout {3 * TIMEOUT}")
+        user.run(f"{raft} put greeting {user.id}")
+
+    with concurrent.futures.ThreadPoolExecutor(len(users)) as pool:
+        list(pool.map(start, users))
+    for user in users:
+        assert user.run(f"cd /; {raft} get greeting") == str(user.id)
+    variables = [item for user in users for item in user.variables().items()]
+    addresses = [value for name, value in variables if name.endswith("_ADDRESS")]
+    assert len(set(addresses)) == len(addresses)
+
+
+@pytest.mark.smoke
+def test_another_user_can_use_neither_the_console_nor_the_master_of_tasks(new_user):
+    owner, other = new_user(0), new_user(1)
+    owner.run("ensemble up tasks --detach")
+    variables = owner.variables()
+    console = variables["ENSEMBLE_CONSOLE_ADDRESS"]
+    post = "-H content-type:application/json -d"
+    for request, rejection in [
+        (f"{console}/history", "401"),
+        (f"""{console}/control {post} '{{"verb":"start","name":"tasks-master"}}'""", "401"),
+        (f"""{variables["ENSEMBLE_TASKS_REST_ADDRESS"]}/tasks {post} '{{"cmd":"id"}}'""", "403"),
+    ]:
+        curl = f"curl --silent --output /dev/null --write-out '%{{http_code}}' {request}"
+        assert owner.run(curl).startswith("20"), request
+        assert other.run(curl) == rejection, request
+    master = variables["ENSEMBLE_TASKS_MASTER_ADDRESS"]
+    run = f"ensemble tasks --endpoints {master} --timeout {TIMEOUT} run -- id -u"
+    assert owner.run(run).strip() == str(owner.id)
+    assert "belongs to another user" in other.run(f"! {run} 2>&1")
+    foreign_home = f"! ENSEMBLE_HOME={owner.home} ensemble ps"
+    assert "belongs to another user" in other.run(f"{foreign_home} 2>&1")
