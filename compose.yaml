@@ -255,13 +255,14 @@ x-tasks-environment: &tasks-environment
   # Empty: workers use TASKS_TOKEN.
   TASKS_WORKER_TOKEN: ${TASKS_WORKER_TOKEN:-}
   TASKS_WORKER_TOKEN_FILE: ${TASKS_WORKER_TOKEN_FILE:-}
+  # Under `ensemble up`, workers obey only a master of their own user, and a master without a token
+  # serves only its own user.
+  TASKS_OTHER_USERS: ${TASKS_OTHER_USERS:-off}
 
 x-tasks-master-environment: &tasks-master-environment
   <<: *tasks-environment
   TASKS_DATABASE: ${TASKS_DATABASE:-/data/tasks.db}
   TASKS_LEASE_MS: ${TASKS_LEASE_MS:-}
-  # Without a token, as under `ensemble up`, a master serves only its own user.
-  TASKS_OTHER_USERS: ${TASKS_OTHER_USERS:-off}
   TASKS_READ_TOKEN: ${TASKS_READ_TOKEN:-}
   TASKS_READ_TOKEN_FILE: ${TASKS_READ_TOKEN_FILE:-}
   TASKS_WEBHOOK: ${TASKS_WEBHOOK:-}

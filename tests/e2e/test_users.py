@@ -106,3 +106,25 @@ def test_another_user_can_use_neither_the_console_nor_the_master_of_tasks(new_us
     assert "belongs to another user" in other.run(f"! {run} 2>&1")
     foreign_home = f"! ENSEMBLE_HOME={owner.home} ensemble ps"
     assert "belongs to another user" in other.run(f"{foreign_home} 2>&1")
+
+
+@pytest.mark.smoke
+def test_nobody_talks_to_another_user_who_has_taken_the_port_of_the_master(new_user):
+    owner, other = new_user(0), new_user(1)
+    owner.run("ensemble up tasks --detach; ensemble stop tasks-master tasks-master-2")
+    address = owner.variables()["ENSEMBLE_TASKS_MASTER_ADDRESS"]
+    port = address.rsplit(":", 1)[1]
+    master = f"TASKS_ADDRESS={address} TASKS_REST_ADDRESS=127.0.0.1:0 ensemble role task-master"
+    other.run(f"{master} >master.log 2>&1 & echo $! >pid")
+    try:
+        other.run(f"until ensemble health {address}; do sleep 0.1; done")
+        workers = f"ensemble tasks --endpoints {address} --timeout {TIMEOUT} workers --json"
+        rejected = "ensemble logs tasks-worker-1 | grep 'another user listens there'"
+        owner.run(f"until {rejected}; do sleep 0.1; done")
+        assert other.run(workers) == ""
+        owner.run("! ensemble tasks submit -- echo secret")
+        assert other.run(workers.replace("workers", "list")) == ""
+        owner.run("! ensemble start tasks-master --timeout 2")
+        assert f"port {port} is in use" in owner.run("ensemble logs")
+    finally:
+        other.run("kill $(cat pid)")

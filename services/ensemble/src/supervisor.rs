@@ -128,7 +128,7 @@ pub(crate) fn forward(mut signals: StopSignals) -> mpsc::Receiver<()> {
 /// because these sockets do not.
 fn reserve(unit: &Unit) -> Vec<TcpSocket> {
     // If a port is in use, the service reports it when it starts.
-    unit.addresses().filter_map(|address| platform::reserve_port(address).ok()).collect()
+    unit.tcp_addresses().filter_map(|address| platform::reserve_port(address).ok()).collect()
 }
 
 struct Services {

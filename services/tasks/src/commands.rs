@@ -100,7 +100,10 @@ impl Run for Tasks {
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let client = session.client("task-master", |addresses| {
             let token = TokenSource::from_settings(|name| session.setting(name)).read()?;
-            let connector = session.connector().clone();
+            let mut connector = session.connector().clone();
+            if session.has_own_processes() {
+                connector = connector.to_own_user();
+            }
             Client::new(connector, addresses, session.deadline(), token.as_deref())
         })?;
         match self {

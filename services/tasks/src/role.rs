@@ -86,6 +86,9 @@ chassis::settings! {
         worker_token: Option<String> = "",
         /// A file with that token, like TASKS_TOKEN_FILE.
         worker_token_file: Option<String> = "",
+        /// `off` rejects a master on loopback that belongs to another user, as under `ensemble up`.
+        /// Only Linux can tell users apart.
+        other_users: Switch = "on",
         /// A directory with a file for each secret, which a task names with `--secret`.
         secrets_directory: Option<String> = "",
         /// The variables of this process that every command gets, as `NAME,…`, besides HOME, PATH
@@ -283,7 +286,11 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
          tasks-master`"
     );
     let services = Services::default().ready_while(is_ready, waiting);
-    let work = worker.run(chassis.connector.clone(), chassis.shutdown.clone());
+    let connector = match settings.other_users {
+        Switch::On => chassis.connector.clone(),
+        Switch::Off => chassis.connector.to_own_user(),
+    };
+    let work = worker.run(connector, chassis.shutdown.clone());
     let view = move || view.lock().expect("no holder panics").clone();
     chassis.serve_view_beside(&name, services, view, work).await
 }

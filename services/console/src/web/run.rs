@@ -79,6 +79,10 @@ impl Frontend for Browser {
         &self.console.0.connector
     }
 
+    fn has_own_processes(&self) -> bool {
+        self.console.0.supervisor.is_some()
+    }
+
     fn deadline(&self) -> Duration {
         DEADLINE
     }

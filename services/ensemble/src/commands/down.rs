@@ -20,8 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Stop systems or everything, and wait until the ports are free
 ///
-/// Logs are kept, and without --volumes the data too. The console stops with the last system,
-/// unless it was started alone.
+/// Logs are kept, and without --volumes the data on disk too. The console stops with the last
+/// system, unless it was started alone.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble down
@@ -57,9 +57,9 @@ async fn stop(
     directory: &StateDirectory,
 ) -> Result<Vec<String>> {
     // As for `up`, a name of both a system and a service means the system.
-    let whole = |target: &String| match systems().any(|system| system == target) {
-        true => format!("{target}:all"),
-        false => target.clone(),
+    let whole = |target: &String| {
+        let is_system = systems().any(|system| system == target);
+        if is_system { format!("{target}:all") } else { target.clone() }
     };
     let targets: Vec<_> = arguments.targets.iter().map(whole).collect();
     let verb = if arguments.volumes { "down --volumes" } else { "down" };
@@ -142,6 +142,8 @@ async fn delete_data(
 /// Stops the supervisor `pid` and all its services, within `timeout` seconds.
 async fn stop_all(directory: &StateDirectory, pid: u32, timeout: u64) -> Result<()> {
     let started = Instant::now();
+    // Ctrl-Z may have suspended it.
+    let _ = send_signal(pid, Signal::Continue);
     if let Ok(Some(state)) = directory.running() {
         services::resume(&state);
     }

@@ -86,7 +86,8 @@ struct Test {
     /// The port of that page on 127.0.0.1 [default: 8080, or a free one if that is in use]
     #[arg(long, requires = "watch")]
     port: Option<u16>,
-    /// The directory for the report, the history and the logs [default: .ensemble/test/maelstrom]
+    /// The directory for the report, the history and the logs [default: test/maelstrom in the
+    /// cluster's directory]
     #[arg(long, value_name = "DIRECTORY")]
     output: Option<PathBuf>,
 }

@@ -102,6 +102,13 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     if nodes >= size.nodes {
         scaled.add_missing(size.scaled_to(nodes)).await?;
     }
+    for ServiceState { service, state, .. } in scaled.state()?.services {
+        if state.is_over() && scaling.number_of(&service).is_some() {
+            let note =
+                format!("{service} is not running; start it with `ensemble start {service}`");
+            eprintln!("ensemble: {}", scaled.directory.address_commands(&note));
+        }
+    }
     let elapsed = short(started.elapsed());
     writeln!(io::stdout(), "{system}: scaled from {} to {nodes} after {elapsed}", size.nodes)?;
     Ok(ExitCode::SUCCESS)

@@ -143,16 +143,21 @@ impl Target {
     async fn stop(&self) -> Result<()> {
         resume(&self.state);
         control::send(&self.directory, &Request::Stop(self.names.clone())).await?;
-        self.wait(Phase::is_over).await
+        self.wait(Phase::is_over, |_| "still stopping".to_owned()).await
     }
 
     async fn start(&self) -> Result<()> {
         control::send(&self.directory, &Request::Start(self.names.clone())).await?;
-        self.wait(|phase| phase == Phase::Healthy).await
+        self.wait(|phase| phase == Phase::Healthy, Phase::name).await
     }
 
-    /// Waits until all services are in an expected phase.
-    async fn wait(&self, is_expected: impl Fn(Phase) -> bool) -> Result<()> {
+    /// Waits until all services are in an expected phase. After the timeout, the error has
+    /// `describe` of the phase of one that is not.
+    async fn wait(
+        &self,
+        is_expected: fn(Phase) -> bool,
+        describe: fn(Phase) -> String,
+    ) -> Result<()> {
         let mut explanations = detach::Explanations::default();
         loop {
             let state = self.state()?;
@@ -160,8 +165,8 @@ impl Target {
                 return Ok(());
             };
             explanations.print_new(&state, self.started);
-            let (name, phase) = (&service.service, service.state.name());
-            self.sleep_or_fail(|| format!("{name} is {phase}")).await?;
+            let problem = || format!("{} is {}", service.service, describe(service.state));
+            self.sleep_or_fail(problem).await?;
         }
     }
 

@@ -151,9 +151,10 @@ pub(super) async fn plan_on_ports(
     let mut plan = topology.plan(selection)?;
     for (variable, documented) in moved {
         let port = &ports[&variable];
-        let what = match port.group == variable {
-            true => format!("{variable} is {}", port.number),
-            false => format!("{} has moved to free ports", port.group),
+        let what = if port.group == variable {
+            format!("{variable} is {}", port.number)
+        } else {
+            format!("{} has moved to free ports", port.group)
         };
         let note =
             format!("Port {documented} is in use, so {what}; `ensemble env` prints them all");

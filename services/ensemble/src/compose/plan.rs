@@ -81,6 +81,12 @@ impl Unit {
     pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         std::iter::once(self.address).chain(self.other_addresses.iter().copied())
     }
+
+    /// Returns the addresses at which it accepts TCP connections.
+    pub(crate) fn tcp_addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        let is_udp = |number| self.ports.values().any(|port| port.is_udp && port.number == number);
+        self.addresses().filter(move |address| !is_udp(address.port()))
+    }
 }
 
 /// Ports by the variables that set them, such as `RAFT_1_PORT`.

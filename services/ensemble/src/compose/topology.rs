@@ -154,12 +154,11 @@ impl Topology {
     pub(crate) fn scaling(&self, system: &str) -> Result<&Scaling> {
         self.scalings().get(system).with_context(|| {
             let systems = self.scalings().keys().map(String::as_str);
-            match self.profiles().contains(system) {
-                true => {
-                    let others = systems.collect::<Vec<_>>().join(", ");
-                    format!("{system} has a fixed size; these have other sizes too: {others}")
-                }
-                false => format!("there is no system {system}{}", suggestion(system, systems)),
+            if self.profiles().contains(system) {
+                let others = systems.collect::<Vec<_>>().join(", ");
+                format!("{system} has a fixed size; these have other sizes too: {others}")
+            } else {
+                format!("there is no system {system}{}", suggestion(system, systems))
             }
         })
     }
@@ -357,8 +356,8 @@ impl Topology {
         Ok((profiles, active))
     }
 
-    /// Returns the profiles in `COMPOSE_PROFILES`, or else the built-in default. Those that the file
-    /// lacks are left out, because the variable may be meant for another project.
+    /// Returns the profiles in `COMPOSE_PROFILES`, or else the built-in default. Those that the
+    /// file lacks are left out, because the variable may be meant for another project.
     fn default_profiles(&self) -> Result<Vec<String>> {
         let is_known = |name: &String| name == "*" || self.profiles().contains(name.as_str());
         let known = |list: &str| names(list).into_iter().filter(is_known).collect::<Vec<_>>();
@@ -475,9 +474,10 @@ impl Topology {
     fn mounts(&self, service: &Service) -> Vec<(String, MountedPath)> {
         let resolve = |source: &str| {
             let is_volume = !source.starts_with(['.', '/', '~']);
-            let path = match is_volume {
-                true => self.volumes.join(source),
-                false => self.directory.join(source.trim_start_matches("./")),
+            let path = if is_volume {
+                self.volumes.join(source)
+            } else {
+                self.directory.join(source.trim_start_matches("./"))
             };
             MountedPath { path: absolute(&path).unwrap_or(path), is_volume }
         };

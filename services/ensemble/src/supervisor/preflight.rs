@@ -60,7 +60,7 @@ pub(crate) async fn check(plan: &Plan, certs: Option<&Path>) -> Result<()> {
     }
     let started = Instant::now();
     for unit in &plan.units {
-        for address in unit.addresses() {
+        for address in unit.tcp_addresses() {
             wait_until_free(unit, address, started)
                 .await
                 .with_context(|| format!("service {}", unit.service))?;

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chassis::client::Backoff;
+use chassis::client::channel::connect_one;
 use chassis::client::health::{self, Status};
-use chassis::platform::exit_signal;
+use chassis::platform::{PortOwner, exit_signal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -28,6 +29,8 @@ const RECOVERY_TIME: Duration = Duration::from_secs(10);
 const MIN_START_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_START_INTERVAL: Duration = Duration::from_millis(500);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a connection to a free port may take to fail. Windows retries for seconds.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum StopMode {
@@ -144,9 +147,19 @@ impl ServiceRunner {
         *self.stop.borrow() == StopMode::No
     }
 
+    /// Starts a process, unless another one has taken its port. The health checks would otherwise
+    /// report that one's health.
+    async fn start_process(&self) -> anyhow::Result<Process> {
+        let address = self.unit.address;
+        if let Ok(Ok(_)) = timeout(PROBE_TIMEOUT, connect_one(address)).await {
+            anyhow::bail!("port {} is in use{}", address.port(), PortOwner::of(address.port()));
+        }
+        Ok(Process::start(&self.unit, &self.sink, &self.launcher)?)
+    }
+
     /// Runs one process until it exits.
     async fn run_process(&mut self) -> Exit {
-        let mut process = match Process::start(&self.unit, &self.sink, &self.launcher) {
+        let mut process = match self.start_process().await {
             Ok(process) => process,
             Err(error) => {
                 let reason = format!("cannot start: {error}");

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use chassis::Environment;
 use chassis::disk::write_durably;
-use chassis::platform::{self, DirBuilderExt as _, is_own, make_private, replace_file};
+use chassis::platform::{self, DirBuilderExt as _, file_mode, is_own, make_private, replace_file};
 use command::{Node, has_role};
 use serde::{Deserialize, Serialize};
 
@@ -183,8 +183,8 @@ impl StateDirectory {
     ///
     /// # Errors
     ///
-    /// The name is invalid, or the directory belongs to another user. That user could otherwise
-    /// make this one run their commands, or send data to their nodes.
+    /// The name is invalid, or the directory belongs to another user or to all. They could
+    /// otherwise make this one run their commands, or send data to their nodes.
     pub(crate) fn of_user(environment: &Environment) -> Result<Self> {
         let usual = || Some(platform::state_directory(environment)?.join("ensemble"));
         let home = environment.get(HOME).map(PathBuf::from).or_else(usual);
@@ -215,8 +215,13 @@ impl StateDirectory {
 
     pub(crate) fn check_owner(&self) -> Result<()> {
         for path in [&self.home, &self.path] {
-            let is_foreign = fs::metadata(path).is_ok_and(|directory| !is_own(&directory));
-            ensure!(!is_foreign, "{} belongs to another user; {CHOOSE_HOME}", path.display());
+            let Ok(directory) = fs::metadata(path) else { continue };
+            let path = path.display();
+            ensure!(is_own(&directory), "{path} belongs to another user; {CHOOSE_HOME}");
+            ensure!(
+                file_mode(&directory) & 0o002 == 0,
+                "every user can write to {path}; run `chmod o-w` on it, or {CHOOSE_HOME}"
+            );
         }
         Ok(())
     }

@@ -68,3 +68,13 @@ fn unusable_home_or_name_is_an_error_with_a_remedy() {
     sandbox.variables.push(("ENSEMBLE_HOME".to_owned(), "file/home".to_owned()));
     assert!(sandbox.fail(&["up"], 1).contains("set ENSEMBLE_HOME to a directory of your own"));
 }
+
+#[test]
+fn system_with_a_udp_port_moves_too() {
+    let clusters = [Sandbox::empty(), Sandbox::empty()];
+    for cluster in &clusters {
+        cluster.succeed(&["up", "transfer", "--detach"]);
+        cluster.succeed(&["transfer", "--timeout=60", "check"]);
+    }
+    assert_ne!(clusters[0].address("TRANSFER"), clusters[1].address("TRANSFER"));
+}

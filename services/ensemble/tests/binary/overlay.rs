@@ -53,7 +53,8 @@ fn commands_find_running_services_without_their_variables() {
     sandbox.up(&[]);
     // Another terminal may not have the variables of `up`.
     let mut command = sandbox.command(&["overlay", "status", "--json"]);
-    let output = command.env_clear().env("ENSEMBLE_HOME", sandbox.home()).output().expect("started");
+    let output =
+        command.env_clear().env("ENSEMBLE_HOME", sandbox.home()).output().expect("started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     let nodes = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
     let addresses: Vec<_> = nodes.map(|node| node.expect("JSON")["address"].clone()).collect();

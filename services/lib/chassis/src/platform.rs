@@ -12,7 +12,7 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
-pub(crate) use self::port_owner::is_own_connection;
+pub(crate) use self::port_owner::PeerUser;
 pub use self::port_owner::{PortOwner, lists_connections};
 #[cfg(unix)]
 pub use self::unix::*;

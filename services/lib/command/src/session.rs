@@ -65,6 +65,11 @@ pub trait Frontend: Send + Sync + 'static {
     /// Makes connections, with the certificates that the nodes expect.
     fn connector(&self) -> &Connector;
 
+    /// Whether the nodes are processes that this user has started with `ensemble up`.
+    fn has_own_processes(&self) -> bool {
+        false
+    }
+
     /// How long one request may take, retries included.
     fn deadline(&self) -> Duration;
 
@@ -329,6 +334,11 @@ impl Session {
     /// Makes connections, with the certificates that the nodes expect.
     pub fn connector(&self) -> &Connector {
         self.frontend.connector()
+    }
+
+    /// Whether the nodes are processes that this user has started with `ensemble up`.
+    pub fn has_own_processes(&self) -> bool {
+        self.frontend.has_own_processes()
     }
 
     /// How long one request may take, retries included.

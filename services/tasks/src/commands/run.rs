@@ -25,8 +25,9 @@ pub(super) async fn submit(
     session: &Session,
 ) -> Result<Option<i64>, Failure> {
     let (masters, deadline) = (session.nodes("task-master"), session.deadline());
-    // A legacy master has neither replicas nor TLS.
-    let ([master], None) = (masters.as_slice(), session.connector().tls()) else {
+    // A legacy master has neither replicas nor TLS, and `ensemble up` never starts one.
+    let may_be_legacy = session.connector().tls().is_none() && !session.has_own_processes();
+    let ([master], true) = (masters.as_slice(), may_be_legacy) else {
         return Ok(Some(client.submit(spec).await?));
     };
     let probe = async {

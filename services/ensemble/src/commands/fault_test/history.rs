@@ -23,7 +23,7 @@ later time, or never). The value of a read is in its ok line.
 
 Examples:
   ensemble test history --model register history.jsonl
-  ensemble test history --model store .ensemble/test/raft/history.jsonl
+  ensemble test history --model store ~/.local/state/ensemble/test/raft/history.jsonl
 
 Exit codes: 0 linearizable; 1 a malformed file; 2 wrong usage; 3 not linearizable; 4 inconclusive"#;
 
@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
     model: SequentialModel,
     /// The history, or - for standard input
     file: PathBuf,
-    /// The directory for the report [default: .ensemble/test/history]
+    /// The directory for the report [default: test/history in the cluster's directory]
     #[arg(long, value_name = "DIRECTORY")]
     output: Option<PathBuf>,
 }

@@ -1,10 +1,11 @@
 //! The directory in which a fault test writes its report, its history and its results.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context as _, Result, ensure};
+use chassis::platform::DirBuilderExt as _;
 use fault_test::{History, TestRun};
 use serde_json::json;
 
@@ -48,7 +49,9 @@ impl Output {
         if directory == own {
             state.create()?;
         } else {
-            fs::create_dir_all(state.path()).with_context(unwritable)?;
+            fs::create_dir_all(&directory).with_context(unwritable)?;
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(state.path());
+            created.with_context(unwritable)?;
             state.check_owner().with_context(unwritable)?;
         }
         fs::create_dir_all(&directory).with_context(unwritable)?;

@@ -207,6 +207,10 @@ impl Frontend for Terminal {
         &self.connector
     }
 
+    fn has_own_processes(&self) -> bool {
+        self.endpoints.is_empty() && self.containers.is_empty()
+    }
+
     fn deadline(&self) -> Duration {
         self.timeout.unwrap_or(DEADLINE)
     }

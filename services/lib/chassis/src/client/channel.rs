@@ -7,7 +7,7 @@ mod error;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -34,7 +34,7 @@ pub use self::address::{is_address, is_loopback, needs_tls};
 use self::error::root_cause;
 pub use self::error::{TransportError, describe, reason, transport_error};
 use crate::Tls;
-use crate::platform::CAN_REUSE_ADDRESS;
+use crate::platform::{CAN_REUSE_ADDRESS, PeerUser, lists_connections};
 use crate::telemetry::span;
 
 /// HTTP/2 flow control window of a stream, in bytes.
@@ -46,6 +46,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(5);
 const LAZY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an address of a name may be unresponsive before the next one is tried too.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(150);
+/// How often a client looks whether a server of its own user has accepted the connection.
+const ACCEPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 type Connecting =
     Pin<Box<dyn Future<Output = Result<transport::Channel, transport::Error>> + Send>>;
 
@@ -57,12 +59,22 @@ pub struct Connector {
     names: Arc<Mutex<BTreeMap<String, String>>>,
     /// Which address of a name is tried first.
     first_address: usize,
+    /// Whether servers on loopback must belong to the user of this process.
+    is_for_own_user: bool,
 }
 
 impl Connector {
     /// Uses mutual TLS if there are certificates.
     pub fn new(tls: Option<Tls>) -> Self {
-        Self { tls, names: Arc::default(), first_address: 0 }
+        Self { tls, names: Arc::default(), first_address: 0, is_for_own_user: false }
+    }
+
+    /// Returns a connector that rejects a server on loopback unless it belongs to this user or to
+    /// root. Any user can listen on the port of a server that is down, and would then receive its
+    /// clients' secrets and give them orders. It has an effect only if [`lists_connections`].
+    #[must_use]
+    pub fn to_own_user(&self) -> Self {
+        Self { is_for_own_user: lists_connections(), ..self.clone() }
     }
 
     /// Returns a connector that tries a name's addresses from this index on, because the wrong node
@@ -126,6 +138,19 @@ impl Connector {
     fn open(&self, endpoint: Endpoint) -> Connecting {
         let connector = self.clone();
         Box::pin(async move { endpoint.connect_with_connector(connector).await })
+    }
+
+    /// Resolves the name for each connection, because its addresses may change.
+    async fn connect_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+        let mut addresses = lookup_host((host, port)).await?.collect::<Vec<_>>();
+        let first = self.first_address.checked_rem(addresses.len()).unwrap_or(0);
+        addresses.rotate_left(first);
+        let stream = connect_any(addresses).await?;
+        stream.set_nodelay(true)?;
+        if self.is_for_own_user && stream.peer_addr()?.ip().is_loopback() {
+            check_user(&stream).await?;
+        }
+        Ok(stream)
     }
 
     /// Returns a channel to `http://HOST:PORT` (clear text) or `https://HOST:PORT` (mutual TLS). It
@@ -204,7 +229,7 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
             let port = uri.port_u16().unwrap_or(80);
-            let stream = connect_tcp(host, port, connector.first_address).await?;
+            let stream = connector.connect_tcp(host, port).await?;
             let Some(tls) = &connector.tls else { return Ok(boxed(stream)) };
             let address = uri.authority().map_or("", Authority::as_str);
             let name = connector.names.lock().expect("not poisoned").get(address).cloned();
@@ -213,7 +238,7 @@ impl Service<Uri> for Connector {
             match TlsConnector::from(tls.client()).connect(name, stream).await {
                 Ok(stream) => Ok(boxed(stream)),
                 Err(error) if tls.optional && lacks_tls(&error) => {
-                    Ok(boxed(connect_tcp(host, port, connector.first_address).await?))
+                    Ok(boxed(connector.connect_tcp(host, port).await?))
                 }
                 Err(error) => Err(error),
             }
@@ -221,14 +246,16 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Resolves the name for each connection, because its addresses may change.
-async fn connect_tcp(host: &str, port: u16, first_address: usize) -> io::Result<TcpStream> {
-    let mut addresses = lookup_host((host, port)).await?.collect::<Vec<_>>();
-    let first = first_address.checked_rem(addresses.len()).unwrap_or(0);
-    addresses.rotate_left(first);
-    let stream = connect_any(addresses).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
+/// Fails unless the server belongs to this user or to root.
+async fn check_user(stream: &TcpStream) -> io::Result<()> {
+    loop {
+        match PeerUser::of(stream).await {
+            Some(PeerUser::Own) => return Ok(()),
+            Some(PeerUser::Pending) => tokio::time::sleep(ACCEPT_POLL_INTERVAL).await,
+            Some(PeerUser::Other) => return Err(io::Error::other("another user listens there")),
+            None => return Err(ErrorKind::ConnectionReset.into()),
+        }
+    }
 }
 
 /// Returns the first connection that succeeds. The attempts overlap, so that an unresponsive

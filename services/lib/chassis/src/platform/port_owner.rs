@@ -6,6 +6,8 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
 
+use tokio::net::TcpStream;
+
 /// The owner of a TCP port. Its `Display` is a suffix for "the port is in use".
 #[derive(Debug, PartialEq, Eq)]
 pub enum PortOwner {
@@ -49,26 +51,44 @@ pub fn lists_connections() -> bool {
     cfg!(target_os = "linux") && !kernel.to_lowercase().contains("microsoft")
 }
 
-/// Whether the connection from `client` to a local `port` belongs to the user of this process or to
-/// root. It is false for a connection that is not listed. Blocks for some milliseconds.
-pub(crate) fn is_own_connection(client: SocketAddr, port: u16) -> bool {
+/// The user at the other end of a TCP connection within this machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PeerUser {
+    /// The user of this process, or root.
+    Own,
+    Other,
+    /// The server has not accepted the connection yet. Until then, Linux may list it as root's.
+    Pending,
+}
+
+impl PeerUser {
+    /// Finds the user, unless the connection is closed or comes from another machine.
+    pub(crate) async fn of(stream: &TcpStream) -> Option<Self> {
+        let peer = stream.peer_addr().ok()?;
+        let port = stream.local_addr().ok()?.port();
+        tokio::task::spawn_blocking(move || find_user(peer, port)).await.ok()?
+    }
+}
+
+/// Finds the user of the socket at `peer` that is connected to a local `port`. Blocks for some
+/// milliseconds.
+fn find_user(peer: SocketAddr, port: u16) -> Option<PeerUser> {
     let mut places = Vec::new();
-    match client.ip() {
+    match peer.ip() {
         // Java, for example, connects to IPv4 addresses with sockets of IPv6.
         IpAddr::V4(ip) => places.extend([
-            ("/proc/net/tcp", client),
-            ("/proc/net/tcp6", (ip.to_ipv6_mapped(), client.port()).into()),
+            ("/proc/net/tcp", peer),
+            ("/proc/net/tcp6", (ip.to_ipv6_mapped(), peer.port()).into()),
         ]),
-        IpAddr::V6(_) => places.push(("/proc/net/tcp6", client)),
+        IpAddr::V6(_) => places.push(("/proc/net/tcp6", peer)),
     }
-    let find = |(table, client): &(&str, SocketAddr)| {
+    let find = |(table, peer): &(&str, SocketAddr)| {
         let mut lines = BufReader::new(fs::File::open(table).ok()?).lines().map_while(Result::ok);
-        let client = hexadecimal(*client);
-        lines.find_map(|line| connected_user(&line, &client, port))
+        let peer = hexadecimal(*peer);
+        lines.find_map(|line| connected_user(&line, &peer, port))
     };
     // A table that changes while it is read may skip a line.
-    let owner = places.iter().cycle().take(3 * places.len()).find_map(find);
-    owner.is_some_and(|owner| owner == 0 || super::is_own_user(owner))
+    places.iter().cycle().take(3 * places.len()).find_map(find)
 }
 
 /// Formats an address as `/proc/net/tcp` does.
@@ -82,14 +102,22 @@ fn hexadecimal(address: SocketAddr) -> String {
     format!("{}:{:04X}", words.collect::<String>(), address.port())
 }
 
-/// Returns the user id from a line of `/proc/net/tcp` if it is the client's end of this connection.
-fn connected_user(line: &str, client: &str, port: u16) -> Option<u32> {
+/// Returns the user from a line of `/proc/net/tcp` if it is the peer's end of this connection.
+fn connected_user(line: &str, peer: &str, port: u16) -> Option<PeerUser> {
     let mut columns = line.split_whitespace();
-    columns.nth(1).filter(|local| *local == client)?;
+    columns.nth(1).filter(|local| *local == peer)?;
     columns.next().filter(|remote| remote.ends_with(&format!(":{port:04X}")))?;
     // Only an established connection has an owner: a closed one is listed as root's.
     columns.next().filter(|state| *state == "01")?;
-    columns.nth(3)?.parse().ok()
+    let user = columns.nth(3)?.parse().ok()?;
+    let inode = columns.nth(1)?;
+    Some(if inode == "0" {
+        PeerUser::Pending
+    } else if user == 0 || super::is_own_user(user) {
+        PeerUser::Own
+    } else {
+        PeerUser::Other
+    })
 }
 
 /// Returns the process that has opened a socket, such as `process 4121 (raft-node)`.
@@ -126,9 +154,12 @@ mod tests {
     #[test]
     fn user_is_found_only_for_the_open_connection_of_this_client() {
         let line = "   3: 0100007F:C383 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  \
-                    1000        0 41234 1 0000000000000000 100 0 0 10 0";
+                    61999        0 41234 1 0000000000000000 100 0 0 10 0";
         let client = |address: &str| hexadecimal(address.parse().expect("an address"));
-        assert_eq!(connected_user(line, &client("127.0.0.1:50051"), 8080), Some(1000));
+        assert_eq!(connected_user(line, &client("127.0.0.1:50051"), 8080), Some(PeerUser::Other));
+        let unaccepted = line.replace("61999        0 41234", "0        0 0");
+        let user = connected_user(&unaccepted, &client("127.0.0.1:50051"), 8080);
+        assert_eq!(user, Some(PeerUser::Pending));
         assert_eq!(connected_user(line, &client("127.0.0.2:50051"), 8080), None);
         assert_eq!(connected_user(line, &client("127.0.0.1:50051"), 8081), None);
         let closed = line.replace(" 01 ", " 05 ");

@@ -20,7 +20,7 @@ use tonic::body::Body;
 use tracing::{debug, warn};
 
 use crate::client::channel::Stream;
-use crate::platform::is_own_connection;
+use crate::platform::PeerUser;
 use crate::server::authority::LenientAuthority;
 use crate::server::health;
 use crate::server::listener::accept;
@@ -49,13 +49,6 @@ async fn begins_in_clear_text(stream: &TcpStream) -> bool {
     let mut first = [0];
     let peeked = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, stream.peek(&mut first)).await;
     matches!(peeked, Ok(Ok(1))) && first != [22]
-}
-
-/// Whether the client is a process of this user, or of root.
-async fn is_own_user(stream: &TcpStream, client: SocketAddr) -> bool {
-    let Ok(local) = stream.local_addr() else { return false };
-    let is_own = tokio::task::spawn_blocking(move || is_own_connection(client, local.port()));
-    is_own.await.unwrap_or(false)
 }
 
 /// What is known about the client of a connection.
@@ -92,7 +85,8 @@ impl Port {
 
     async fn serve(mut self, stream: TcpStream, peer: SocketAddr) {
         let _ = stream.set_nodelay(true);
-        let is_other_user = self.marks_other_users && !is_own_user(&stream, peer).await;
+        let is_other_user =
+            self.marks_other_users && PeerUser::of(&stream).await != Some(PeerUser::Own);
         let optional = self.tls.as_ref().is_some_and(|tls| tls.optional);
         if optional && begins_in_clear_text(&stream).await {
             self.tls = None;
