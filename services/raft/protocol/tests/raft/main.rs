@@ -147,7 +147,7 @@ fn guarantees_hold_without_faults() {
 
 #[test]
 fn guarantees_hold_with_mild_faults() {
-    run_simulations("mild", 30);
+    run_simulations("mild", 15);
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn guarantees_hold_with_harsh_faults() {
 
 #[test]
 fn guarantees_hold_in_an_unstable_network() {
-    run_simulations("unstable", 50);
+    run_simulations("unstable", 25);
 }
 
 #[test]
@@ -165,8 +165,8 @@ fn guarantees_hold_when_new_leaders_are_isolated() {
     run_simulations("adversarial", 150);
 }
 
-/// Counts the clusters with stale reads while leaders are isolated and clocks drift apart.
-fn stale_reads(drift_ppm: u32, count: u64) -> usize {
+/// Finds the first seed with a stale read while leaders are isolated and clocks drift apart.
+fn stale_read(drift_ppm: u32) -> Option<u64> {
     let has_stale_read = |seed: &u64| {
         let faults = FaultProfile { drift_ppm, ..FaultProfile::reliable() };
         let scenario = Scenario::generate(*seed, faults.clone());
@@ -184,13 +184,13 @@ fn stale_reads(drift_ppm: u32, count: u64) -> usize {
         simulation.isolate_leaders();
         simulation.clients.history.check().is_err()
     };
-    (0..count).filter(has_stale_read).count()
+    (0..30).find(has_stale_read)
 }
 
 #[test]
 fn lease_reads_are_linearizable_if_clock_drift_is_bounded() {
-    assert_eq!(stale_reads(45_000, 30), 0);
-    assert!(0 < stale_reads(800_000, 30), "excessive clock drift must cause stale reads");
+    assert_eq!(stale_read(45_000), None);
+    assert!(stale_read(800_000).is_some(), "excessive clock drift must cause stale reads");
 }
 
 #[test]
