@@ -139,7 +139,8 @@ export class Drawing {
     const circles = layout.members.length > ONE_CIRCLE ? 2 : 1;
     this.radius = size * (circles > 1 ? 0.8 : crowded ? 1.1 : 1.7);
     const margin = crowded ? 0.6 : 2.3;
-    const out = Math.min(this.middle - size * margin, width / 2 - size * (margin + 1)) - this.radius;
+    const out =
+      Math.min(this.middle - size * margin, width / 2 - size * (margin + 1)) - this.radius;
     const inner = out - (circles - 1) * this.radius * 2.1;
     this.rim = Math.max(40, inner - this.radius - size * 0.9);
     const left = (side - width) / 2;

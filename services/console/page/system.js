@@ -80,7 +80,11 @@ export class SystemView {
 
   /** Loads the system's drawing and styles, and creates its forms. */
   async load(definition) {
-    const { Drawing, actions = [], member } = await this.app.history.stream.retry(
+    const {
+      Drawing,
+      actions = [],
+      member,
+    } = await this.app.history.stream.retry(
       () => loadPanel(this.system, definition),
       () => setText(this.about, "The drawing has not arrived. The page tries again."),
     );

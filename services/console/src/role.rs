@@ -252,14 +252,15 @@ async fn publish_frames(
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            Some(report) = reports.recv() => match report.update {
-                Update::Linked(mut linked) => {
+            Some(report) = reports.recv() => {
+                if let Update::Linked(mut linked) = report.update {
                     linked.retain(|_, address| fleet.lacks(address));
                     let peers = console.state().unwatched_peers(&report.address, &linked);
                     peers.into_iter().for_each(|peer| fleet.discover(peer));
+                } else {
+                    console.apply(report);
                 }
-                _ => console.apply(report),
-            },
+            }
             Some(status) = statuses.recv() => {
                 fleet.follow(&status.services);
                 console.apply_status(status);

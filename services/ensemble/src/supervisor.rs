@@ -417,10 +417,12 @@ impl Services {
     }
 
     fn serve(&mut self, request: Request, responder: Responder) {
-        match request {
-            Request::AssignPorts(wanted) => respond(responder, self.assign_ports(wanted)),
-            Request::Console(request) => self.serve_console(request, responder),
-            request => respond(responder, self.execute(request)),
+        if let Request::AssignPorts(wanted) = request {
+            respond(responder, self.assign_ports(wanted));
+        } else if let Request::Console(request) = request {
+            self.serve_console(request, responder);
+        } else {
+            respond(responder, self.execute(request));
         }
     }
 

@@ -31,9 +31,11 @@ impl Storage {
     ) -> anyhow::Result<(Self, Option<Record>)> {
         fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
         let path = directory.join(format!("{name}.round"));
-        let read = fs::read_to_string(&path).or_else(|error| match error.kind() {
-            io::ErrorKind::NotFound => read_under_former_name(directory, name).ok_or(error)?,
-            _ => Err(error),
+        let read = fs::read_to_string(&path).or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                return Err(error);
+            }
+            read_under_former_name(directory, name).ok_or(error)?
         });
         let record = match read {
             Ok(text) => parse(&text, machines).map(Some),

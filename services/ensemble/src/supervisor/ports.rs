@@ -6,6 +6,7 @@
 //! port of the same number, and the other way round. The operating system grants that to one
 //! process, whoever its user is, and ends the claim with the process.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, ErrorKind};
@@ -130,13 +131,13 @@ impl Claims {
     }
 
     fn claim(&mut self, number: u16, is_udp: bool) -> io::Result<()> {
-        if !self.sockets.contains_key(&number) {
+        if let Entry::Vacant(entry) = self.sockets.entry(number) {
             let claim = if is_udp {
                 Claim::OfUdpPort(TcpListener::bind(loopback(number))?)
             } else {
                 Claim::OfTcpPort(UdpSocket::bind(loopback(number))?)
             };
-            self.sockets.insert(number, claim);
+            entry.insert(claim);
         }
         Ok(())
     }
