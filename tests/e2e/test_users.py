@@ -111,7 +111,7 @@ def test_another_user_can_use_neither_the_console_nor_the_master_of_tasks(new_us
 @pytest.mark.smoke
 def test_nobody_talks_to_another_user_who_has_taken_the_port_of_the_master(new_user):
     owner, other = new_user(0), new_user(1)
-    owner.run("ensemble up tasks --detach; ensemble stop tasks-master tasks-master-2")
+    owner.run("ensemble up tasks --detach; ensemble stop tasks-master")
     address = owner.variables()["ENSEMBLE_TASKS_MASTER_ADDRESS"]
     port = address.rsplit(":", 1)[1]
     master = f"TASKS_ADDRESS={address} TASKS_REST_ADDRESS=127.0.0.1:0 ensemble role task-master"

@@ -40,7 +40,8 @@ function drawRow(row, node) {
   const more = number(view.pending) - queued.length;
   const cells = (some) => some.map((batch) => drawBatch(batch, list(view.members)));
   row.replaceChildren(
-    element("th", { scope: "row" }, node.label),
+    // A simulated node has only a name.
+    element("th", { scope: "row" }, node.label ?? node.name),
     element("td", shown ? text(view.clock) : "down"),
     element("td", element("div", cells(delivered))),
     element("td", element("div", cells(queued), more > 0 && `+${more}`)),

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::compose::file::{Condition, Restart};
 use crate::compose::plan::Unit;
 use crate::supervisor::child::{Launcher, Process};
-use crate::supervisor::output::Sink;
+use crate::supervisor::output::{Sink, Stream};
 use crate::supervisor::state::Phase;
 
 /// The delays before restarts.
@@ -163,6 +163,7 @@ impl ServiceRunner {
             Ok(process) => process,
             Err(error) => {
                 let reason = format!("cannot start: {error}");
+                self.sink.line(Stream::Stdout, &reason);
                 return Exit::Unexpected { reason, success: false, healthy_for: Duration::ZERO };
             }
         };
