@@ -322,6 +322,15 @@ def test_compose_override_sets_a_variable_on_every_node(new_terminal):
             assert "RAFT_HEARTBEAT_MS" in service["environment"], name
 
 
+@pytest.mark.smoke
+@pytest.mark.parametrize("nodes", ["1", "9"])
+def test_compose_accepts_the_printed_file_of_other_sizes(tmp_path, nodes):
+    systems = ["raft", "chord", "gossip", "multicast", "tokenring", "tasks", "broker", "pipeline"]
+    file = tmp_path / "printed.yaml"
+    file.write_text(cli.ensemble("config", *systems, "--nodes", nodes))
+    topology.run("docker", "compose", "--file", str(file), "config", "--quiet")
+
+
 def test_collector_command_has_a_valid_configuration():
     """The public images may be unreachable, so no container is started."""
     for block in tagged("collector"):

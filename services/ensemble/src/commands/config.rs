@@ -66,7 +66,13 @@ fn keep_only(selected: &BTreeSet<&str>, document: &mut Value) {
         let listed = service["networks"].as_array().into_iter().flatten();
         networks.extend(listed.filter_map(|name| name.as_str().map(str::to_owned)));
     }
-    retain(document, "volumes", |name| volumes.contains(name));
+    // The volumes of further nodes have no definition yet. The other sources are paths.
+    volumes.retain(|source| source.starts_with(char::is_alphanumeric));
+    let define = |name: String| {
+        let definition = document["volumes"][&name].clone();
+        (name, definition)
+    };
+    document["volumes"] = volumes.into_iter().map(define).collect::<Map<_, _>>().into();
     retain(document, "networks", |name| networks.contains(name));
     // The file no longer has the nodes from which other sizes are derived.
     document.as_object_mut().and_then(|document| document.shift_remove("x-sizes"));
