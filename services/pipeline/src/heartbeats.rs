@@ -28,7 +28,8 @@ pub(crate) fn send_during<A>(
     epoch: watch::Sender<u64>,
 ) -> (Services, impl Future<Output = A>) {
     let is_ready = watch::Sender::new(registry.is_none());
-    let waiting = "waits for the registry; start it with `ensemble start pipeline-registry`";
+    let waiting = "waits until the registry is up and no live process has its id; see `ensemble \
+                   pipeline members`";
     let services = Services::default().ready_while(is_ready.subscribe(), waiting.to_owned());
     (services, stay_registered(work, registry, member, epoch, is_ready))
 }
