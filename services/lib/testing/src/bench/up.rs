@@ -11,8 +11,11 @@ use tempfile::TempDir;
 
 use super::figures::{Goal, Section};
 use super::load::Tally;
-use super::process::{POLL_INTERVAL, Process, START_DEADLINE};
+use super::process::{POLL_INTERVAL, Process};
 use super::rounds::Rounds;
+
+/// Longer than the goal for twenty nodes, so that a slow start is measured too.
+const HEALTH_DEADLINE: Duration = Duration::from_secs(60);
 
 /// A system in a cluster of its own. Dropping this stops it and removes its data.
 #[derive(Debug)]
@@ -44,7 +47,7 @@ impl Up {
         let mut command = up.command();
         command.arg("up").args(arguments).envs(variables.iter().copied());
         let supervisor = up.supervisor.insert(Process::start("ensemble up", command)?);
-        let deadline = Instant::now() + START_DEADLINE;
+        let deadline = Instant::now() + HEALTH_DEADLINE;
         while !supervisor.log().contains("are healthy") {
             supervisor.ensure_running()?;
             ensure!(Instant::now() < deadline, "it is not healthy: {}", supervisor.log());
