@@ -119,7 +119,8 @@ impl Registry {
         &self,
         change: impl FnOnce(&mut RegistryState, Instant) -> A + Send + 'static,
     ) -> anyhow::Result<A> {
-        let (writer, registry) = (self.writer.clone().lock_owned().await, self.clone());
+        let writer = self.writer.clone().lock_owned().await;
+        let registry = self.clone();
         // On another thread, so that a slow disk does not silence the process. That thread keeps
         // the lock even if the caller cancels its request.
         let update = move || {
@@ -133,7 +134,8 @@ impl Registry {
         &self,
         change: impl FnOnce(&mut RegistryState, Instant) -> A,
     ) -> anyhow::Result<A> {
-        let (mut next, now) = (self.read(RegistryState::clone), Instant::now());
+        let mut next = self.read(RegistryState::clone);
+        let now = Instant::now();
         let result = change(&mut next, now);
         let mut events = Vec::new();
         for Member { id, state, ttl_ms, .. } in next.members.detect_failures(now) {

@@ -257,7 +257,10 @@ impl<'a> Nodes<'a> {
         let Some(list) = value.as_str() else { return };
         let entries: Vec<_> = list.split(',').map(str::trim).collect();
         let find = |wanted| entries.iter().find(|entry| number(entry) == Some(wanted));
-        let (Some(_), Some(second)) = (find(1), find(2)) else { return };
+        if find(1).is_none() {
+            return;
+        }
+        let Some(second) = find(2) else { return };
         let kept = entries.iter().filter(|entry| number(entry).is_none_or(|it| it <= count));
         let further = (self.written.len() as u32 + 1..=count).map(|it| self.renumber(second, it));
         let resized: Vec<_> = kept.map(|entry| (*entry).to_owned()).chain(further).collect();

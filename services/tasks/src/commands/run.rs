@@ -27,9 +27,10 @@ pub(super) async fn submit(
     let (masters, deadline) = (session.nodes("task-master"), session.deadline());
     // A legacy master has neither replicas nor TLS, and `ensemble up` never starts one.
     let may_be_legacy = session.connector().tls().is_none() && !session.has_own_processes();
-    let ([master], true) = (masters.as_slice(), may_be_legacy) else {
+    if masters.len() != 1 || !may_be_legacy {
         return Ok(Some(client.submit(spec).await?));
-    };
+    }
+    let master = &masters[0];
     let probe = async {
         tokio::time::sleep(PROBE_DELAY).await;
         compat::is_legacy_master(&master.address, deadline).await
