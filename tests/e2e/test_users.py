@@ -93,7 +93,7 @@ def test_another_user_can_use_neither_the_console_nor_the_master_of_tasks(new_us
     console = variables["ENSEMBLE_CONSOLE_ADDRESS"]
     post = "-H content-type:application/json -d"
     for request, rejection in [
-        (f"{console}/history", "401"),
+        (f"{console}/traces", "401"),
         (f"""{console}/control {post} '{{"verb":"start","name":"tasks-master"}}'""", "401"),
         (f"""{variables["ENSEMBLE_TASKS_REST_ADDRESS"]}/tasks {post} '{{"cmd":"id"}}'""", "403"),
     ]:
