@@ -106,7 +106,8 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
     ours.env("BROKER_SIDE_PORT", ports[1].port().to_string());
     // The four compat sockets.
     ours.args(ports[2..6].iter().map(|address| address.port().to_string()));
-    let (front, back) = (ports[6], ports[7]);
+    let front = ports[6];
+    let back = ports[7];
     let mut proxy = Command::new(libzmq);
     proxy.arg("proxy").args([front, back].map(|address| format!("tcp://{address}")));
     let mut sides = [

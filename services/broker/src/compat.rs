@@ -168,7 +168,8 @@ mod tests {
 
     #[test]
     fn each_request_gets_one_reply_however_many_workers_send_it() {
-        let (mut correlator, seven) = (Correlator::default(), parse("isprime 7").unwrap());
+        let mut correlator = Correlator::default();
+        let seven = parse("isprime 7").unwrap();
         for id in [Some(1), Some(2), None] {
             assert!(correlator.record(Duration::ZERO, seven.clone(), id));
         }

@@ -200,7 +200,8 @@ impl Queue {
         body: Vec<Bytes>,
     ) -> RequestId {
         self.view.received += 1;
-        let (id, service) = (self.view.received, service_name(&body));
+        let id = self.view.received;
+        let service = service_name(&body);
         let bytes =
             size(&body) + return_address.envelope.as_deref().map_or(0, size) + MESSAGE_OVERHEAD;
         let backlog = self.backlogs.entry(return_address.peer).or_default();
@@ -298,7 +299,8 @@ impl Queue {
         } else if worker.is_stalled {
             self.events.push(format!("drops the late reply of {} to request {id}", worker.name));
         }
-        (worker.started, worker.is_stalled) = (now, false);
+        worker.started = now;
+        worker.is_stalled = false;
         if worker.replies.len() == PREFETCH_LIMIT {
             worker.replies.pop_front();
         }
@@ -353,7 +355,8 @@ impl Queue {
             self.finish(id, Err(reason));
         }
         self.waiting.retain(|_, waiting| !waiting.requests.is_empty());
-        let (mut prefetched, mut services) = (Vec::new(), BTreeSet::new());
+        let mut prefetched = Vec::new();
+        let mut services = BTreeSet::new();
         for worker in self.workers.values_mut() {
             if !worker.requests.is_empty() && now >= worker.started + stall_timeout {
                 if !worker.is_stalled {
@@ -374,9 +377,12 @@ impl Queue {
     /// Requeues a request, unless it is complete or another worker will process it.
     fn requeue(&mut self, id: RequestId) {
         let Some(request) = self.requests.get(&id) else { return };
-        let will_process = |worker: &Worker| match worker.is_stalled {
-            true => worker.requests.front() == Some(&id),
-            false => worker.requests.contains(&id),
+        let will_process = |worker: &Worker| {
+            if worker.is_stalled {
+                worker.requests.front() == Some(&id)
+            } else {
+                worker.requests.contains(&id)
+            }
         };
         if !self.workers.values().any(will_process) {
             let waiting = self.waiting.entry(request.service.clone()).or_default();

@@ -205,7 +205,8 @@ async fn broker(chassis: Chassis) -> anyhow::Result<()> {
     let broker = Broker::new(&chassis, settings.service_port, settings.limits()?);
     let mut tasks = JoinSet::new();
     for (port, number) in settings.ports() {
-        let (address, broker) = (resolve(&settings.host, number)?, broker.clone());
+        let address = resolve(&settings.host, number)?;
+        let broker = broker.clone();
         let serve = move |stream, _| broker.clone().serve(port, stream);
         tasks.spawn(chassis.listen_tcp(address, serve).await?);
     }
@@ -228,8 +229,8 @@ async fn work(chassis: Chassis, name: &str, handler: &'static Handler) -> anyhow
     let heartbeat_interval = settings.heartbeat_interval()?;
     let options = Options { heartbeat_interval, network: chassis.faults.network() };
     let id = settings.id.as_deref().unwrap_or(name);
-    let (worker, shutdown) =
-        (Worker::new(id.to_owned(), handler, options), chassis.shutdown.clone());
+    let worker = Worker::new(id.to_owned(), handler, options);
+    let shutdown = chassis.shutdown.clone();
     let observed = worker.clone();
     let work = async {
         worker.run(&settings.endpoint()?, shutdown).await;

@@ -150,7 +150,8 @@ impl Router {
     }
 
     pub(crate) fn view(&self) -> View {
-        let (mut sockets, mut clients) = (BTreeMap::new(), Vec::new());
+        let mut sockets = BTreeMap::new();
+        let mut clients = Vec::new();
         for (&(port, peer), connection) in &self.connections {
             *sockets.entry(port).or_default() += 1;
             if connection.is_client(port) && clients.len() < CLIENTS_LIMIT {
@@ -329,7 +330,8 @@ impl Router {
     ) -> Ack {
         let return_address = ReturnAddress { peer, envelope: None };
         let forwarded = body.and_then(|body| {
-            let (request, service) = (CompatRequest::from_request(&body), service_name(&body));
+            let request = CompatRequest::from_request(&body);
+            let service = service_name(&body);
             let body = request.as_ref().map_or(body, CompatRequest::frames);
             let has_legacy_worker = self.publish(Port::WorkerInputs, &body);
             let has_worker = self.queue.has_worker(&service);
@@ -450,7 +452,8 @@ impl Router {
 
     /// Sends a message to the subscribers of its first frame. Returns whether there are any.
     fn publish(&mut self, port: Port, body: &[Bytes]) -> bool {
-        let (mut encoded, limit) = (None, self.limits.max_queue_bytes);
+        let mut encoded = None;
+        let limit = self.limits.max_queue_bytes;
         let all = self.connections.range_mut((port, 0)..=(port, PeerId::MAX));
         for ((_, peer), subscriber) in all.filter(|(_, it)| it.topics.matches(&body[0])) {
             let encoded = encoded.get_or_insert_with(|| zmtp::encode(&[], body));

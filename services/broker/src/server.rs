@@ -40,7 +40,8 @@ pub(crate) struct Broker {
 impl Broker {
     pub(crate) fn new(chassis: &Chassis, port: u16, limits: Limits) -> Self {
         let router = Arc::new(Mutex::new(Router::new(port, limits, chassis.events.clone())));
-        let (shutdown, network) = (chassis.shutdown.clone(), chassis.faults.network());
+        let shutdown = chassis.shutdown.clone();
+        let network = chassis.faults.network();
         let buffers = BufferPool::new(BUFFER_LIMIT.max(2 * limits.max_message_bytes));
         Self { router, limits, buffers, started: Instant::now(), shutdown, network }
     }
@@ -115,7 +116,8 @@ impl Broker {
         outbox: &Outbox,
     ) -> io::Result<()> {
         let mut published = self.router().watch_published();
-        let (mut count, mut workers_are_replying) = (0_u32, true);
+        let mut count = 0_u32;
+        let mut workers_are_replying = true;
         loop {
             // Backpressure: TCP slows down a client that sends too much or reads too little.
             while !self.router().has_room_for(port, id) {

@@ -105,7 +105,8 @@ async fn send_requests(
     broker: &mut Connection,
     pending: &mut BTreeMap<Bytes, PendingOperation>,
 ) -> io::Result<()> {
-    let (mut serial, mut is_running) = (0_u64, true);
+    let mut serial = 0_u64;
+    let mut is_running = true;
     while is_running || !pending.is_empty() {
         tokio::select! {
             biased;

@@ -205,7 +205,8 @@ fn command(mut body: Bytes) -> io::Result<Received> {
         b"READY" => {
             let mut socket = Bytes::new();
             while !body.is_empty() {
-                let (name, value) = (take::<1>(&mut body)?, take::<4>(&mut body)?);
+                let name = take::<1>(&mut body)?;
+                let value = take::<4>(&mut body)?;
                 if name.eq_ignore_ascii_case(SOCKET_TYPE) {
                     socket = value;
                 }
@@ -234,7 +235,8 @@ fn write_frame(output: &mut Vec<u8>, flags: u8, body: &[u8]) {
 
 /// Encodes a message.
 pub(crate) fn encode(envelope: &[Bytes], body: &[Bytes]) -> Bytes {
-    let (frames, count) = (envelope.iter().chain(body), envelope.len() + body.len());
+    let frames = envelope.iter().chain(body);
+    let count = envelope.len() + body.len();
     let mut output = Vec::with_capacity(frames.clone().map(|frame| frame.len() + 9).sum());
     for (position, frame) in (1..).zip(frames) {
         write_frame(&mut output, if position < count { MORE } else { 0 }, frame);
@@ -269,7 +271,10 @@ fn write_ready(output: &mut Vec<u8>, socket: &str) {
 /// Returns the 64 bytes that ZMTP calls the greeting: version 3.1, security mechanism NULL.
 fn greeting() -> [u8; 64] {
     let mut greeting = [0; 64];
-    (greeting[0], greeting[9], greeting[10], greeting[11]) = (0xff, 0x7f, 3, 1);
+    greeting[0] = 0xff;
+    greeting[9] = 0x7f;
+    greeting[10] = 3;
+    greeting[11] = 1;
     greeting[12..16].copy_from_slice(b"NULL");
     greeting
 }
@@ -314,7 +319,8 @@ impl Input {
         stream.set_nodelay(true)?;
         let (stream, mut output) = stream.into_split();
         network.transmit(Flow::Outgoing).await;
-        let (bytes, decoder) = (BytesMut::new(), Decoder::default());
+        let bytes = BytesMut::new();
+        let decoder = Decoder::default();
         let mut input =
             Self { stream, bytes, decoder, network, is_in_transit: false, delayed_until: None };
         output.write_all(handshake).await?;
@@ -366,7 +372,8 @@ impl Input {
         if let Some(end) = self.delayed_until {
             sleep_until(end).await;
         }
-        (self.is_in_transit, self.delayed_until) = (false, None);
+        self.is_in_transit = false;
+        self.delayed_until = None;
         Ok(())
     }
 
@@ -543,7 +550,8 @@ mod tests {
     /// Decodes the bytes one by one, as a slow network delivers them.
     fn decode_all(bytes: &[u8]) -> io::Result<Vec<Received>> {
         let mut decoder = Decoder { limit: LIMIT, ..Decoder::default() };
-        let (mut input, mut received) = (BytesMut::new(), Vec::new());
+        let mut input = BytesMut::new();
+        let mut received = Vec::new();
         for byte in bytes {
             input.extend([byte]);
             received.extend(decoder.next(&mut input)?);
@@ -586,10 +594,12 @@ mod tests {
             let reservation = Some(pool.reservation());
             Decoder { limit: 1 << 20, reservation, ..Decoder::default() }
         };
-        let (envelope, body) = (vec![Bytes::from("id")], vec![Bytes::from(vec![0; 200_000])]);
+        let envelope = vec![Bytes::from("id")];
+        let body = vec![Bytes::from(vec![0; 200_000])];
         let message = encode(&envelope, &body);
         let next = |decoder: &mut Decoder, bytes: &[u8]| decoder.next(&mut bytes.into()).unwrap();
-        let (mut first, mut second) = (decoder(), decoder());
+        let mut first = decoder();
+        let mut second = decoder();
         let (start, rest) = message.split_at(190_000);
         assert_eq!(next(&mut first, start), None);
         let rejected = Received::Truncated(envelope.clone(), Limit::Memory);

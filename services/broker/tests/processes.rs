@@ -176,7 +176,8 @@ async fn every_frame_is_forwarded() {
     let broker = Broker::start().await;
     let request = ["store key".into(), Bytes::new(), vec![1; 300_000].into()];
     let reply = ["header".into(), vec![2; 300_000].into(), Bytes::new()];
-    let (mut worker, mut client) = (broker.worker("store").await, broker.client().await);
+    let mut worker = broker.worker("store").await;
+    let mut client = broker.client().await;
     send_frames(&mut client, &request).await;
     assert_eq!(receive_frames(&mut worker).await, request);
     send_frames(&mut worker, &reply).await;
@@ -196,7 +197,8 @@ async fn every_frame_is_forwarded() {
 #[tokio::test]
 async fn long_request_or_reply_is_an_error_that_names_the_setting() {
     let broker = Broker::with(&[("BROKER_MAX_MESSAGE_BYTES", "5000")]).await;
-    let (mut worker, mut client) = (broker.worker("x").await, broker.client().await);
+    let mut worker = broker.worker("x").await;
+    let mut client = broker.client().await;
     let (mut inputs, mut outputs) = broker.legacy_client().await;
     let text = |length: usize| format!("{:length$}", "x");
     let error = |what| format!("error: the {what} is longer than BROKER_MAX_MESSAGE_BYTES=5000");
@@ -226,7 +228,8 @@ async fn subscriber_that_does_not_read_stays_connected_and_its_losses_are_counte
         received.push(slow.read_u8().await.expect("a byte"));
     }
     let (mut inputs, mut healthy) = broker.legacy_client().await;
-    let (line, mut sent) = ("x".repeat(LENGTH), 0);
+    let line = "x".repeat(LENGTH);
+    let mut sent = 0;
     while sent % 50 != 0 || broker.view().await["dropped"] == 0 {
         assert!(sent < 5000, "nothing is dropped");
         round_trip(&mut inputs, &line).await;
@@ -247,7 +250,8 @@ async fn subscriber_that_does_not_read_stays_connected_and_its_losses_are_counte
 #[tokio::test]
 async fn stopping_broker_fails_pending_requests() {
     let broker = Broker::start().await;
-    let (mut worker, mut client) = (broker.worker("job").await, broker.client().await);
+    let mut worker = broker.worker("job").await;
+    let mut client = broker.client().await;
     client.send("job".into()).await.expect("sent");
     receive(&mut worker).await;
     broker.process.signal(Signal::TERM);
@@ -273,7 +277,9 @@ async fn requests_of_a_dead_or_frozen_worker_are_retried_on_another() {
 /// Returns the handshake of a client, as the specification defines it.
 fn handshake(socket: &str) -> Vec<u8> {
     let mut bytes = vec![0; 64];
-    (bytes[0], bytes[9], bytes[10]) = (0xff, 0x7f, 3);
+    bytes[0] = 0xff;
+    bytes[9] = 0x7f;
+    bytes[10] = 3;
     bytes[12..16].copy_from_slice(b"NULL");
     bytes.extend(b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x03");
     bytes.extend(socket.as_bytes());

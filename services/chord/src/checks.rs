@@ -84,7 +84,8 @@ impl Checks for ChordChecks {
 
     fn forget(&mut self, time: Time, key: &str) {
         if self.nodes.remove(key).is_some() {
-            (self.last_change, self.has_new_observations) = (time, true);
+            self.last_change = time;
+            self.has_new_observations = true;
         }
     }
 
@@ -95,7 +96,8 @@ impl Checks for ChordChecks {
     fn observe(&mut self, time: Time, process: &Observation, changes: Changes, _: &Processes) {
         let Time { at, steady } = time;
         let node = self.nodes.entry(process.key.to_owned()).or_default();
-        (node.reachable, node.faulty) = (process.reachable, process.faulty);
+        node.reachable = process.reachable;
+        node.faulty = process.faulty;
         let mut changed = changes.process || changes.condition;
         if changes.process {
             node.view = None;
@@ -116,7 +118,8 @@ impl Checks for ChordChecks {
             node.view = view;
         }
         if changed {
-            (self.last_change, self.has_new_observations) = (time, true);
+            self.last_change = time;
+            self.has_new_observations = true;
         }
     }
 

@@ -86,7 +86,8 @@ impl Client {
         overwrite: bool,
         mode: Option<Mode>,
     ) -> Result<Reply<bool>, Error> {
-        let (key, value) = (key.to_vec().into(), value.to_vec().into());
+        let key = key.to_vec().into();
+        let value = value.to_vec().into();
         let request = pb::SaveRequest { key, value, mode: encode_mode(mode), overwrite };
         self.call(request, |it| reply(it.saved, it.id, it.path)).await
     }
@@ -128,7 +129,8 @@ impl Client {
         limit: u32,
     ) -> Result<Listing, Error> {
         let after = after.map(crate::wire::encode_item_key);
-        let (prefix, mode) = (prefix.to_vec().into(), encode_mode(None));
+        let prefix = prefix.to_vec().into();
+        let mode = encode_mode(None);
         let decode = |it: pb::ItemKey| (Id(it.id), it.key);
         let listing = |it: pb::ListResponse| {
             Some(Listing {

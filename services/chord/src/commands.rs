@@ -163,7 +163,8 @@ struct Context<'a> {
 
 impl<'a> Context<'a> {
     async fn new(session: &'a Session, registry: Option<String>) -> Result<Self, Failure> {
-        let (connector, deadline) = (session.connector(), session.deadline());
+        let connector = session.connector();
+        let deadline = session.deadline();
         let client = |addresses: &[String]| Client::new(connector, addresses, deadline);
         let Some(address) = registry else {
             let client = session.client("chord-node", client)?;

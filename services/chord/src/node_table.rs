@@ -82,7 +82,8 @@ impl NodeTable {
     pub(crate) fn restore(&mut self, Peer { id, address }: Peer, is_listed: bool) {
         self.reservations.insert(id, address.clone());
         if is_listed {
-            let (number, expires) = (self.registrations, Some(self.lease));
+            let number = self.registrations;
+            let expires = Some(self.lease);
             self.registrations += 1;
             self.entries.insert(id, Entry { address, incarnation: None, number, expires });
         }
@@ -135,7 +136,8 @@ impl NodeTable {
         let number = self.entries.get(&id).map_or(self.registrations, |entry| entry.number);
         self.registrations += 1;
         let expires = (incarnation != NEVER_RENEWS).then(|| now + self.lease);
-        let (address, incarnation) = (Arc::<str>::from(address), Some(incarnation));
+        let address = Arc::<str>::from(address);
+        let incarnation = Some(incarnation);
         self.reservations.insert(id, address.clone());
         self.entries.insert(id, Entry { address, incarnation, number, expires });
         self.silent.remove(&id);
@@ -221,7 +223,8 @@ impl NodeTable {
     /// Returns `None` for an unknown node.
     pub(crate) fn neighbours(&self, id: Id) -> Option<(Peer, Vec<Peer>)> {
         let mut nodes = self.entries.keys().copied();
-        let (first, last) = (nodes.next()?, nodes.next_back());
+        let first = nodes.next()?;
+        let last = nodes.next_back();
         if !self.entries.contains_key(&id) {
             return None;
         }

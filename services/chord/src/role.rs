@@ -87,7 +87,8 @@ async fn prepare(
     chassis: &Chassis,
     shutdown: &mut Shutdown,
 ) -> anyhow::Result<Option<Bootstrap>> {
-    let (name, address) = (node_config.ring.clone(), node_config.address.clone());
+    let name = node_config.ring.clone();
+    let address = node_config.address.clone();
     let create_after = Duration::from_millis(node_config.settings.create_after_ms);
     match &node_config.source {
         Source::Registry(registry) => {
@@ -100,7 +101,8 @@ async fn prepare(
                 assigned = chassis.before_serving(registration.obtain_id(), waiting) => assigned?,
                 () = shutdown.requested() => return Ok(None),
             };
-            let (id_space, id_scheme) = (assigned.id_space, IdScheme::Registry);
+            let id_space = assigned.id_space;
+            let id_scheme = IdScheme::Registry;
             Ok(Some(Bootstrap {
                 me: Peer { id: assigned.id, address },
                 ring: RingConfig { name, id_space, id_scheme },
@@ -164,7 +166,8 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         tokio::spawn(discovery.repeat_until_joined(contacts.clone(), inbox.clone()));
     }
     let protocol = Chord::new(config, contacts, StdRng::seed_from_u64(chassis::seed()));
-    let (id, node) = (me.node(), LocalNode { me, ring, successors, mode, registry });
+    let id = me.node();
+    let node = LocalNode { me, ring, successors, mode, registry };
     let service = Service::new(&chassis, inbox.clone(), node, &seeds);
     let services = service.services(Services::default());
     tokio::spawn(service.clone().leave_on_shutdown(stop));

@@ -93,7 +93,9 @@ impl Service {
         node: LocalNode,
         contacts: &[Peer],
     ) -> Self {
-        let (system, cluster, me) = ("chord", node.ring.to_string(), transport_peer(&node.me));
+        let system = "chord";
+        let cluster = node.ring.to_string();
+        let me = transport_peer(&node.me);
         // With a registry, the registry decides who belongs to the ring.
         let seeds = node.registry.is_none().then(|| contacts.iter().map(transport_peer).collect());
         let identity = Identity { system, version: VERSION, cluster, me, seeds };

@@ -38,7 +38,8 @@ pub(crate) fn address(field: &str, text: &str) -> Parsed<Arc<str>> {
 }
 
 pub(crate) fn id(field: &str, number: u64, id_space: IdSpace) -> Parsed<Id> {
-    let (id, last) = (Id(number), id_space.last());
+    let id = Id(number);
+    let last = id_space.last();
     if id_space.contains(id) {
         return Ok(id);
     }
@@ -47,17 +48,15 @@ pub(crate) fn id(field: &str, number: u64, id_space: IdSpace) -> Parsed<Id> {
 
 /// Copies the bytes, so that a stored key does not keep the whole request in memory.
 fn copy(field: &str, bytes: &[u8], limit: usize) -> Parsed<Key> {
-    match bytes.len() <= limit {
-        true => Ok(Key::copy_from_slice(bytes)),
-        false => Err(field_error(field, format!("{} bytes; at most {limit}", bytes.len()))),
+    if bytes.len() <= limit {
+        Ok(Key::copy_from_slice(bytes))
+    } else {
+        Err(field_error(field, format!("{} bytes; at most {limit}", bytes.len())))
     }
 }
 
 pub(crate) fn key(bytes: &[u8]) -> Parsed<Key> {
-    match bytes.is_empty() {
-        true => Err(field_error("key", "empty")),
-        false => copy("key", bytes, KEY_LIMIT),
-    }
+    if bytes.is_empty() { Err(field_error("key", "empty")) } else { copy("key", bytes, KEY_LIMIT) }
 }
 
 pub(crate) fn value(bytes: &[u8]) -> Parsed<Value> {
@@ -73,9 +72,10 @@ pub(crate) fn cursor(after: &pb::ItemKey, ring: &RingConfig) -> Parsed<(Id, Key)
     let id = id("id", after.id, ring.id_space)?;
     let key = copy("key", &after.key, KEY_LIMIT)?;
     let expected = ring.key(&key);
-    match key.is_empty() || expected == id {
-        true => Ok((id, key)),
-        false => Err(field_error("id", format!("{id}, but {expected} is the id of the key"))),
+    if key.is_empty() || expected == id {
+        Ok((id, key))
+    } else {
+        Err(field_error("id", format!("{id}, but {expected} is the id of the key")))
     }
 }
 

@@ -122,12 +122,15 @@ fn connect(client: &Client) -> Result<Vec<(String, client::Client)>, Error> {
 }
 
 async fn use_keys(mut client: Client) -> Result<(), Failure> {
-    let (nodes, started) = (connect(&client)?, Instant::now());
-    let (mut node, mut since) = (client.number as usize % nodes.len().max(1), started);
+    let nodes = connect(&client)?;
+    let started = Instant::now();
+    let mut node = client.number as usize % nodes.len().max(1);
+    let mut since = started;
     let mut writes = 0;
     while client.next().await {
         if NODE_TIME <= since.elapsed() {
-            (node, since) = (client.random.random_range(0..nodes.len()), Instant::now());
+            node = client.random.random_range(0..nodes.len());
+            since = Instant::now();
         }
         let generation = started.elapsed().as_secs() / GENERATION_TIME.as_secs();
         let (name, key) = draw(&mut client.random, generation, KEYS);
@@ -150,7 +153,8 @@ async fn execute(
     input: &Value,
 ) -> Result<Value, Error> {
     let key = format!("{run}/{}", input["key"].as_str().unwrap_or_default());
-    let (key, value) = (key.as_bytes(), input["value"].as_str().unwrap_or_default().as_bytes());
+    let key = key.as_bytes();
+    let value = input["value"].as_str().unwrap_or_default().as_bytes();
     Ok(match name {
         "find" | "read" => {
             let found = ring.find(key, None).await?.outcome;
@@ -171,7 +175,8 @@ fn record(operation: PendingOperation, result: Result<Value, Error>) {
 
 /// Writes a new key and reads all keys through every node. Retries errors, but never a response.
 async fn use_every_node(client: Client) -> Result<(), Failure> {
-    let (history, client) = (client.history(), Arc::new(client));
+    let history = client.history();
+    let client = Arc::new(client);
     let keys = history.operations.iter().filter_map(|operation| operation.input["key"].as_str());
     let keys: BTreeSet<_> = keys.collect();
     let mut nodes = JoinSet::new();
@@ -193,7 +198,8 @@ async fn execute_all(
     operations: Vec<(&'static str, Value)>,
 ) {
     for (name, input) in operations {
-        let (operation, deadline) = (client.begin(name, &input), Instant::now() + FINAL_TIMEOUT);
+        let operation = client.begin(name, &input);
+        let deadline = Instant::now() + FINAL_TIMEOUT;
         let mut result = execute(&ring, client.run(), name, &input).await;
         while result.is_err() && Instant::now() < deadline {
             sleep(RETRY_INTERVAL).await;

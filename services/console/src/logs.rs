@@ -76,7 +76,8 @@ impl Logs {
         let fields = if is_object && fits { line.fields } else { "{}".to_owned() };
         let message = truncate_text(line.message, TEXT_LIMIT);
         let target = truncate_text(line.target, TARGET_LIMIT);
-        let (at_ms, truncated) = (line.at_ms.min(MAX_SAFE_INTEGER), line.truncated || !fits);
+        let at_ms = line.at_ms.min(MAX_SAFE_INTEGER);
+        let truncated = line.truncated || !fits;
         let content = LogLine { at_ms, level: line.level, target, message, fields, truncated };
         self.number += 1;
         let line = Line { number: self.number, content };

@@ -219,7 +219,8 @@ mod tests {
     fn repeated_partition_is_recorded_once() {
         let mut faults = ActiveFaults::default();
         let partition = |peer: &str| {
-            let (peers, direction) = (vec![peer.to_owned()], Direction::Both);
+            let peers = vec![peer.to_owned()];
+            let direction = Direction::Both;
             Injection::Partition { peers, direction }
         };
         for peer in ["2", "2", "3", "2"] {

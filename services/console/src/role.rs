@@ -220,9 +220,10 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
 /// The URL of the page for a browser on this machine.
 fn page_url(address: SocketAddr, secure: bool) -> String {
     let scheme = if secure { "https" } else { "http" };
-    match address.ip().is_unspecified() {
-        true => format!("{scheme}://127.0.0.1:{}/", address.port()),
-        false => format!("{scheme}://{address}/"),
+    if address.ip().is_unspecified() {
+        format!("{scheme}://127.0.0.1:{}/", address.port())
+    } else {
+        format!("{scheme}://{address}/")
     }
 }
 
@@ -329,7 +330,8 @@ mod tests {
             ("0.0.0.0:4317", "http://0.0.0.0:4317", itself),
             ("127.0.0.1:4317", "127.0.0.1:4318", Some("use http://HOST:PORT")),
         ] {
-            let (traces, forward) = (Some(receiver.to_owned()), Some(url.to_owned()));
+            let traces = Some(receiver.to_owned());
+            let forward = Some(url.to_owned());
             let settings = ConsoleSettings { traces, forward, ..settings("127.0.0.1:8080") };
             let error = Config::new(settings).err().map(|error| format!("{error:#}"));
             let is_expected = |(error, reason): (&String, &str)| {

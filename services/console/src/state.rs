@@ -153,7 +153,8 @@ impl ClusterState {
             }
             Update::Waiting(waiting) => node.waiting = waiting,
             Update::FaultsEnabled { is_on, has_peers } => {
-                (node.faults_on, node.has_peers) = (is_on, has_peers);
+                node.faults_on = is_on;
+                node.has_peers = has_peers;
             }
             Update::Faults(injections) => {
                 return self.set_faults(at, &key, |faults| {
@@ -166,7 +167,8 @@ impl ClusterState {
                 Ok(view) if view.is_object() => {
                     let view = quote_large_integers(view);
                     let text = to_raw_value(&view).expect("a value is JSON");
-                    (node.view, node.viewed) = (Some(text), at);
+                    node.view = Some(text);
+                    node.viewed = at;
                     new_view = Some(view);
                 }
                 Ok(_) | Err(_) => {
@@ -267,7 +269,8 @@ impl ClusterState {
     pub(crate) fn add_cause(&mut self, at: u64, node: &str, text: String) {
         // Causes have room of their own, so that a flood of other events cannot hide them.
         if self.events.len() < 2 * FRAME_EVENTS_LIMIT {
-            let (node, text) = (node.to_owned(), truncate_text(text, EVENT_LIMIT));
+            let node = node.to_owned();
+            let text = truncate_text(text, EVENT_LIMIT);
             self.events.push(Event { at, node, text, is_cause: true });
         }
     }
@@ -318,7 +321,9 @@ impl ClusterState {
             node.started = identity.started;
             node.faults = ActiveFaults::default();
         }
-        (node.role, node.address, node.host) = (role, address.to_string(), host);
+        node.role = role;
+        node.address = address.to_string();
+        node.host = host;
         node.target.clone_from(&identity.target);
         self.name_services(&identity.target);
         // The node has moved: its old address no longer reports on it.
@@ -332,10 +337,12 @@ impl ClusterState {
         let nodes: Vec<_> = self.nodes.values_mut().filter(|node| node.target == target).collect();
         let is_single = nodes.len() == 1;
         for node in nodes {
-            node.service = match is_single {
-                true => target.to_owned(),
-                false if node.name.starts_with(&node.system) => node.name.clone(),
-                false => format!("{target}-{}", node.name),
+            node.service = if is_single {
+                target.to_owned()
+            } else if node.name.starts_with(&node.system) {
+                node.name.clone()
+            } else {
+                format!("{target}-{}", node.name)
             };
             self.changed.insert(node.key.clone());
         }
@@ -380,8 +387,10 @@ impl ClusterState {
         self.spans = spans.unwrap_or(self.spans);
         let changed = std::mem::take(&mut self.changed);
         let nodes = changed.iter().filter_map(|key| self.nodes.get(key)).collect::<Vec<_>>();
-        let (gone, events) = (std::mem::take(&mut self.gone), std::mem::take(&mut self.events));
-        let (actions, logs) = (std::mem::take(&mut self.actions), self.logs.changed(at));
+        let gone = std::mem::take(&mut self.gone);
+        let events = std::mem::take(&mut self.events);
+        let actions = std::mem::take(&mut self.actions);
+        let logs = self.logs.changed(at);
         let is_unchanged =
             nodes.is_empty() && gone.is_empty() && events.is_empty() && actions.is_empty();
         if is_unchanged && logs.is_empty() && guarantees.is_empty() && spans.is_none() {
@@ -454,7 +463,8 @@ impl ClusterState {
         let oldest = self.history.oldest().unwrap_or(at);
         let nodes = self.nodes.values().collect();
         let guarantees = self.checkers.values_mut().flat_map(Checker::all).collect();
-        let (spans, logs) = (self.spans, self.logs.last());
+        let spans = self.spans;
+        let logs = self.logs.last();
         let supervised = self.supervised;
         let snapshot = Snapshot { at, nodes, guarantees, spans, logs, oldest, supervised };
         EncodedFrame::new("snapshot", self.number, &snapshot)

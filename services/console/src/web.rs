@@ -183,7 +183,8 @@ struct TimeRange {
 }
 
 async fn history(State(console): State<Console>, Query(range): Query<TimeRange>) -> Response {
-    let (from, to) = (range.from.unwrap_or(0), range.to.unwrap_or(u64::MAX));
+    let from = range.from.unwrap_or(0);
+    let to = range.to.unwrap_or(u64::MAX);
     let history = console.state().history(from, to);
     match history {
         Some(pieces) => {

@@ -432,7 +432,8 @@ impl Services {
             Request::Add { profiles, units } => {
                 let names: Vec<_> = units.iter().map(|unit| unit.service.as_str()).collect();
                 self.log("INFO", format!("adding {}", names.join(", ")));
-                (self.started, self.is_summary_shown) = (Instant::now(), false);
+                self.started = Instant::now();
+                self.is_summary_shown = false;
                 // The other command shows their logs.
                 return self.add(profiles, units, None);
             }
@@ -563,7 +564,8 @@ impl Services {
                 Some(("WARN", format!("{name} is not healthy: {reason}")))
             }
             Change::Ended { reason, success, restart_delay } => {
-                (service.pid, service.started_unix_ms) = (None, None);
+                service.pid = None;
+                service.started_unix_ms = None;
                 match restart_delay {
                     Some(delay) => {
                         service.state = Phase::Restarting;
@@ -582,7 +584,8 @@ impl Services {
                 }
             }
             Change::Stopped { killed } => {
-                (service.pid, service.started_unix_ms) = (None, None);
+                service.pid = None;
+                service.started_unix_ms = None;
                 service.state = Phase::Stopped;
                 killed.then(|| ("WARN", format!("{name} did not stop and was killed")))
             }
@@ -611,7 +614,8 @@ impl Services {
 
     fn log_unhealthy(&self) {
         if !self.is_summary_shown && self.stopping == StopMode::No {
-            let (waited, list) = (short(HEALTH_TIMEOUT), self.state.unhealthy());
+            let waited = short(HEALTH_TIMEOUT);
+            let list = self.state.unhealthy();
             self.log("WARN", format!("not healthy after {waited}: {list}"));
         }
     }

@@ -17,7 +17,8 @@ fn client(address: &str) -> anyhow::Result<Client> {
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let (first, second) = (client("127.0.0.1:50101")?, client("127.0.0.1:50102")?);
+    let first = client("127.0.0.1:50101")?;
+    let second = client("127.0.0.1:50102")?;
 
     // Returns when all members have received the update, or after one second.
     let spread = first.publish(Some("motd"), "Welcome back").await?;

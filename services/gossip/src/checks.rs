@@ -67,7 +67,8 @@ impl Checks for GossipChecks {
     fn observe(&mut self, time: Time, node: &Observation, _: Changes, _: &Processes) {
         let latest = read(node);
         if self.nodes.get(node.key) != latest.as_ref() {
-            (self.last_change, self.is_checked) = (time.steady, false);
+            self.last_change = time.steady;
+            self.is_checked = false;
             self.nodes.remove(node.key);
             self.nodes.extend(latest.map(|latest| (node.key.to_owned(), latest)));
         }
@@ -75,7 +76,8 @@ impl Checks for GossipChecks {
 
     fn forget(&mut self, time: Time, key: &str) {
         self.nodes.remove(key);
-        (self.last_change, self.is_checked) = (time.steady, false);
+        self.last_change = time.steady;
+        self.is_checked = false;
     }
 
     fn tick(&mut self, time: Time, _: &Processes) {

@@ -171,7 +171,8 @@ async fn members(client: &Client, session: &Session) -> Result<(), Failure> {
             MemberState::Suspect => ("suspect", Colour::Yellow),
             MemberState::Down | MemberState::Unspecified => ("down", Colour::Red),
         };
-        let (id, address) = (member.id, &member.address);
+        let id = member.id;
+        let address = &member.address;
         table.row([id.into(), address.into(), Cell::painted(state, colour)]);
         all.push(json!({ "id": id, "address": address, "state": state }));
     }

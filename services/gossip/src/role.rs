@@ -147,7 +147,8 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
     let Setup { settings, me, seeds, machines, config } =
         Setup::read_or_prompt(&mut chassis).await?;
     let start = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (node, address) = (me.id, me.address.as_str().into());
+    let node = me.id;
+    let address = me.address.as_str().into();
     // All machines in the file form one installation, even those that are not seeds.
     let named_nodes = machines
         .clone()

@@ -259,7 +259,8 @@ impl GossipService for Service {
             let Some(prefix) = &prefix else { return true };
             rumor.key.as_ref().is_some_and(|key| key.starts_with(prefix))
         };
-        let (mut learned, mut shutdown) = (self.0.learned.subscribe(), self.0.shutdown.clone());
+        let mut learned = self.0.learned.subscribe();
+        let mut shutdown = self.0.shutdown.clone();
         let (responses, stream) = mpsc::channel(1);
         tokio::spawn(async move {
             let mut missed = 0;

@@ -108,11 +108,12 @@ async fn work(mut client: Client) -> Result<(), Failure> {
     let member = AnyNode::new(client.connector(), &addresses, deadline).map(client::Client)?;
     let mut monitors =
         if client.number == 0 { Monitors::start(&client)? } else { Monitors::none() };
-    let (started, mut serial) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut serial = 0;
     while client.next().await {
         serial += 1;
-        let (choice, key) =
-            (client.random.random_range(0..10), client.random.random_range(1..=KEYS));
+        let choice = client.random.random_range(0..10);
+        let key = client.random.random_range(1..=KEYS);
         let value = format!("{}.{serial}", client.number);
         let operation = async {
             match choice {

@@ -118,7 +118,8 @@ async fn invalid_input_is_rejected_with_a_reason() {
 async fn full_map_names_its_limit() {
     let address = free_address();
     let _node = start(1, &address, &address);
-    let (client, mut writes) = (client(&address), tokio::task::JoinSet::new());
+    let client = client(&address);
+    let mut writes = tokio::task::JoinSet::new();
     for key in (0..1_000).map(|number| number.to_string()) {
         let client = client.clone();
         writes.spawn(async move { client.publish(Some(&key), "").await.expect("there is room") });

@@ -170,7 +170,8 @@ async fn routing(seconds: u32) -> Result<Vec<Section>> {
 
 /// Runs a test in a new process, which must pass.
 async fn measure(node: &str, flags: &str) -> Result<Measurement> {
-    let (program, output) = (env::current_exe()?, tempfile::tempdir()?);
+    let program = env::current_exe()?;
+    let output = tempfile::tempdir()?;
     let mut command = Command::new(&program);
     command.args(["host", "--output"]).arg(output.path()).args(flags.split_whitespace());
     command.arg("--bin").arg(&program).args(["node", node]);
@@ -187,7 +188,8 @@ async fn measure(node: &str, flags: &str) -> Result<Measurement> {
         event.with_context(|| format!("the host has not printed `{text}`"))
     };
     let (last_ms, usage) = find("{")?;
-    let (start_ms, verdict_ms) = (find(READY)?.0, last_ms - find(ENDED)?.0);
+    let start_ms = find(READY)?.0;
+    let verdict_ms = last_ms - find(ENDED)?.0;
     Ok(Measurement { start_ms, verdict_ms, usage: serde_json::from_str(usage)? })
 }
 

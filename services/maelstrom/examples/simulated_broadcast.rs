@@ -106,7 +106,8 @@ impl<const HAS_RETRIES: bool> Model for Clients<HAS_RETRIES> {
     const SETTLE_TIME: Duration = Duration::from_secs(1);
 
     fn node(me: NodeId, records: Vec<u64>, _seed: u64) -> Broadcast {
-        let (values, unacknowledged) = (records.into_iter().collect(), BTreeSet::new());
+        let values = records.into_iter().collect();
+        let unacknowledged = BTreeSet::new();
         Broadcast { me, has_retries: HAS_RETRIES, values, unacknowledged }
     }
 

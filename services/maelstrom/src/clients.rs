@@ -163,7 +163,8 @@ impl Clients {
             Outcome::Unknown(_) => 2,
         }] += 1;
         let operation = &mut self.history.operations[operation];
-        (operation.ended_us, operation.outcome) = (now_us, outcome);
+        operation.ended_us = now_us;
+        operation.outcome = outcome;
     }
 
     /// Handles a message to a client. Returns the name of the request of the setup that it ends.
@@ -179,7 +180,8 @@ impl Clients {
         let Some(pending) = &mut client.pending else { return Ok(None) };
         let body: Value =
             serde_json::from_str(text).map_err(|_| Mistake::InvalidJson { line: line() })?;
-        let (request, is_setup) = (pending.request.name, pending.operation.is_none());
+        let request = pending.request.name;
+        let is_setup = pending.operation.is_none();
         let is_ok = body["type"].as_str().and_then(|it| it.strip_suffix("_ok")) == Some(request);
         let in_reply_to = body["in_reply_to"].as_u64();
         if in_reply_to != Some(client.last_id) {
@@ -220,7 +222,8 @@ impl Clients {
     /// Ends the next request that has timed out.
     pub(crate) fn expire(&mut self, now_us: u64) -> Option<Timeout> {
         let &(_, client) = self.deadlines.first().filter(|(at_us, _)| *at_us <= now_us)?;
-        let (node, msg_id) = (self.node_of(client), self.clients[client].last_id);
+        let node = self.node_of(client);
+        let msg_id = self.clients[client].last_id;
         let pending = self.clients[client].pending.as_mut().expect("it has a deadline");
         let request = pending.request.name;
         let timeout = Timeout {

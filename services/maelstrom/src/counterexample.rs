@@ -43,7 +43,8 @@ pub(crate) fn explain(
                 violation.reason += &format!("; {}", trail.conclusion(&lost.node));
             }
             if let Some(kill) = kill {
-                let (node, at) = (&lost.node, seconds(kill.began_us));
+                let node = &lost.node;
+                let at = seconds(kill.began_us);
                 violation.reason += &format!("; {node} was killed at {at} and lost its memory");
             }
             trail.messages
@@ -62,12 +63,14 @@ pub(crate) fn explain(
         steps.iter().any(|(at_us, _)| (fault.began_us..=fault.ended_us).contains(at_us))
     });
     let faults = faults.map(|fault| {
-        let (kind, until) = (fault.kind.name(), seconds(fault.ended_us));
+        let kind = fault.kind.name();
+        let until = seconds(fault.ended_us);
         (fault.began_us, format!("fault: {kind} {}, until {until}", fault.description))
     });
     steps.extend(faults.collect::<Vec<_>>());
     steps.sort();
-    (test_run.counterexample, test_run.messages) = (steps, messages);
+    test_run.counterexample = steps;
+    test_run.messages = messages;
     Ok(())
 }
 
@@ -86,7 +89,8 @@ struct Trail {
 
 impl Trail {
     fn follow(lost: &LostValue, added: &Operation, journal: &Journal) -> io::Result<Self> {
-        let (client, digits) = (format!("c{}", added.client), lost.value.to_string());
+        let client = format!("c{}", added.client);
+        let digits = lost.value.to_string();
         let mut trail = Self { holders: BTreeSet::from([client]), ..Self::default() };
         journal.scan(|entry| {
             let Entry { from, to, body, .. } = entry;
@@ -164,7 +168,8 @@ fn messages_during(operations: &[&Operation], journal: &Journal) -> io::Result<V
     let until_us = operations.iter().map(|it| it.ended_us).max().unwrap_or(u64::MAX);
     let clients: Vec<_> = operations.iter().map(|it| format!("c{}", it.client)).collect();
     let mut room = vec![MESSAGES_LIMIT / operations.len().max(1); operations.len()];
-    let (mut messages, mut earlier) = (Vec::new(), VecDeque::new());
+    let mut messages = Vec::new();
+    let mut earlier = VecDeque::new();
     journal.scan(|entry| {
         let ends = [entry.from, entry.to];
         let is_during = |index: &usize| {

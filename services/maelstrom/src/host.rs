@@ -218,7 +218,8 @@ impl Host {
     /// Ends the test because a node has broken the protocol.
     pub(crate) fn fail(&mut self, node: usize, mistake: Mistake) {
         if !self.is_done() {
-            (self.mistake, self.phase) = (Some((node, mistake)), Phase::Done);
+            self.mistake = Some((node, mistake));
+            self.phase = Phase::Done;
         }
     }
 
@@ -230,7 +231,8 @@ impl Host {
     }
 
     fn start(&mut self, node: usize) {
-        (self.statuses[node], self.has_written[node]) = (Status::Starting, false);
+        self.statuses[node] = Status::Starting;
+        self.has_written[node] = false;
         self.effects.push(Effect::Start(node));
         let fields = json!({ "node_id": self.names.nodes[node], "node_ids": self.names.nodes });
         self.request(self.clients.setup_client(node), Request { name: "init", fields });
@@ -280,7 +282,8 @@ impl Host {
         let mistake = match &self.phase {
             Phase::Diagnosing { timeout, .. } if timeout.node == node => {
                 let Timeout { client, request, seconds, body, .. } = timeout.clone();
-                let (src, dest) = (self.names.of(Address::Client(client)), &self.names.nodes[node]);
+                let src = self.names.of(Address::Client(client));
+                let dest = &self.names.nodes[node];
                 let line = format!("{{\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}");
                 // The kill may have interrupted a line, which is no mistake.
                 match serde_json::Deserializer::from_str(&rest).into_iter::<Value>().next() {
@@ -299,7 +302,8 @@ impl Host {
     }
 
     fn send(&mut self, from: Address, src: Address, to: Address, body: &str) {
-        let (id, sent_us) = (self.messages, self.now_us);
+        let id = self.messages;
+        let sent_us = self.now_us;
         let mut envelope =
             Envelope { id, from, src, to, body: body.into(), sent_us, due_us: sent_us };
         self.messages += 1;

@@ -55,7 +55,9 @@ impl Journal {
             return Ok(());
         }
         let Envelope { sent_us, body, .. } = envelope;
-        let (from, to, file) = (names.of(envelope.from), names.of(envelope.to), &mut self.file);
+        let from = names.of(envelope.from);
+        let to = names.of(envelope.to);
+        let file = &mut self.file;
         self.bytes += LINE_BYTES + body.len();
         write!(
             file,
@@ -73,7 +75,8 @@ impl Journal {
 
     /// Visits the entries from the first one on, until `visit` returns false.
     pub(crate) fn scan(&self, mut visit: impl FnMut(Entry<'_>) -> bool) -> io::Result<()> {
-        let (mut file, mut line) = (BufReader::new(File::open(&self.path)?), String::new());
+        let mut file = BufReader::new(File::open(&self.path)?);
+        let mut line = String::new();
         while 0 < file.read_line(&mut line)? && visit(serde_json::from_str(&line)?) {
             line.clear();
         }

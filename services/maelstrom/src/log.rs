@@ -65,15 +65,14 @@ impl Log {
 
     /// The last lines until this time, and a few more.
     pub(crate) fn around(&self, until_us: u64) -> io::Result<Vec<(u64, String)>> {
-        let (mut lines, mut after) = (VecDeque::new(), 0);
+        let mut lines = VecDeque::new();
+        let mut after = 0;
         for line in BufReader::new(File::open(&self.path)?).split(b'\n') {
             let line = line?;
             let mut parts = line.splitn(2, |byte| *byte == b' ');
             let time = parts.next().and_then(|time| str::from_utf8(time).ok()?.parse().ok());
-            let (at_us, start) = (
-                (time.unwrap_or(0.0_f64) * 1e6) as u64,
-                line.len() - parts.next().map_or(0, <[_]>::len),
-            );
+            let at_us = (time.unwrap_or(0.0_f64) * 1e6) as u64;
+            let start = line.len() - parts.next().map_or(0, <[_]>::len);
             after += usize::from(until_us < at_us);
             if LINES_AFTER < after {
                 break;

@@ -82,7 +82,8 @@ impl Names {
     /// The line that a node receives, with its line feed. No name needs escaping.
     pub fn line(&self, envelope: &Envelope) -> String {
         let Envelope { id, body, .. } = envelope;
-        let (src, dest) = (self.of(envelope.src), self.of(envelope.to));
+        let src = self.of(envelope.src);
+        let dest = self.of(envelope.to);
         format!("{{\"id\":{id},\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}\n")
     }
 

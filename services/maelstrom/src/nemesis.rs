@@ -120,7 +120,8 @@ impl Injection {
         let list = |nodes: &[usize]| {
             nodes.iter().map(|node| names[*node].as_str()).collect::<Vec<_>>().join(", ")
         };
-        let (hit, others) = (list(&self.hit), list(&self.others));
+        let hit = list(&self.hit);
+        let others = list(&self.others);
         let is_bridge = |node: &usize| !self.hit.contains(node) && !self.others.contains(node);
         match (self.kind, (0..names.len()).find(is_bridge)) {
             (_, Some(bridge)) => format!("{hit} | {others}, and {} reaches both", names[bridge]),

@@ -41,7 +41,8 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(latency_ms: u64, distribution: LatencyDistribution, random: StdRng) -> Self {
-        let (fault, queue) = (NetworkFault::default(), BTreeMap::new());
+        let fault = NetworkFault::default();
+        let queue = BTreeMap::new();
         Self { latency_ms, fault, bytes: 0, distribution, random, queue, queued: 0 }
     }
 

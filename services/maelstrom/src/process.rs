@@ -65,7 +65,8 @@ impl Process {
         started: Instant,
         outputs: Outputs,
     ) -> Self {
-        let (input, mut tasks) = (Arc::<InputQueue>::default(), JoinSet::new());
+        let input = Arc::<InputQueue>::default();
+        let mut tasks = JoinSet::new();
         tasks.spawn(write_input(child.stdin.take().expect("it is piped"), input.clone()));
         tasks.spawn(supervise(child, log, started, outputs));
         Self { group: Some(group), input, _tasks: tasks }
@@ -112,7 +113,8 @@ async fn write_input(mut stdin: ChildStdin, queue: Arc<InputQueue>) {
 async fn supervise(mut child: Child, log: SharedLog, started: Instant, outputs: Outputs) {
     let stdout = child.stdout.take().expect("it is piped");
     let stderr = child.stderr.take().expect("it is piped");
-    let (mut rest, mut log_rest) = (Vec::new(), Vec::new());
+    let mut rest = Vec::new();
+    let mut log_rest = Vec::new();
     let status = {
         let reading = async {
             let errors = read_log(stderr, &mut log_rest, &log, started, &outputs);

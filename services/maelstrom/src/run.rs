@@ -129,8 +129,10 @@ impl Driver<'_> {
         mut commands: Option<mpsc::Receiver<Command>>,
         interrupted: impl Future<Output = ()>,
     ) -> Result<()> {
-        let (mut interrupted, mut is_interrupted) = (std::pin::pin!(interrupted), false);
-        let (mut timer, mut statuses) = (std::pin::pin!(sleep(Duration::ZERO)), 0);
+        let mut interrupted = std::pin::pin!(interrupted);
+        let mut is_interrupted = false;
+        let mut timer = std::pin::pin!(sleep(Duration::ZERO));
+        let mut statuses = 0;
         let mut status = interval(STATUS_INTERVAL);
         self.step(Input::Start)?;
         while !self.host.is_done() {
@@ -256,15 +258,17 @@ impl Driver<'_> {
     }
 
     fn print(&self, is_wanted: bool, verb: &str, envelope: &Envelope) -> io::Result<()> {
-        match is_wanted {
-            true => write!(io::stderr(), "{verb} {}", self.host.names.line(envelope)),
-            false => Ok(()),
+        if is_wanted {
+            write!(io::stderr(), "{verb} {}", self.host.names.line(envelope))
+        } else {
+            Ok(())
         }
     }
 
     fn show(&self, envelope: &Envelope, ended_us: u64, dropped_by: Option<&str>) {
         let Some(live) = &self.live else { return };
-        let (from, to) = (self.host.names.of(envelope.from), self.host.names.of(envelope.to));
+        let from = self.host.names.of(envelope.from);
+        let to = self.host.names.of(envelope.to);
         let message = journal::describe(from, to, &envelope.body, dropped_by);
         live.add_message(Message { sent_us: envelope.sent_us, ended_us, ..message });
     }

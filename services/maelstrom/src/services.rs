@@ -265,7 +265,8 @@ mod tests {
     /// Returns a function from a client and a request to the response of a new service.
     fn service(name: &str, seed: u64) -> impl FnMut(&str, Value) -> Value {
         let index = NAMES.iter().position(|other| *other == name).unwrap();
-        let (mut services, mut random) = (Services::default(), StdRng::seed_from_u64(seed));
+        let mut services = Services::default();
+        let mut random = StdRng::seed_from_u64(seed);
         move |client, body| services.respond(index, client, &body, &mut random)
     }
 
@@ -280,7 +281,8 @@ mod tests {
     #[test]
     fn lin_kv_compares_json_and_reports_errors() {
         let mut send = service("lin-kv", 0);
-        let (one, same) = (json!({"a": 1, "b": 2}), json!({"b": 2, "a": 1}));
+        let one = json!({"a": 1, "b": 2});
+        let same = json!({"b": 2, "a": 1});
         let mut create = json!({"type": "cas", "key": one, "to": one});
         assert_eq!(send("n0", create.clone())["code"], 20);
         create["create_if_not_exists"] = json!(true);
@@ -339,7 +341,8 @@ mod tests {
 
     #[test]
     fn overwrites_take_no_space_and_a_full_store_still_reads() {
-        let (mut services, mut random) = (Services::default(), StdRng::seed_from_u64(0));
+        let mut services = Services::default();
+        let mut random = StdRng::seed_from_u64(0);
         services.sequential.newest.bytes = BYTES_LIMIT - 2_000;
         let mut send = |body| services.respond(0, "n0", &body, &mut random);
         assert!((0..100).all(|value| send(write("key", value))["type"] == "write_ok"));

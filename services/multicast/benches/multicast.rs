@@ -134,7 +134,8 @@ fn main() -> ExitCode {
 /// Each node has a sender and a receiver.
 async fn rate(cli: &Cli, round: Duration, rounds: usize) -> anyhow::Result<Vec<Section>> {
     let group = Group::start(NODES).await?;
-    let (mut rates, mut peer) = (Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut peer = Vec::new();
     for _ in 0..rounds {
         let clients = cli.measure_peer(round, round)?;
         peer.push(Spread::of(clients.into_iter().map(|[rate, _]| rate)).median);
@@ -162,7 +163,8 @@ async fn rate(cli: &Cli, round: Duration, rounds: usize) -> anyhow::Result<Vec<S
 }
 
 async fn send(client: Client, round: Duration) -> anyhow::Result<Option<f64>> {
-    let (started, texts) = (Instant::now(), vec![TEXT.to_owned(); WINDOW]);
+    let started = Instant::now();
+    let texts = vec![TEXT.to_owned(); WINDOW];
     let mut author = client.author("bench");
     while started.elapsed() < round {
         author.send(&texts).await?;
@@ -171,7 +173,8 @@ async fn send(client: Client, round: Duration) -> anyhow::Result<Option<f64>> {
 }
 
 async fn receive(mut watch: Watch, round: Duration) -> anyhow::Result<Option<f64>> {
-    let (started, mut count) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut count = 0;
     while started.elapsed() < round {
         let batch = watch.next().await?;
         ensure!(!batch.incomplete, "the receiver is too slow");
@@ -191,7 +194,8 @@ async fn failover(cli: &Cli, rounds: usize) -> anyhow::Result<Vec<Section>> {
     for (name, failure) in Failure::ALL {
         let mut times = Vec::new();
         for round in 0..rounds {
-            let (group, victim) = (Group::start(NODES).await?, round % NODES);
+            let group = Group::start(NODES).await?;
+            let victim = round % NODES;
             let mut author = group.client((victim + 1) % NODES)?.author("bench");
             author.send(&["before".to_owned()]).await?;
             let failed = Instant::now();

@@ -132,7 +132,8 @@ mod tests {
     fn differences_between_nodes_are_violations() {
         let all = &[(1, "a"), (2, "b"), (3, "c")][..];
         assert_eq!(verdicts(&[1, 2], [all, &all[1..]]), [Some(true), Some(true)]);
-        let (gap, other) = (&[(1, "a"), (3, "c")][..], &[(2, "b"), (3, "d")][..]);
+        let gap = &[(1, "a"), (3, "c")][..];
+        let other = &[(2, "b"), (3, "d")][..];
         assert_eq!(verdicts(&[1, 2], [all, gap]), [Some(false), Some(true)]);
         assert_eq!(verdicts(&[1, 2], [all, other]), [Some(false), Some(true)]);
         assert_eq!(verdicts(&[1], [all, all]), [Some(true), Some(false)]);

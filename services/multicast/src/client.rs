@@ -128,7 +128,8 @@ impl Watch {
             within(RESPONSE_TIMEOUT, opening).await
         });
         let (start, stream) = stream.await?;
-        (self.after, self.stream) = (Some(start), Some(stream));
+        self.after = Some(start);
+        self.stream = Some(stream);
         Ok(())
     }
 

@@ -120,7 +120,8 @@ impl Run for Multicast {
 }
 
 async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> Result<(), Failure> {
-    let (mut author, mut watch) = (client.author(name), client.watch(start.latest));
+    let mut author = client.author(name);
+    let mut watch = client.watch(start.latest);
     let me = author.id;
     // The watch opens before the first line is sent, so that it cannot miss its delivery.
     watch.open().await?;
@@ -146,7 +147,8 @@ async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> R
             }
         }
     });
-    let (mut last_sent, mut last_seen) = (None, 0);
+    let mut last_sent = None;
+    let mut last_seen = 0;
     while last_sent.is_none_or(|last| last_seen < last) {
         tokio::select! {
             sent = &mut writing, if last_sent.is_none() => last_sent = Some(sent?),
@@ -171,7 +173,8 @@ async fn print(session: &Session, batch: &WatchResponse, limit: usize) -> usize 
         session.progress("some earlier messages are missing").await;
     }
     let position = batch.position.unwrap_or_default();
-    let (clock, node) = (clock_count(position), position.sender);
+    let clock = clock_count(position);
+    let node = position.sender;
     if !batch.members.is_empty() {
         let members = batch.members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let text = paint(Colour::BrightBlack, format!("the members are {members}"));

@@ -89,7 +89,8 @@ fn check_settings(settings: &Settings) -> anyhow::Result<(Peer, Vec<Peer>)> {
              MULTICAST_ADDRESS=host:port"
         ),
     };
-    let (heartbeat, suspect) = (settings.heartbeat_ms, settings.suspect_ms);
+    let heartbeat = settings.heartbeat_ms;
+    let suspect = settings.suspect_ms;
     ensure!((1..=60_000).contains(&heartbeat), "MULTICAST_HEARTBEAT_MS={heartbeat}: 1 to 60,000");
     ensure!(
         (2 * heartbeat..=600_000).contains(&suspect),

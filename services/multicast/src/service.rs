@@ -358,7 +358,8 @@ impl Hooks for LinkHooks {
     }
 
     async fn check_details(&self, peer: &Peer, details: &[u8]) -> Result<(), Status> {
-        let (ours, theirs) = (&self.initial_members, String::from_utf8_lossy(details));
+        let ours = &self.initial_members;
+        let theirs = String::from_utf8_lossy(details);
         if *ours == theirs {
             return Ok(());
         }

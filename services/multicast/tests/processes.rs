@@ -47,7 +47,8 @@ impl Group {
 /// Starts a node with these addresses of all nodes, and with additional settings.
 fn start_node(node: usize, addresses: &[String], overrides: &[(&str, &str)]) -> Process {
     let nodes = (1..).zip(addresses).map(|(id, address)| format!("{id}={address}"));
-    let (id, nodes) = ((node + 1).to_string(), nodes.collect::<Vec<_>>().join(","));
+    let id = (node + 1).to_string();
+    let nodes = nodes.collect::<Vec<_>>().join(",");
     let required = [("MULTICAST_ID", &*id), ("MULTICAST_NODES", &nodes)];
     let variables = required.into_iter().chain(overrides.iter().copied());
     Process::start(env!("CARGO_BIN_EXE_multicast-node"), variables)
@@ -98,7 +99,8 @@ async fn group_that_grows_and_shrinks_tolerates_a_failure() {
 #[tokio::test]
 async fn member_joins_again_after_another_process_has_run_in_its_place() {
     let group = Group::start().await;
-    let (member, client) = (&group.nodes[0], group.client(0));
+    let member = &group.nodes[0];
+    let client = group.client(0);
     client.author("ann").send(&["before".to_owned()]).await.expect("delivered");
     member.signal(Signal::STOP);
     let mut addresses = group.addresses.clone();
@@ -109,7 +111,8 @@ async fn member_joins_again_after_another_process_has_run_in_its_place() {
     member.signal(Signal::CONT);
     until(member, async || member.log().contains("has run as this node").then_some(())).await;
     client.author("ann").send(&["after".to_owned()]).await.expect("delivered");
-    let (mut watch, mut texts) = (client.watch(10), Vec::new());
+    let mut watch = client.watch(10);
+    let mut texts = Vec::new();
     while texts.len() < 2 {
         let posts = watch.next().await.expect("a batch").posts;
         texts.extend(posts.into_iter().flat_map(|post| post.texts));

@@ -86,9 +86,10 @@ impl Checks for OverlayChecks {
         let root = response.visits.first().and_then(|visit| self.processes.get(&visit.process));
         let is_stable = self.changed_at.saturating_add(STABLE_MS) <= time.at;
         let Some(root) = root.filter(|_| is_for_all && is_stable) else { return };
-        let violation = match response.result.contains("-processed") {
-            true => self.unreported(root, &response),
-            false => find_gap(&response),
+        let violation = if response.result.contains("-processed") {
+            self.unreported(root, &response)
+        } else {
+            find_gap(&response)
         };
         let violation =
             violation.map(|violation| format!("response at {}: {violation}", clock(time.at)));
@@ -108,7 +109,8 @@ impl OverlayChecks {
 
 fn within_limits(view: &Value) -> Option<Result<(), String>> {
     for (name, limit) in [("active", "active_limit"), ("queued", "queue_limit")] {
-        let (count, limit) = (field(view, name)?, field(view, limit)?);
+        let count = field(view, name)?;
+        let limit = field(view, limit)?;
         if limit < count {
             return Some(Err(format!("{count} {name} of {limit}")));
         }
@@ -254,8 +256,8 @@ mod tests {
     fn gap_between_the_parts_of_a_payload_is_detected() {
         let mut split = response("ABCEFD", "");
         split["result"] = "1 2 90".into();
-        (split["visits"][2]["part"], split["visits"][4]["part"]) =
-            (json!({ "offset": 0, "length": 30 }), json!({ "offset": 30, "length": 60 }));
+        split["visits"][2]["part"] = json!({ "offset": 0, "length": 30 });
+        split["visits"][4]["part"] = json!({ "offset": 30, "length": 60 });
         check_response(&split).assert_passed(NO_SILENT_OMISSION);
         split["visits"][4]["part"] = json!({ "offset": 60, "length": 30 });
         check_response(&split)

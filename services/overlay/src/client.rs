@@ -135,7 +135,8 @@ impl std::error::Error for Error {}
 
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
-        let (code, message) = (status.code(), status.message());
+        let code = status.code();
+        let message = status.message();
         if matches!(
             transport_error(&status),
             Some(TransportError::NotSent | TransportError::Broken)

@@ -41,9 +41,10 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn address(&self) -> String {
-        match self.host.contains(':') {
-            true => format!("[{}]:{}", self.host, self.port),
-            false => format!("{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            format!("[{}]:{}", self.host, self.port)
+        } else {
+            format!("{}:{}", self.host, self.port)
         }
     }
 }
@@ -89,7 +90,8 @@ impl Config {
             let process = self.processes.get_mut(id).with_context(|| {
                 format!("{entry}: there is no process {id} in the file, only {known}")
             })?;
-            (process.host, process.port) = (host.into(), port);
+            process.host = host.into();
+            process.port = port;
         }
         Ok(())
     }

@@ -19,7 +19,9 @@ const HEIGHT: usize = 3 * ROW + MARGIN + 20;
 /// lines between neighbours. Colours show the teams.
 pub(crate) fn graph(config: &Config) -> String {
     let hosts: BTreeSet<_> = config.processes.values().map(|process| &process.host).collect();
-    let (mut positions, mut boxes, mut left) = (BTreeMap::new(), String::new(), 0);
+    let mut positions = BTreeMap::new();
+    let mut boxes = String::new();
+    let mut left = 0;
     for host in hosts {
         let mut in_row = [0; 3];
         for (id, process) in config.processes.iter().filter(|(_, process)| process.host == *host) {

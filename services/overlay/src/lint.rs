@@ -12,7 +12,8 @@ pub(crate) fn lint(config: &Config) -> Vec<String> {
     if let Err(error) = config.topology() {
         return vec![format!("{error:#}")];
     }
-    let (mut problems, mut address_owners) = (Vec::new(), BTreeMap::new());
+    let mut problems = Vec::new();
+    let mut address_owners = BTreeMap::new();
     for (key, process) in &config.processes {
         let address = process.address();
         if let Some(other) = address_owners.insert(address.clone(), key) {

@@ -110,7 +110,8 @@ fn protocol_config(settings: &Settings, me: NodeId) -> anyhow::Result<overlay_pr
     ] {
         ensure!((1..=max).contains(&value), "{name}={value}: use 1 to {max}");
     }
-    let (heartbeat, failure_timeout) = (settings.heartbeat_ms, settings.failure_timeout_ms);
+    let heartbeat = settings.heartbeat_ms;
+    let failure_timeout = settings.failure_timeout_ms;
     ensure!(
         failure_timeout >= 2 * heartbeat,
         "OVERLAY_FAILURE_TIMEOUT_MS={failure_timeout}: use at least twice \

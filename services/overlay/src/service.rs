@@ -191,7 +191,8 @@ impl Service {
 
     /// Processes a part on another thread, so that the protocol can continue.
     fn work(&self, request_id: RequestId, operation: Operation, part: Part) {
-        let (inbox, calls) = (self.inbox.clone(), self.calls.clone());
+        let inbox = self.inbox.clone();
+        let calls = self.calls.clone();
         tokio::spawn(async move {
             // There is one permit per processor. A request may expire while it waits for one.
             let _permit = calls.workers.acquire().await;

@@ -148,7 +148,8 @@ impl Algorithm for SimulatedOverlay {
             ["process", "pink"] => (Operation::Process, Team::Pink.into(), String::new()),
             _ => return Err("write count WORDS, process, process green or process pink".to_owned()),
         };
-        let (part, timeout) = (Part::whole(text.into()), self.setup.duration("deadline"));
+        let part = Part::whole(text.into());
+        let timeout = self.setup.duration("deadline");
         let task = Task { operation, teams, detour: true, part, timeout, trace: Trace::default() };
         self.invariants.on_request(id, task.clone());
         Ok((id, task))

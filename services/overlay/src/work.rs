@@ -43,7 +43,8 @@ fn hash_subtrees(part: &Part) -> Vec<SubtreeHash> {
 
 fn collect_subtrees(tree: Range, part: &Part, subtrees: &mut Vec<SubtreeHash>) {
     let range = part.range();
-    let (start, end) = (tree.offset.max(range.offset), (tree.offset + tree.length));
+    let start = tree.offset.max(range.offset);
+    let end = tree.offset + tree.length;
     if start >= end.min(range.offset + range.length) {
         return;
     }
@@ -79,7 +80,8 @@ pub fn digest(total: u64, subtrees: &[SubtreeHash]) -> Option<[u8; 32]> {
         return None;
     }
     let (left, right) = halves(whole);
-    let (left, right) = (chaining_value(left, subtrees)?, chaining_value(right, subtrees)?);
+    let left = chaining_value(left, subtrees)?;
+    let right = chaining_value(right, subtrees)?;
     Some(*merge_subtrees_root(&left, &right, Mode::Hash).as_bytes())
 }
 

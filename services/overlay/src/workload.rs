@@ -106,7 +106,8 @@ async fn connect(client: &Client) -> anyhow::Result<client::Client> {
 async fn run_client(mut client: Client) -> Result<(), Failure> {
     // The processes connect to each other after their start.
     wait_until_complete(&mut client, |_| None).await;
-    let (mut connection, mut requests) = (None, JoinSet::new());
+    let mut connection = None;
+    let mut requests = JoinSet::new();
     while client.next().await {
         while let Some(is_connected) = match requests.len() {
             REQUESTS_LIMIT => requests.join_next().await,
@@ -193,12 +194,14 @@ async fn wait_until_complete(
     client: &mut Client,
     begin: impl Fn(&Client) -> Option<PendingOperation>,
 ) {
-    let (end, mut is_complete) = (Instant::now() + COMPLETE_TIMEOUT, false);
+    let end = Instant::now() + COMPLETE_TIMEOUT;
+    let mut is_complete = false;
     while !is_complete && Instant::now() < end && client.next().await {
         let Ok(leader) = connect(client).await else { continue };
         let call = begin(client);
         let response = async {
-            let (operation, team) = (Operation::Process, Team::Unspecified);
+            let operation = Operation::Process;
+            let team = Team::Unspecified;
             let response =
                 leader.forward_with_margin(Vec::new(), operation, team, DEADLINE, MARGIN);
             response.await.inspect(|response| is_complete = response.missing.is_empty())

@@ -27,7 +27,8 @@ pub(crate) fn all() -> Box<dyn Checks> {
 fn is_square(view: &Value) -> Option<Result<(), String>> {
     let last = view.get("last").filter(|last| last.is_object())?;
     let parse = |name| last[name].as_str()?.parse::<BigInt>().ok();
-    let (number, square) = (parse("number")?, parse("square")?);
+    let number = parse("number")?;
+    let square = parse("square")?;
     let reason = || format!("result {}: {number}² is not {square}", last["index"]);
     Some(if &number * &number == square { Ok(()) } else { Err(reason()) })
 }

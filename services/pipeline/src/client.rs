@@ -47,7 +47,8 @@ impl Client {
         &self,
         send: impl Fn(Channel, Duration) -> F + Sync,
     ) -> Result<A, CallError> {
-        let (send, network) = (&send, &self.network);
+        let send = &send;
+        let network = &self.network;
         let response = self.registry.call(|channel, timeout| async move {
             network.transmit(Flow::Outgoing).await;
             let response = send(channel, timeout).await;

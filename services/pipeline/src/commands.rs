@@ -176,7 +176,8 @@ async fn follow(registry: &Client, session: &Session) -> Result<(), Failure> {
         while let Some(squares) = results.next().await {
             for square in squares {
                 if last > 0 && square.index > last + 1 {
-                    let (first, end) = (last + 1, square.index - 1);
+                    let first = last + 1;
+                    let end = square.index - 1;
                     session.progress(format!("results {first} to {end} are no longer kept")).await;
                 }
                 last = square.index;

@@ -101,7 +101,9 @@ impl Failover {
     ///
     /// Another master is active, or a result is missing.
     pub(crate) fn report(&mut self, square: Square) -> Result<(), String> {
-        let (epoch, active, last) = (self.epoch, self.active(), self.last());
+        let epoch = self.epoch;
+        let active = self.active();
+        let last = self.last();
         if square.epoch != epoch {
             let old = square.epoch;
             return Err(format!("epoch {old} is over: {active} is active in epoch {epoch}"));
@@ -129,14 +131,16 @@ mod tests {
     use crate::Member;
 
     fn register(members: &mut Members, id: &str, now: Instant) -> u64 {
-        let (id, role) = (id.to_owned(), "master".to_owned());
+        let id = id.to_owned();
+        let role = "master".to_owned();
         let member = Member { id, role, ttl_ms: 3000, ..Member::default() };
         members.register(member, now).expect("there is room")
     }
 
     #[test]
     fn next_master_takes_over_when_the_active_one_fails_or_restarts() {
-        let (mut members, mut failover) = (Members::default(), Failover::default());
+        let mut members = Members::default();
+        let mut failover = Failover::default();
         let now = Instant::now();
         assert_eq!(failover.elect(&members), None);
         let first = register(&mut members, "a", now);
@@ -166,7 +170,8 @@ mod tests {
     #[test]
     fn pause_of_the_registry_replaces_only_a_master_that_stays_silent() {
         for is_active_alive in [true, false] {
-            let (mut members, mut failover) = (Members::default(), Failover::default());
+            let mut members = Members::default();
+            let mut failover = Failover::default();
             let start = Instant::now();
             let [a, b] = ["a", "b"].map(|id| register(&mut members, id, start));
             assert_eq!(failover.elect(&members), Some("a"));

@@ -52,7 +52,8 @@ async fn request_square(
     deadline: Duration,
 ) -> anyhow::Result<BigInt> {
     let exchange = async {
-        let (mut stream, task) = (TcpStream::connect(address).await?, format!("{number}\n"));
+        let mut stream = TcpStream::connect(address).await?;
+        let task = format!("{number}\n");
         stream.write_all(task.as_bytes()).await?;
         // The limit leaves room for an error message.
         read_number(stream, 2 * task.len() + 1024).await
@@ -128,7 +129,9 @@ impl Master {
     ) -> anyhow::Result<()> {
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut epoch, mut last_index, mut is_active) = (0, 0, false);
+        let mut epoch = 0;
+        let mut last_index = 0;
+        let mut is_active = false;
         loop {
             tokio::select! {
                 biased;
@@ -148,7 +151,8 @@ impl Master {
                     self.events
                         .publish(&format!("steps down, because its epoch {epoch} has ended"));
                 }
-                (epoch, is_active) = (granted, granted > 0 && is_elected);
+                epoch = granted;
+                is_active = granted > 0 && is_elected;
                 if is_active {
                     self.events
                         .publish(&format!("resumes after result {last_index}, in epoch {epoch}"));
@@ -159,7 +163,10 @@ impl Master {
                 last_index += 1;
             }
             let role = if is_active { "active" } else { "standby" };
-            self.view.send_modify(|view| (view.role, view.epoch) = (role, epoch));
+            self.view.send_modify(|view| {
+                view.role = role;
+                view.epoch = epoch;
+            });
             if !is_active {
                 self.set_missing(None);
             }
@@ -191,7 +198,9 @@ impl Master {
     async fn process(&mut self, number: BigInt, epoch: u64, index: u64) -> bool {
         let span = self.telemetry.root(format!("square {number}"));
         let (worker, square) = span.scope(self.square(&number)).await;
-        let (number, square, master) = (number.to_string(), square.to_string(), self.id.clone());
+        let number = number.to_string();
+        let square = square.to_string();
+        let master = self.id.clone();
         let result = Square { index, number, square, worker, master, epoch };
         loop {
             self.traffic.to("registry").count();
@@ -209,8 +218,10 @@ impl Master {
             }
         }
         info!("{result}");
-        self.view
-            .send_modify(|view| (view.reported, view.last) = (view.reported + 1, Some(result)));
+        self.view.send_modify(|view| {
+            view.reported += 1;
+            view.last = Some(result);
+        });
         true
     }
 

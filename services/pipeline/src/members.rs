@@ -110,9 +110,10 @@ impl Members {
         let entry = self.entries.get_mut(id).filter(|entry| entry.registration == registration);
         let Some(entry) = entry else { return false };
         let half_ttl = Duration::from_millis(entry.member.ttl_ms.into()) / 2;
-        entry.resumed = match now < entry.last_heartbeat + half_ttl {
-            true => entry.resumed.filter(|resumed| now < *resumed + half_ttl),
-            false => Some(now),
+        entry.resumed = if now < entry.last_heartbeat + half_ttl {
+            entry.resumed.filter(|resumed| now < *resumed + half_ttl)
+        } else {
+            Some(now)
         };
         entry.last_heartbeat = now;
         true
@@ -129,7 +130,8 @@ impl Members {
         if self.entries.len() >= MEMBERS_LIMIT / 2 {
             return false;
         }
-        let (role, address) = ("node".to_owned(), id.clone());
+        let role = "node".to_owned();
+        let address = id.clone();
         let member = Member { id, role, address, ttl_ms: LEGACY_TTL_MS, ..Member::default() };
         self.register(member, now).is_ok()
     }
@@ -188,7 +190,8 @@ mod tests {
 
     #[test]
     fn member_without_heartbeats_is_suspected_then_failed_then_removed() {
-        let (mut members, start) = (Members::default(), Instant::now());
+        let mut members = Members::default();
+        let start = Instant::now();
         let address = IpAddr::from([10, 0, 0, 1]);
         assert!(members.record_legacy_heartbeat(address, start));
         let mut states = Vec::new();
@@ -207,7 +210,8 @@ mod tests {
 
     #[test]
     fn only_a_member_without_heartbeats_is_replaced_and_cannot_renew() {
-        let (mut members, now) = (Members::default(), Instant::now());
+        let mut members = Members::default();
+        let now = Instant::now();
         let member = Member { id: "a".into(), ttl_ms: 1000, ..Member::default() };
         let first = members.register(member.clone(), now).expect("there is room");
         assert!(members.renew("a", first, now));

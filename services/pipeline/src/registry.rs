@@ -169,8 +169,8 @@ impl Registry {
 
     /// Detects failures periodically until shutdown.
     pub(crate) async fn run_failure_detector(self) {
-        let (mut shutdown, mut interval) =
-            (self.shutdown.clone(), tokio::time::interval(DETECTION_INTERVAL));
+        let mut shutdown = self.shutdown.clone();
+        let mut interval = tokio::time::interval(DETECTION_INTERVAL);
         while !shutdown.is_requested() {
             if let Err(error) = self.update(|_, _| ()).await {
                 error!(reason = format!("{error:#}"), "cannot update the registry");
@@ -227,7 +227,8 @@ mod tests {
             Registry::open(path, Events::default(), Shutdown::default(), NetworkFaults::default())
         };
         let open = || try_open().expect("opened");
-        let (id, role) = ("a".to_owned(), "master".to_owned());
+        let id = "a".to_owned();
+        let role = "master".to_owned();
         let master = Member { id, role, ttl_ms: 3_000, ..Member::default() };
         let registered = open().update_blocking(|state, now| state.members.register(master, now));
         assert_eq!(registered.expect("written"), Ok(1));

@@ -202,7 +202,8 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     });
     let tls = tls.await?;
 
-    let (id, epoch) = (member.id.clone(), watch::Sender::default());
+    let id = member.id.clone();
+    let epoch = watch::Sender::default();
     let work = async { tokio::try_join!(tcp, tls).map(|_| ()) };
     let (services, work) = send_during(work, registry, member, epoch);
     chassis.serve_view_beside(&id, services, move || source.view(), work).await
@@ -217,7 +218,8 @@ async fn worker(chassis: Chassis) -> anyhow::Result<()> {
     let worker = Worker::new(address.port(), settings.max_digits, chassis.faults.network());
     let server = worker.clone();
     let work = chassis.listen_tcp(address, move |stream, _| server.clone().serve(stream)).await?;
-    let (id, epoch) = (member.id.clone(), watch::Sender::default());
+    let id = member.id.clone();
+    let epoch = watch::Sender::default();
     let (services, work) = send_during(work, registry, member, epoch);
     chassis.serve_view_beside(&id, services, move || worker.view(), work).await
 }
@@ -229,7 +231,9 @@ async fn master(chassis: Chassis) -> anyhow::Result<()> {
         member(&chassis, "master", settings.id, settings.registry, settings.ttl_ms)?;
     let client = registry.clone().context("PIPELINE_REGISTRY: a master needs the registry")?;
     let master = Master::new(&chassis, &member.id, client);
-    let (id, view, epoch) = (member.id.clone(), master.view.subscribe(), watch::Sender::default());
+    let id = member.id.clone();
+    let view = master.view.subscribe();
+    let epoch = watch::Sender::default();
     let period = Duration::from_millis(settings.interval_ms);
     let work = master.work(epoch.subscribe(), period, chassis.shutdown.clone());
     let (services, work) = send_during(work, registry, member, epoch);
@@ -240,13 +244,17 @@ async fn master(chassis: Chassis) -> anyhow::Result<()> {
 
 async fn registry(chassis: Chassis) -> anyhow::Result<()> {
     let RegistrySettings { directory, address, .. } = chassis.environment.read()?;
-    let (events, shutdown) = (chassis.events.clone(), chassis.shutdown.clone());
+    let events = chassis.events.clone();
+    let shutdown = chassis.shutdown.clone();
     let registry = Registry::open(&directory, events, shutdown, chassis.faults.network())?;
-    let (address, server) = (tcp_address(&address)?, registry.clone());
+    let address = tcp_address(&address)?;
+    let server = registry.clone();
     let tcp = chassis.listen_tcp(address, move |stream, from| {
         server.clone().serve_legacy_heartbeat(stream, from)
     });
-    let (tcp, services, observed) = (tcp.await?, registry.services(), registry.clone());
+    let tcp = tcp.await?;
+    let services = registry.services();
+    let observed = registry.clone();
     let work = async { tokio::join!(tcp, registry.run_failure_detector()).0 };
     chassis.serve_view_beside("registry", services, move || observed.view(), work).await
 }

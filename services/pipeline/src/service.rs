@@ -140,7 +140,8 @@ impl ResultService for Registry {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let pipeline::WatchRequest { mut after, follow } = request.into_inner();
         self.network.transmit(Flow::Incoming).await;
-        let (registry, network) = (self.clone(), self.network.clone());
+        let registry = self.clone();
+        let network = self.network.clone();
         // Responds now, and again after each change until shutdown.
         let responses = WatchStream::new(self.changes.subscribe()).map_while(move |()| {
             if registry.shutdown.is_requested() {

@@ -24,7 +24,8 @@ impl From<Member> for membership::Member {
             State::Suspect => membership::State::Suspect,
             State::Failed => membership::State::Failed,
         };
-        let (labels, state) = (labels.into_iter().collect(), state.into());
+        let labels = labels.into_iter().collect();
+        let state = state.into();
         Self { id, role, address, labels, ttl_ms, state, epoch }
     }
 }

@@ -107,7 +107,8 @@ fn is_recovered(views: &[Value]) -> bool {
 }
 
 fn registry(client: &Client) -> Result<client::Client, Failure> {
-    let (connector, addresses) = (client.connector(), client.addresses("pipeline-registry"));
+    let connector = client.connector();
+    let addresses = client.addresses("pipeline-registry");
     Ok(client::Client::new(AnyNode::new(connector, &addresses, client.deadline())?))
 }
 
@@ -128,7 +129,9 @@ async fn follow(mut client: Client) -> Result<(), Failure> {
 /// Records results until two new ones were reported. The masters take one number at a time, so all
 /// numbers of the test have then been reported or lost.
 async fn read_last_results(mut client: Client) -> Result<(), Failure> {
-    let (registry, mut first, mut last) = (registry(&client)?, None, 0);
+    let registry = registry(&client)?;
+    let mut first = None;
+    let mut last = 0;
     while first.is_none_or(|first| last < first + 2) && client.next().await {
         let Ok(mut squares) = registry.results().await else { continue };
         squares.retain(|square| last < square.index);
@@ -141,8 +144,10 @@ async fn read_last_results(mut client: Client) -> Result<(), Failure> {
 
 /// Registers as a second source, and gives each master that connects a number that is unique.
 async fn give_numbers(mut client: Client) -> Result<(), Failure> {
-    let (registry, listener) = (registry(&client)?, TcpListener::bind("127.0.0.1:0").await?);
-    let (id, address) = (format!("test-{}", client.run()), listener.local_addr()?.to_string());
+    let registry = registry(&client)?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let id = format!("test-{}", client.run());
+    let address = listener.local_addr()?.to_string();
     let role = "source".to_owned();
     let member = Member { id, role, address, ttl_ms: SOURCE_TTL_MS, ..Member::default() };
     // The registry may still have results of an earlier run.
@@ -176,7 +181,8 @@ async fn assign(mut client: Client) -> Result<(), Failure> {
         let (worker, address) = workers.choose(&mut client.random).expect("there is at least one");
         let call = client.begin("assign", json!({ "number": number, "worker": worker.service }));
         let exchange = async {
-            let (mut stream, mut square) = (TcpStream::connect(address).await?, String::new());
+            let mut stream = TcpStream::connect(address).await?;
+            let mut square = String::new();
             stream.write_all(format!("{number}\n").as_bytes()).await?;
             stream.read_to_string(&mut square).await?;
             io::Result::Ok(square)

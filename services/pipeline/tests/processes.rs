@@ -90,7 +90,8 @@ impl Pipeline {
 
     /// Registers a listener that the test itself serves.
     async fn register(&self, role: &str, server: &TcpListener) {
-        let (id, role) = (role.to_owned(), role.to_owned());
+        let id = role.to_owned();
+        let role = role.to_owned();
         let address = server.local_addr().expect("an address").to_string();
         let member = Member { id, role, address, ttl_ms: TTL_MS, ..Member::default() };
         self.client.register(&member).await.expect("registered");
@@ -210,7 +211,8 @@ async fn certificates_of_a_directory_are_reloaded() {
     let write_certificate = || {
         let generated =
             rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("generated");
-        let (key, certificate) = (generated.signing_key.serialize_pem(), generated.cert.pem());
+        let key = generated.signing_key.serialize_pem();
+        let certificate = generated.cert.pem();
         for (file, text) in [("tls.key", &key), ("tls.crt", &certificate), ("ca.crt", &certificate)]
         {
             fs::write(directory.path().join(file), text).expect("written");

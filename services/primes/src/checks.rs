@@ -12,7 +12,8 @@ pub(crate) fn all() -> Box<dyn Checks> {
 }
 
 fn busy_workers(view: &Value) -> Option<Result<(), String>> {
-    let (testing, workers) = (field(view, "testing")?, field(view, "workers")?);
+    let testing = field(view, "testing")?;
+    let workers = field(view, "workers")?;
     let violation = || format!("{workers} workers test {testing} numbers");
     Some(if testing <= workers { Ok(()) } else { Err(violation()) })
 }

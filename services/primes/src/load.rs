@@ -35,9 +35,10 @@ impl LoadClient for Generator {
             // The load applies the deadline.
             None => Client::connect(&self.address, Duration::MAX).await?,
         };
-        let (line, expected) = match self.is_small {
-            true => ("15492781".to_owned(), "is prime"),
-            false => (format!("18446744073709551629 sleep={work_ms}"), "is probably prime"),
+        let (line, expected) = if self.is_small {
+            ("15492781".to_owned(), "is prime")
+        } else {
+            (format!("18446744073709551629 sleep={work_ms}"), "is probably prime")
         };
         let response = client.request(&line).await?;
         ensure!(response == expected, "{line}: wrong response {response:?}");

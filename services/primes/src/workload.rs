@@ -89,14 +89,17 @@ async fn send_request(client: &mut Client, address: &str, connection: &mut Optio
 fn check_correctness(history: &History) -> CheckResult {
     let title = "Every response is correct, and matches its request";
     history.check_responses("primes/correct-responses", title, |input, response| {
-        let (line, expected) = (&input["line"], &input["expected"]);
+        let line = &input["line"];
+        let expected = &input["expected"];
         let violation = || format!("the response to {line} is {response}, but must be {expected}");
         if response == expected { Ok(()) } else { Err(violation()) }
     })
 }
 
 fn check_progress(history: &History) -> CheckResult {
-    let (mut previous_starts, mut checked, mut violation) = (BTreeMap::new(), 0, None);
+    let mut previous_starts = BTreeMap::new();
+    let mut checked = 0;
+    let mut violation = None;
     for (index, operation) in history.operations.iter().enumerate() {
         // A fault since the client's previous request may have broken its connection.
         let previous = previous_starts.insert(operation.client, operation.began_us);

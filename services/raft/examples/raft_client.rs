@@ -14,7 +14,8 @@ async fn main() -> anyhow::Result<()> {
     // Any nodes will do: the client finds the leader, and follows it when it changes.
     let nodes = ["127.0.0.1:50071", "127.0.0.1:50072", "127.0.0.1:50073"];
     let client = Client::new(Connector::new(None), nodes, Options::default())?;
-    let (key, range_end) = ("example/".into(), prefix_end(b"example/"));
+    let key = "example/".into();
+    let range_end = prefix_end(b"example/");
     let mut watch = client.watch(WatchCreateRequest { key, range_end, ..<_>::default() }).await?;
 
     // A session executes the put only once, even if the client has to retry it.

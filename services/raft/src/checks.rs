@@ -87,9 +87,12 @@ impl ExpectedLog {
     fn record(&mut self, matched: u64, steady: u64) {
         if matched < self.recent {
             // The leader starts again at 0 for a member that was removed and added.
-            (self.required, self.recent, self.recent_at) = (0, matched, steady);
+            self.required = 0;
+            self.recent = matched;
+            self.recent_at = steady;
         } else if self.update_required(steady) {
-            (self.recent, self.recent_at) = (matched, steady);
+            self.recent = matched;
+            self.recent_at = steady;
         }
     }
 }
@@ -213,7 +216,8 @@ impl RaftChecks {
             ("applied", old.applied, view.applied),
         ];
         let decreases = values.into_iter().filter(|(_, from, to)| to < from);
-        let (then, when) = (clock(before.at), clock(at));
+        let then = clock(before.at);
+        let when = clock(at);
         let decreases = decreases.map(|(what, from, to)| {
             format!(
                 "{key}: {what} fell from {from} at {then} to {to} at {when} in the same process"
@@ -236,7 +240,9 @@ impl RaftChecks {
     fn record_durable_state(&mut self, server: &mut Server, before: &LastView, view: &View) {
         let LastView { view: old, at, started } = before;
         self.terms.record_commit(old.term, old.commit.min(view.commit), *at);
-        let (term, vote, commit) = (old.term, old.vote, old.commit);
+        let term = old.term;
+        let vote = old.vote;
+        let commit = old.commit;
         server.durable = Some(DurableState { term, vote, commit, at: *at, started: *started });
     }
 
@@ -252,7 +258,8 @@ impl RaftChecks {
             return;
         };
         if view.term < durable.term || view.last < durable.commit {
-            (server.durable, server.changed_vote) = (None, None);
+            server.durable = None;
+            server.changed_vote = None;
             return;
         }
         if view.term > durable.term {

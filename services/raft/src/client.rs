@@ -249,7 +249,8 @@ impl Client {
         destination: Destination,
         deadline: Instant,
     ) -> Result<Q::Response, Error> {
-        let (is_read, is_idempotent) = (request.is_read(), request.is_idempotent());
+        let is_read = request.is_read();
+        let is_idempotent = request.is_idempotent();
         let mut progress = CallProgress::default();
         loop {
             let reached = self.nodes.reach(destination, deadline).await;
@@ -396,10 +397,9 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
 }
 
 fn check_address(address: &str) -> Result<(), Error> {
-    match is_address(address) {
-        true => Ok(()),
-        false => {
-            Err(Error::Invalid(format!("{address}: not a host and port, such as 127.0.0.1:50071")))
-        }
+    if is_address(address) {
+        Ok(())
+    } else {
+        Err(Error::Invalid(format!("{address}: not a host and port, such as 127.0.0.1:50071")))
     }
 }

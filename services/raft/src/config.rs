@@ -32,9 +32,10 @@ impl Members {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 [] => (),
                 [id, address, port] => {
-                    let address = match address.contains(':') {
-                        true if !address.starts_with('[') => format!("[{address}]:{port}"),
-                        _ => format!("{address}:{port}"),
+                    let address = if address.contains(':') && !address.starts_with('[') {
+                        format!("[{address}]:{port}")
+                    } else {
+                        format!("{address}:{port}")
                     };
                     members.add(id, &address).with_context(context)?;
                 }

@@ -143,7 +143,8 @@ fn address(environment: &Environment) -> anyhow::Result<SocketAddr> {
 }
 
 fn protocol_config(settings: &Settings, me: NodeId) -> anyhow::Result<Config> {
-    let (min_ms, max_ms) = (settings.election_min_ms, settings.election_max_ms);
+    let min_ms = settings.election_min_ms;
+    let max_ms = settings.election_max_ms;
     let heartbeat = settings.heartbeat_ms;
     for (name, value, limit) in [
         ("RAFT_HEARTBEAT_MS", heartbeat, 10_000),
@@ -182,9 +183,10 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     ensure!(!settings.cluster.is_empty(), "RAFT_CLUSTER: empty; give the cluster a name");
     let directory = settings.directory.clone().map(PathBuf::from);
     let directory = directory.unwrap_or_else(|| format!("raft-data-{}", identity.me.0).into());
-    let initial_members = match identity.is_initial_member() {
-        true => identity.initial_members.initial_configuration(),
-        false => Configuration::default(),
+    let initial_members = if identity.is_initial_member() {
+        identity.initial_members.initial_configuration()
+    } else {
+        Configuration::default()
     };
     let owner = Owner {
         cluster: settings.cluster.clone(),
@@ -225,7 +227,8 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let view_observer = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &[]);
     let serving = async {
         // The protocol runs beside this, because it hands over after the port has closed.
-        let (name, no_driver) = (me.0.to_string(), std::future::pending());
+        let name = me.0.to_string();
+        let no_driver = std::future::pending();
         chassis
             .serve_protocol(&name, services, inbox, parse_peer, view_observer, no_driver)
             .await?;

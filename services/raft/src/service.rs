@@ -141,7 +141,8 @@ impl Service {
         node: Node,
         raft: &Raft,
     ) -> Self {
-        let (node, stats) = (Arc::new(node), raft.stats());
+        let node = Arc::new(node);
+        let stats = raft.stats();
         let membership = Membership::new(node.clone(), stats.last).await;
         Self(Arc::new(Shared {
             peers: membership.open_links(chassis, inbox.clone()),
@@ -280,7 +281,8 @@ impl Service {
     /// Sends the cluster requests to add this node, until it is a member. An initial member does
     /// so only if it is blank and its cluster is not new.
     async fn join(self, is_initial: bool, learner: bool) {
-        let (id, address) = (self.0.node.id, self.0.node.address.clone());
+        let id = self.0.node.id;
+        let address = self.0.node.address.clone();
         let options = client::Options { deadline: JOIN_TIMEOUT, ..<_>::default() };
         let seeds = self.0.node.initial_members.0.values();
         let client = match client::Client::new(self.0.connector.clone(), seeds, options) {

@@ -78,7 +78,8 @@ impl Algorithm for SimulatedRaft {
     }
 
     fn create(&mut self, me: NodeId, records: Vec<Record>, seed: u64) -> Raft {
-        let (setup, defaults) = (&self.setup, Config::new(me));
+        let setup = &self.setup;
+        let defaults = Config::new(me);
         let config = Config {
             election_timeout: setup.duration("election_min")..=setup.duration("election_max"),
             heartbeat_interval: setup.duration("heartbeat"),

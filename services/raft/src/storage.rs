@@ -105,7 +105,8 @@ impl Storage {
         let mut replayed = replay::read(&directory, origin)?;
         let torn_bytes = replayed.torn;
         if torn_bytes > 0 {
-            let (torn, path) = (replayed.torn, directory.path.display());
+            let torn = replayed.torn;
+            let path = directory.path.display();
             tracing::warn!(
                 bytes = torn, directory = %path,
                 "truncated an incomplete write at the end of the log"

@@ -136,11 +136,14 @@ async fn run_all_kinds(mut client: Client) -> Result<(), Failure> {
         // It ends during `finish`.
         tokio::spawn(watch::run(client.fork()));
     }
-    let (leases, sessions) = (leases::run(client.fork()), sessions::run(client.fork()));
-    let (members, registers) = (members::run(client.fork()), read_and_write(client.fork()));
+    let leases = leases::run(client.fork());
+    let sessions = sessions::run(client.fork());
+    let members = members::run(client.fork());
+    let registers = read_and_write(client.fork());
     let replays = watch::replay_repeatedly(client.fork());
     // Two clients, so that their transactions conflict.
-    let (first, second) = (transactions::run(client.fork()), transactions::run(client.fork()));
+    let first = transactions::run(client.fork());
+    let second = transactions::run(client.fork());
     let until_stopped = async {
         let all = async { tokio::try_join!(leases, sessions, replays) };
         client.wait_for(all).await.transpose()
@@ -207,9 +210,10 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
                 if let Error::NoSession(_) = error {
                     session = store.session();
                 }
-                match error.may_have_been_executed() {
-                    true => call.unknown(error),
-                    false => call.failed(error),
+                if error.may_have_been_executed() {
+                    call.unknown(error)
+                } else {
+                    call.failed(error)
                 }
             }
         }
@@ -223,7 +227,8 @@ async fn put(
     (key, value): (String, String),
     expected: Option<i64>,
 ) -> Result<Value, Error> {
-    let (name, value) = (key.clone().into(), value.into());
+    let name = key.clone().into();
+    let value = value.into();
     let put = etcd::PutRequest { key: name, value, prev_kv: true, ..<_>::default() };
     let Some(expected) = expected else {
         let response = match session {
@@ -288,7 +293,8 @@ fn change_json(version: i64, previous: Option<&KeyValue>) -> Value {
 }
 
 fn item_json(item: &KeyValue) -> Value {
-    let (version, created) = (item.mod_revision, item.create_revision);
+    let version = item.mod_revision;
+    let created = item.create_revision;
     json!({ "value": text(&item.value), "version": version, "created": created })
 }
 

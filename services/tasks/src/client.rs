@@ -149,13 +149,15 @@ impl Client {
 
     /// Cancels tasks. Returns their number.
     pub async fn cancel(&self, filter: Filter) -> Result<u64, CallError> {
-        let (client, filter) = (self.for_long_call(), Some(wire::write_filter(filter)));
+        let client = self.for_long_call();
+        let filter = Some(wire::write_filter(filter));
         Ok(call!(client.cancel(pb::CancelRequest { filter }))?.count)
     }
 
     /// Requeues finished tasks. Returns their number.
     pub async fn retry(&self, filter: Filter) -> Result<u64, CallError> {
-        let (client, filter) = (self.for_long_call(), Some(wire::write_filter(filter)));
+        let client = self.for_long_call();
+        let filter = Some(wire::write_filter(filter));
         Ok(call!(client.retry(pb::RetryRequest { filter }))?.count)
     }
 
@@ -252,8 +254,9 @@ impl OutputStream {
                 Some(Ok(pb::FollowResponse { task: Some(task), .. })) => {
                     let task = read(wire::read_task(task))?;
                     if self.request.attempt == 0 && task.attempt != self.attempt {
-                        (self.attempt, self.returned_chunks, self.received_chunks) =
-                            (task.attempt, 0, 0);
+                        self.attempt = task.attempt;
+                        self.returned_chunks = 0;
+                        self.received_chunks = 0;
                     }
                     return Ok(Some(Event::Task(Box::new(task))));
                 }

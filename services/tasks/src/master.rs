@@ -316,7 +316,8 @@ impl Writer {
     pub(crate) async fn run(mut self) -> Infallible {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut batch, mut last_size) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut last_size = 0;
         loop {
             tokio::select! {
                 // The tick goes first, because jobs may arrive continuously.
@@ -420,14 +421,16 @@ impl Writer {
     async fn write(&mut self, batch: &mut [Job]) -> Result<Committed> {
         // Changed only if the transaction succeeds.
         let mut sessions = self.sessions.clone();
-        let (is_shared, started) = (self.database.is_shared, Instant::now());
+        let is_shared = self.database.is_shared;
+        let started = Instant::now();
         let begin = if is_shared { "BEGIN" } else { "BEGIN IMMEDIATE" };
         self.is_committing = false;
         self.connect().await?;
         let connection = self.connection.as_mut().expect("it has just been made");
         let mut connection = connection.begin_with(begin).await?;
         let mut txn = Transaction::new(&mut connection, is_shared, self.clock.time(Instant::now()));
-        (txn.notifies, txn.budget_end) = (self.config.notifies, Some(started.into_std() + BUDGET));
+        txn.notifies = self.config.notifies;
+        txn.budget_end = Some(started.into_std() + BUDGET);
         let plain = batch.iter().filter_map(|job| match job {
             Job::Submit(task, _) => Some(&**task),
             Job::Change(_) | Job::Attach(..) | Job::Detach(..) => None,

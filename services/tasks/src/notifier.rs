@@ -109,13 +109,15 @@ impl Notifier {
     async fn deliver(&self, body: String) -> anyhow::Result<()> {
         let mut fields: Value = serde_json::from_str(&body)?;
         let field = |name: &str| fields[name].as_str().unwrap_or_default().to_owned();
-        let (id, text) = (field("id"), field("text"));
+        let id = field("id");
+        let text = field("text");
         match self {
             Self::Webhook { url, key, agent } => {
                 // Slack reads these three as markup, such as `<!channel>`.
                 let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
                 fields["text"] = text.into();
-                let (body, time) = (fields.to_string(), now_ms() / 1_000);
+                let body = fields.to_string();
+                let time = now_ms() / 1_000;
                 let mut request = agent.post(url).content_type("application/json");
                 request = request.header("webhook-id", &id).header("webhook-timestamp", time);
                 if let Some(key) = key {

@@ -193,8 +193,15 @@ fn table(columns: &str) -> String {
 
 impl<'c> Transaction<'c> {
     pub(crate) fn new(connection: &'c mut AnyConnection, is_shared: bool, now: i64) -> Self {
-        let (effects, unsettled) = Default::default();
-        Self { connection, is_shared, now, notifies: false, budget_end: None, effects, unsettled }
+        Self {
+            connection,
+            is_shared,
+            now,
+            notifies: false,
+            budget_end: None,
+            effects: Default::default(),
+            unsettled: Default::default(),
+        }
     }
 
     /// Whether the transaction has run for so long that further work should wait for the next.
@@ -351,12 +358,11 @@ impl<'c> Transaction<'c> {
         check_name("name", worker).map_err(|_| missing())?;
         let drain = "UPDATE workers SET is_draining = $2 WHERE name = $1";
         let sessions = self.execute(sql!(drain, worker, i64::from(is_draining))).await?;
-        let persist = match is_draining {
-            true => {
-                "INSERT INTO drains SELECT name FROM workers WHERE name = $1
+        let persist = if is_draining {
+            "INSERT INTO drains SELECT name FROM workers WHERE name = $1
                  ON CONFLICT DO NOTHING"
-            }
-            false => "DELETE FROM drains WHERE worker = $1",
+        } else {
+            "DELETE FROM drains WHERE worker = $1"
         };
         if sessions + self.execute(sql!(persist, worker)).await? == 0 {
             return Err(missing());

@@ -180,10 +180,13 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
         "TASKS_RETENTION_HOURS={retention_hours}: at most 1000000"
     );
     let database = Database::open(&settings.database).await;
-    let database = database.with_context(|| match settings.database.contains("://") {
-        // It may contain a password.
-        true => "TASKS_DATABASE".to_owned(),
-        false => format!("TASKS_DATABASE={}", settings.database),
+    let database = database.with_context(|| {
+        if settings.database.contains("://") {
+            // It may contain a password.
+            "TASKS_DATABASE".to_owned()
+        } else {
+            format!("TASKS_DATABASE={}", settings.database)
+        }
     })?;
     let config = master::Config {
         lease: Duration::from_millis(lease_ms),
@@ -191,7 +194,8 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
         notifies: notifier.is_some(),
     };
     let (master, writer) = Master::new(database, config, chassis.events.clone());
-    let (mut background, metrics) = (JoinSet::new(), Metrics::new(master.clone()));
+    let mut background = JoinSet::new();
+    let metrics = Metrics::new(master.clone());
     chassis.telemetry.registry().register(Box::new(metrics.clone()))?;
     background.spawn(writer.run());
     background.spawn(metrics.monitor());
@@ -200,7 +204,8 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     }
     let is_for_owner = settings.other_users == Switch::Off && access::is_open(&chassis.environment);
     let access = Arc::new(access);
-    let (shutdown, network) = (chassis.shutdown.clone(), chassis.faults.network());
+    let shutdown = chassis.shutdown.clone();
+    let network = chassis.faults.network();
     let service =
         Service { master: master.clone(), shutdown, network, traffic: chassis.traffic.clone() };
     let rest = rest::routes(master.clone(), access.clone(), chassis.shutdown.clone());

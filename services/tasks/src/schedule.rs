@@ -311,7 +311,8 @@ mod tests {
 
     #[test]
     fn invalid_schedules_name_the_field() {
-        let (spec, step) = (r#""spec":{"cmd":"x"}"#, r#"{"name":"a","spec":{"cmd":"x"}}"#);
+        let step = r#"{"name":"a","spec":{"cmd":"x"}}"#;
+        let spec = r#""spec":{"cmd":"x"}"#;
         for (cron, rest, expected) in [
             ("0 0 30 2 *", spec, "cron: 0 0 30 2 * never matches"),
             ("@daily", r#""paused":true"#, "spec: give either"),

@@ -55,7 +55,8 @@ impl From<Error> for Status {
             Error::NotFound(_) => Self::not_found(message),
             Error::Conflict(_) => Self::already_exists(message),
             Error::Database(_) => {
-                let (domain, reason) = ("ensemble.tasks", "DATABASE");
+                let domain = "ensemble.tasks";
+                let reason = "DATABASE";
                 status_with_reason(domain, Code::Unavailable, reason, message, [])
             }
         }
@@ -135,28 +136,27 @@ impl Master {
                 "it is empty: name ids, a state, labels, a worker, a schedule or a command";
             return Err(Error::Invalid("filter".into(), reason.into()));
         }
-        let (mut total, mut cursor) = (0, Some(0));
+        let mut total = 0;
+        let mut cursor = Some(0);
         while let Some(after) = cursor {
             let page = self
                 .change((action, filter.clone(), after), |txn, (action, filter, after)| {
                     Box::pin(txn.change_page(*action, filter, *after))
                 });
             let (count, next) = page.await?;
-            (total, cursor) = (total + count, next);
+            total += count;
+            cursor = next;
         }
         if total == 0 {
             // Fails for an unknown id.
             for id in filter.ids {
                 let task = self.reader().task(id).await?;
                 if action == Action::Retry && task.state.is_final() {
-                    return Err(Error::Conflict(
-                        match task.spec.at_most_once && task.attempt > 0 {
-                            true => format!("task {id} runs at most once; submit a new one"),
-                            false => {
-                                format!("task {id} must wait for another; retry that one first")
-                            }
-                        },
-                    ));
+                    return Err(Error::Conflict(if task.spec.at_most_once && task.attempt > 0 {
+                        format!("task {id} runs at most once; submit a new one")
+                    } else {
+                        format!("task {id} must wait for another; retry that one first")
+                    }));
                 }
             }
         }
@@ -252,7 +252,8 @@ impl TaskService for Service {
         let events = events.map(|event| {
             Ok(match event? {
                 Event::Output(chunk) => {
-                    let (data, error) = (chunk.data.into(), chunk.is_error);
+                    let data = chunk.data.into();
+                    let error = chunk.is_error;
                     pb::FollowResponse { data, error, task: None }
                 }
                 Event::Task(task) => {

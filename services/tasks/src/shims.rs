@@ -35,8 +35,8 @@ impl ShimPool {
         launch: Launch,
         mut on_output: impl FnMut(Vec<u8>),
     ) -> io::Result<CommandExit> {
-        let (lease, stop) =
-            (watch::Sender::new(u64::MAX), watch::Sender::new(StopMode::KeepRunning));
+        let lease = watch::Sender::new(u64::MAX);
+        let stop = watch::Sender::new(StopMode::KeepRunning);
         let (chunks, mut output) = mpsc::channel(1);
         let lease = (lease.subscribe(), Semantics::AtLeastOnce);
         let reading = async {

@@ -79,7 +79,8 @@ impl Algorithm for SimulatedTasks {
     }
 
     fn create(&mut self, me: NodeId, records: Vec<Record>, _: u64) -> Node {
-        let (lease, slots) = (self.setup.duration("lease"), self.setup.number("slots") as usize);
+        let lease = self.setup.duration("lease");
+        let slots = self.setup.number("slots") as usize;
         Node::new(me, Config { lease, slots }, records)
     }
 

@@ -199,8 +199,10 @@ impl Worker {
                 }
             }
         }
-        let (mut backoff, mut delay) = (RECONNECT_BACKOFF, Duration::ZERO);
-        let (mut next, mut flush_deadline) = (0, None);
+        let mut backoff = RECONNECT_BACKOFF;
+        let mut delay = Duration::ZERO;
+        let mut next = 0;
+        let mut flush_deadline = None;
         loop {
             let is_idle = self.attempts.values().all(|state| state.has_ended);
             if is_idle && shutdown.is_requested() {
@@ -210,7 +212,9 @@ impl Worker {
                 }
             }
             let master = self.config.masters[next % self.config.masters.len()].clone();
-            let (token, network, traffic) = (&self.config.token, &self.network, &self.traffic);
+            let token = &self.config.token;
+            let network = &self.network;
+            let traffic = &self.traffic;
             match connect(&connector, &master, token, network, traffic, CONNECT_DEADLINE).await {
                 Ok(MasterConnection::Native(sender, messages)) => {
                     self.update_view(|view| view.master = Some(master.clone()));
@@ -277,7 +281,8 @@ impl Worker {
         let mut heartbeat = tokio::time::interval(self.lease.interval());
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The first message must contain a heartbeat.
-        let (mut is_heartbeat_due, mut next_reports) = (true, Instant::now());
+        let mut is_heartbeat_due = true;
+        let mut next_reports = Instant::now();
         loop {
             let drain_end = self.drain_end.unwrap_or_else(Instant::now);
             // Further reports are batched while the master commits the previous ones.
@@ -491,7 +496,8 @@ impl Worker {
     fn return_prefetched(&mut self) {
         if let Some((attempt_id, ..)) = self.waiting.pop_front() {
             let reason = "its worker was busy".into();
-            let (requeue, not_started) = (true, true);
+            let requeue = true;
+            let not_started = true;
             let result = AttemptResult { requeue, not_started, reason, ..AttemptResult::default() };
             self.add_report(Report { attempt_id, kind: ReportKind::Finished(result) });
         }
@@ -537,7 +543,8 @@ impl Worker {
             state.started_as = Some(spec.semantics());
             let stop_mode = state.stop_mode.subscribe();
             tokio::spawn(self.runner.clone().run(attempt_id, spec, stop_mode));
-            let (AttemptId { task, attempt }, started) = (attempt_id, now_ms());
+            let AttemptId { task, attempt } = attempt_id;
+            let started = now_ms();
             if attempt > 1 {
                 self.events.publish(&format!("runs attempt {attempt} of task {task}"));
             }
@@ -577,7 +584,8 @@ impl Worker {
                 |it: &AttemptView| AttemptId { task: it.task, attempt: it.attempt } == attempt_id;
             let Some(index) = view.running.iter().position(is_same) else { return };
             let attempt_view = view.running.remove(index);
-            let (ended, exit_code) = (Some(now_ms()), result.exit_code);
+            let ended = Some(now_ms());
+            let exit_code = result.exit_code;
             view.history.push_back(AttemptView { ended, exit_code, ..attempt_view });
             if view.history.len() > HISTORY_LIMIT {
                 view.history.pop_front();

@@ -106,8 +106,11 @@ fn filter(label: &str, client: &Client) -> Filter {
 
 async fn submit(mut client: Client) -> Result<(), Failure> {
     // On a busy machine a commit takes longer than an operation of the other systems.
-    let (tasks, journal) = (connect(&client, 3 * client.deadline())?, Journal::open(client.run())?);
-    let (mut serial, mut next_poll, mut long_tasks) = (0, Instant::now(), 0);
+    let tasks = connect(&client, 3 * client.deadline())?;
+    let journal = Journal::open(client.run())?;
+    let mut serial = 0;
+    let mut next_poll = Instant::now();
+    let mut long_tasks = 0;
     while client.next().await {
         serial += 1;
         if client.number == 0 && long_tasks == 0 && next_poll <= Instant::now() {
@@ -154,13 +157,18 @@ async fn missing_long_tasks(client: &Client, tasks: &client::Client) -> Result<u
 async fn wait(client: &Client, tasks: &client::Client, id: i64) {
     let operation = client.begin("wait", json!({ "id": id }));
     let waiting = async {
-        let (mut events, mut attempt, mut output) = (tasks.follow(id, 0, false), 0, Vec::new());
+        let mut events = tasks.follow(id, 0, false);
+        let mut attempt = 0;
+        let mut output = Vec::new();
         while let Some(event) = events.next().await? {
             match event {
                 Event::Output(chunk) if chunk.is_error => (),
                 Event::Output(chunk) => output.extend(chunk.data),
                 Event::Task(task) if task.attempt == attempt => (),
-                Event::Task(task) => (attempt, output) = (task.attempt, Vec::new()),
+                Event::Task(task) => {
+                    attempt = task.attempt;
+                    output = Vec::new();
+                }
             }
         }
         Ok::<_, CallError>((tasks.show(id).await?.task, output))
@@ -192,11 +200,13 @@ fn attempt_json(task: &Task, attempt: &Attempt) -> Value {
 /// Waits until all tasks have finished, and reads them with their earlier attempts and their lines
 /// in the journal.
 async fn read_all(client: Client) -> Result<(), Failure> {
-    let (tasks, journal) = (connect(&client, FINISH_TIMEOUT)?, Journal::open(client.run())?);
+    let tasks = connect(&client, FINISH_TIMEOUT)?;
+    let journal = Journal::open(client.run())?;
     journal.stop_long_tasks()?;
     let deadline = Instant::now() + FINISH_TIMEOUT;
     let all = loop {
-        let (mut all, mut before) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut before = 0;
         while let page = tasks.list(filter(RUN_LABEL, &client), before, PAGE).await?
             && let Some(last) = page.last()
         {

@@ -83,7 +83,8 @@ impl Client {
             let responses = self
                 .fall_back(attempt.are_prime(numbers), attempt.compat_are_prime(numbers))
                 .await?;
-            let (expected, received) = (numbers.len(), responses.get_ref().len());
+            let expected = numbers.len();
+            let received = responses.get_ref().len();
             if received != expected {
                 let reason = format!("the server sent {received} responses to {expected} numbers");
                 return Err(Status::data_loss(reason));

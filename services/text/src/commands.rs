@@ -64,7 +64,8 @@ impl Run for Text {
             Self::Split { delimiter, text } => {
                 let parts = client.split(&text.join(" "), &delimiter).await?;
                 let line = |part: &String| format!("\nparts: \"{}\"", escape(part.as_bytes()));
-                let (number, lines) = (parts.len(), parts.iter().map(line).collect::<String>());
+                let number = parts.len();
+                let lines = parts.iter().map(line).collect::<String>();
                 let json = json!({ "number": number, "parts": parts });
                 session.respond(format!("number: {number}{lines}"), json).await;
             }

@@ -149,7 +149,8 @@ mod tests {
     #[test]
     fn wrong_response_and_lost_request_are_violations() {
         let verdicts = |outcome| {
-            let (name, input) = ("reverse", json!({ "text": "ab", "expected": "ba" }));
+            let name = "reverse";
+            let input = json!({ "text": "ab", "expected": "ba" });
             let operation = Operation { client: 0, name, input, began_us: 1, ended_us: 2, outcome };
             let history = History { operations: vec![operation], faults: Vec::new() };
             [check_correctness(&history).verdict(), check_progress(&history).verdict()]

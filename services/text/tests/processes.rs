@@ -48,8 +48,8 @@ async fn requests_fail_over_to_the_next_server_when_one_dies() {
 
 #[tokio::test]
 async fn silent_server_leaves_time_for_the_next() {
-    let (silent, address) =
-        (std::net::TcpListener::bind("127.0.0.1:0").expect("a port"), free_address());
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = free_address();
     let _server = start(&address);
     client(std::slice::from_ref(&address)).reverse("").await.expect("it has started");
     let addresses = [silent.local_addr().expect("an address").to_string(), address];

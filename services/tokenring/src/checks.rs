@@ -40,7 +40,8 @@ impl Checks for LockChecks {
             self.highest.remove(node.key);
         }
         let Some(view) = node.view.filter(|_| changes.view) else { return };
-        let (at, key) = (time.at, node.key);
+        let at = time.at;
+        let key = node.key;
         if let Some(fencing_token) = field(view, "fencing_token") {
             let before = self.highest.insert(key.to_owned(), fencing_token);
             let before = before.filter(|before| fencing_token < *before);

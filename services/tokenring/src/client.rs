@@ -146,7 +146,8 @@ impl Client {
             let wait = time_left.saturating_sub(RESPONSE_MARGIN);
             let wait_ms = u32::try_from(wait.as_millis().max(1)).unwrap_or(u32::MAX);
             let request = request(pb::LockRequest { wait_ms, ..message.clone() }, time_left);
-            let (client, lacks_majority) = (LockServiceClient::new(channel), &lacks_majority);
+            let client = LockServiceClient::new(channel);
+            let lacks_majority = &lacks_majority;
             async move {
                 if wait.is_zero() && lacks_majority.load(Ordering::Relaxed) {
                     return Err(Status::deadline_exceeded(NO_MAJORITY));
@@ -164,9 +165,12 @@ impl Client {
             locked = locked => locked,
             error = self.unreachable() => Err(error),
         };
-        locked.map_err(|error| match lacks_majority.load(Ordering::Relaxed) {
-            true => LockError::NoMajority,
-            false => error.into(),
+        locked.map_err(|error| {
+            if lacks_majority.load(Ordering::Relaxed) {
+                LockError::NoMajority
+            } else {
+                error.into()
+            }
         })
     }
 
@@ -208,15 +212,17 @@ async fn acquire(
     lease.extend(sent, waited_ms, lease_ms);
     // After a long wait, the margin for clock drift has used up the lease.
     if lease.valid_until < Instant::now() + lease.length / 2 {
-        let (sent, message) = (Instant::now(), pb::RenewRequest { fencing_token, wait_ms: 0 });
+        let sent = Instant::now();
+        let message = pb::RenewRequest { fencing_token, wait_ms: 0 };
         if let Ok(renewed) = client.renew(request(message, PING_TIMEOUT)).await {
             lease.extend(sent, renewed.get_ref().waited_ms, renewed.get_ref().lease_ms);
         }
     }
     let guard = Guard::new(fencing_token, lease, client);
-    match guard.is_held() {
-        true => Ok(guard),
-        false => Err(Status::unavailable("the lease of the lock ended before it arrived")),
+    if guard.is_held() {
+        Ok(guard)
+    } else {
+        Err(Status::unavailable("the lease of the lock ended before it arrived"))
     }
 }
 
@@ -323,8 +329,8 @@ impl Guard {
     fn release(&mut self) -> impl Future<Output = Result<(), Status>> + Send + use<> {
         self.releases_on_drop = false;
         self.renewal_task.abort();
-        let (mut client, message) =
-            (self.client.clone(), pb::UnlockRequest { fencing_token: self.fencing_token });
+        let mut client = self.client.clone();
+        let message = pb::UnlockRequest { fencing_token: self.fencing_token };
         // After the lease, the lock is free anyway.
         let left = self.valid_until().saturating_duration_since(Instant::now());
         let deadline = left.max(MIN_UNLOCK_DEADLINE);
@@ -355,8 +361,10 @@ async fn renew_until_lost(
     let first_delay = lease.borrow().length / 20;
     sleep(first_delay).await;
     let reason = loop {
-        let (length, give_up_at) = (lease.borrow().length, lease.borrow().give_up_at());
-        let (sent, wait_ms) = (Instant::now(), length.as_millis() as u32 / 8);
+        let length = lease.borrow().length;
+        let give_up_at = lease.borrow().give_up_at();
+        let sent = Instant::now();
+        let wait_ms = length.as_millis() as u32 / 8;
         let renewal = client.renew(request(pb::RenewRequest { fencing_token, wait_ms }, length));
         match timeout_at(give_up_at, renewal).await {
             Ok(Ok(renewed)) => {

@@ -242,7 +242,8 @@ async fn status(session: &Session) -> Result<(), Failure> {
         let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
         let Some(view) = view else {
             let no_response = Cell::painted("no response", Colour::Red);
-            let (id, address) = ((&node.id).into(), (&node.address).into());
+            let id = (&node.id).into();
+            let address = (&node.address).into();
             table.row([id, address, no_response, "".into(), "".into(), "".into()]);
             continue;
         };
@@ -264,8 +265,9 @@ async fn status(session: &Session) -> Result<(), Failure> {
         ]);
     }
     session.respond(table, nodes.iter().map(|(_, view)| view).collect::<Vec<_>>()).await;
-    match nodes.iter().any(|(_, view)| view.is_some()) {
-        true => Ok(()),
-        false => Err(Failure::new("no node responds").unreachable()),
+    if nodes.iter().any(|(_, view)| view.is_some()) {
+        Ok(())
+    } else {
+        Err(Failure::new("no node responds").unreachable())
     }
 }

@@ -16,11 +16,12 @@ pub(crate) fn is_file(machines: &str) -> bool {
 /// Reads a file such as `{"l1": "host:port", …}`, or the same as a list, `l1=host:port,…`. The
 /// first machine is node 1.
 pub(crate) fn read(machines: &str) -> anyhow::Result<Vec<Peer>> {
-    let text = match is_file(machines) {
-        false => machines.to_owned(),
-        true => fs::read_to_string(machines).with_context(|| {
+    let text = if is_file(machines) {
+        fs::read_to_string(machines).with_context(|| {
             format!("{machines}: cannot read it; write a file such as {{\"l1\": \"host:port\"}}")
-        })?,
+        })?
+    } else {
+        machines.to_owned()
     };
     let ring = parse_machines(&text)?;
     let count = ring.len();

@@ -174,12 +174,14 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let identity = Identity { system: "tokenring", version: VERSION, cluster, me, seeds };
     let peers = Peers::new(&chassis, identity, inbox.clone());
     machines.into_iter().for_each(|peer| peers.add(peer));
-    let (ring, events) = (config.initial.clone(), chassis.events.clone());
+    let ring = config.initial.clone();
+    let events = chassis.events.clone();
     let service = Service::new(inbox.clone(), peers.clone(), storage, events, ring, prints_token);
     let limit = LEAVE_TIMEOUTS * config.token_timeout;
     tokio::spawn(service.clone().leave_on_shutdown(stop, chassis.shutdown.clone(), limit));
     let services = service.add_to(Services::default());
-    let (me, protocol) = (config.me, TokenRing::new(config, record.as_slice(), chassis::seed()));
+    let me = config.me;
+    let protocol = TokenRing::new(config, record.as_slice(), chassis::seed());
     let driver = drive(me, protocol, service, receiver, chassis.faults.clone());
     let rejected = peers.clone();
     let driver = async {

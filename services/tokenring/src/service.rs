@@ -58,7 +58,8 @@ impl Service {
         prints_token: bool,
     ) -> Self {
         let requests = PendingRequests::new(inbox, Request::Cancel);
-        let (is_ready, ended) = (watch::Sender::default(), watch::Sender::default());
+        let is_ready = watch::Sender::default();
+        let ended = watch::Sender::default();
         let renewed = AtomicU64::default();
         let shared = Shared {
             requests,
@@ -236,7 +237,8 @@ impl LockService for Service {
         let waiting = timeout(wait, self.submit(|request_id| Request::Lock(request_id, lock)));
         let timed_out = |_| Status::deadline_exceeded("the lock did not become free in time");
         let Grant { fencing_token, waited, left } = waiting.await.map_err(timed_out)??;
-        let (lease_ms, waited_ms) = (left.as_millis() as u32, waited.as_millis() as u64);
+        let lease_ms = left.as_millis() as u32;
+        let waited_ms = waited.as_millis() as u64;
         Ok(Response::new(pb::LockResponse { fencing_token: fencing_token.0, lease_ms, waited_ms }))
     }
 
@@ -245,7 +247,8 @@ impl LockService for Service {
         request: tonic::Request<pb::RenewRequest>,
     ) -> Result<Response<pb::RenewResponse>, Status> {
         let pb::RenewRequest { fencing_token, wait_ms } = request.into_inner();
-        let (fencing_token, received) = (FencingToken(fencing_token), Instant::now());
+        let fencing_token = FencingToken(fencing_token);
+        let received = Instant::now();
         let renew = || self.submit(|request_id| Request::Renew(request_id, fencing_token));
         renew().await?;
         if self.0.renewed.fetch_max(fencing_token.0, Ordering::Relaxed) < fencing_token.0 {

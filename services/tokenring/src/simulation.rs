@@ -73,7 +73,8 @@ impl Algorithm for SimulatedRing {
 
     fn create(&mut self, me: NodeId, records: Vec<Record>, seed: u64) -> TokenRing {
         let member = |id: NodeId| (id, Member { name: id.to_string(), address: String::new() });
-        let (ring, setup) = (self.nodes().into_iter().map(member).collect(), &self.setup);
+        let ring = self.nodes().into_iter().map(member).collect();
+        let setup = &self.setup;
         let config = Config::new(me, ring, setup.duration("heartbeat"), setup.duration("timeout"));
         let quorum = (setup.bug == Some(bugs::REGENERATE_ALONE)).then_some(1);
         TokenRing::new(Config { quorum, ..config }, &records, seed)
@@ -98,7 +99,8 @@ impl Algorithm for SimulatedRing {
             }
             [verb @ ("lock" | "try"), name] => {
                 self.clients.on_lock(id, name);
-                let (label, lease) = (name.to_owned(), self.setup.duration("lease"));
+                let label = name.to_owned();
+                let lease = self.setup.duration("lease");
                 Request::Lock(id, Lock { label, lease, is_try: verb == "try" })
             }
             ["renew", name] => Request::Renew(id, self.clients.fencing_token(name)?),

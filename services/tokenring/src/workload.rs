@@ -132,7 +132,8 @@ async fn compete(mut client: Client) -> Result<(), Failure> {
     let token_timeout = token_timeout(&client);
     let timeout_ms = token_timeout.as_millis() as u64;
     let mut long_hold_at = Instant::now() + token_timeout;
-    let (mut current, mut has_locked) = (client.number as usize, false);
+    let mut current = client.number as usize;
+    let mut has_locked = false;
     // Even in a short run, each client waits for its turn.
     while client.next().await || !has_locked {
         let (ring, node) = &connections[current % connections.len()];

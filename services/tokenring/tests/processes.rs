@@ -46,7 +46,8 @@ impl Ring {
 
     /// Starts a node with these additional or overriding settings.
     fn start_node(&self, index: usize, overrides: &[(&str, &str)]) -> Process {
-        let (id, machines) = (format!("l{}", index + 1), self.machines());
+        let id = format!("l{}", index + 1);
+        let machines = self.machines();
         let directory = self.directory.path().to_str().expect("a name").to_owned();
         let defaults = [
             ("TOKENRING_ID", &*id),
@@ -106,7 +107,8 @@ async fn within_deadline<T>(work: impl Future<Output = T>) -> T {
 
 #[tokio::test]
 async fn resource_rejects_the_old_holder_after_all_nodes_are_killed_and_restarted() {
-    let (mut ring, mut resource) = (Ring::start(2), Resource::default());
+    let mut ring = Ring::start(2);
+    let mut resource = Resource::default();
     let old = ring.client(0).lock(&options()).await.expect("locked");
     assert!(resource.accepts(old.fencing_token()));
     ring.nodes.clear();

@@ -27,7 +27,8 @@ fn one_outcome(view: &Value) -> Option<Result<(), String>> {
 }
 
 fn within_limit(view: &Value) -> Option<Result<(), String>> {
-    let (count, limit) = (view["transfers"].as_array()?.len() as u64, field(view, "limit")?);
+    let count = view["transfers"].as_array()?.len() as u64;
+    let limit = field(view, "limit")?;
     let reason = || format!("{count} transfers, and the limit is {limit}");
     Some(if count <= limit { Ok(()) } else { Err(reason()) })
 }

@@ -127,7 +127,8 @@ impl Client {
     ) -> anyhow::Result<Summary> {
         check(name)?;
         let source = Source::new(file)?;
-        let (size, attributes) = (source.size(), attributes(&source.metadata));
+        let size = source.size();
+        let attributes = attributes(&source.metadata);
         let action = Action::Put { name: name.to_owned(), size, attributes, resume };
         let open_destination = &mut |_: &ServerHello| bail!("the server sends a file");
         let connection =

@@ -160,7 +160,8 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
     let names = paths.iter().map(|path| name_at_server(path, &target));
     let names = names.collect::<Result<Vec<_>, _>>()?;
     reject_duplicates(names.iter().map(String::as_str))?;
-    let (client, resume) = (options.connect(session, server).await?, options.resume);
+    let client = options.connect(session, server).await?;
+    let resume = options.resume;
     let mut skipped = Vec::new();
     for (path, name) in paths.into_iter().zip(names) {
         let is_stdin = path == Path::new("-");
@@ -170,10 +171,14 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
         if is_stdin && resume {
             return Err(Failure::new("a stream cannot be resumed").remedy("leave out --resume"));
         }
-        let (client, sent) = (client.clone(), name.clone());
-        let work = move |on_progress: OnProgress<'_>| match is_stdin {
-            true => client.put_stream(std::io::stdin(), &sent, on_progress),
-            false => client.put_path(&path, &sent, resume, on_progress),
+        let client = client.clone();
+        let sent = name.clone();
+        let work = move |on_progress: OnProgress<'_>| {
+            if is_stdin {
+                client.put_stream(std::io::stdin(), &sent, on_progress)
+            } else {
+                client.put_path(&path, &sent, resume, on_progress)
+            }
         };
         skipped.extend(run_with_progress(session, "sent", &name, work).await?);
     }
@@ -211,7 +216,8 @@ async fn get(
     let mut skipped = Vec::new();
     for (server, name) in locations {
         let client = options.connect(session, server).await?;
-        let (into, wanted) = (into.to_owned(), name.clone());
+        let into = into.to_owned();
+        let wanted = name.clone();
         let options = GetOptions { resume: options.resume, force };
         let work =
             move |on_progress: OnProgress<'_>| client.get(&wanted, &into, options, on_progress);
@@ -287,7 +293,8 @@ impl Options {
         };
         let key = key.map(|key| key.trim().to_owned());
         key.as_deref().map_or(Ok(()), check_key)?;
-        let (handshake_timeout, idle_timeout) = (session.deadline(), session.timeout());
+        let handshake_timeout = session.deadline();
+        let idle_timeout = session.timeout();
         Ok(Client {
             server: server.await??,
             key,

@@ -364,7 +364,8 @@ impl Connection {
         if let Content::Source(source) = &self.content {
             source.check()?;
             if self.first_hash.is_none() && source.needs_second_read()? {
-                (self.first_hash, self.hashed) = (Some(hash), 0);
+                self.first_hash = Some(hash);
+                self.hashed = 0;
                 self.hasher.reset();
                 return Ok(true);
             }
@@ -397,7 +398,9 @@ impl Connection {
 
     /// Uses another file from now on.
     pub(crate) fn replace_content(&mut self, content: Content) -> Content {
-        (self.hashed, self.first_hash, self.is_hash_known) = (0, None, false);
+        self.hashed = 0;
+        self.first_hash = None;
+        self.is_hash_known = false;
         self.hasher.reset();
         std::mem::replace(&mut self.content, content)
     }

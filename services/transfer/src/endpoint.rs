@@ -68,7 +68,8 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     pub(crate) fn new(socket: UdpSocket, key: Option<String>, side: Side) -> io::Result<Self> {
-        let (socket, notifications) = (Socket::new(socket)?, Vec::new());
+        let socket = Socket::new(socket)?;
+        let notifications = Vec::new();
         let (stored_sender, stored_receiver) = mpsc::sync_channel(MAX_STORE_RESULTS);
         Ok(Self {
             shared: Shared { socket, key, side, notifications, block: Box::default() },
@@ -114,7 +115,8 @@ impl Endpoint {
         for buffer in &mut received[..count] {
             for start in (0..buffer.length).step_by(buffer.stride) {
                 let datagram = start..(start + buffer.stride).min(buffer.length);
-                let (peer, datagram) = (buffer.peer, &mut buffer.bytes[datagram]);
+                let peer = buffer.peer;
+                let datagram = &mut buffer.bytes[datagram];
                 let Some((packet, is_authenticated)) = self.open(datagram, start) else {
                     let shown = &datagram[..datagram.len().min(MAX_LOGGED_BYTES)];
                     self.dropped.push((peer.address, shown.to_vec()));
@@ -189,7 +191,8 @@ impl Endpoint {
         else {
             return;
         };
-        let (sender, waker) = (self.stored_sender.clone(), self.waker.clone());
+        let sender = self.stored_sender.clone();
+        let waker = self.waker.clone();
         thread::spawn(move || {
             let stored = partial.store().map_err(|error| error.to_string());
             // Fails only when the endpoint has gone.
@@ -207,9 +210,10 @@ fn find<'a>(
     let is_match = |connection: &Connection| {
         connection.peer.address == peer.address && connection.transfer.is_addressed_by(packet)
     };
-    let local_id = match connections.get(&packet.id).is_some_and(is_match) {
-        true => packet.id,
-        false => *connections.iter().find(|(_, connection)| is_match(connection))?.0,
+    let local_id = if connections.get(&packet.id).is_some_and(is_match) {
+        packet.id
+    } else {
+        *connections.iter().find(|(_, connection)| is_match(connection))?.0
     };
     connections.get_mut(&local_id)
 }

@@ -70,7 +70,8 @@ impl RootDirectory {
             return Ok((self.0.clone(), Some(self.0.metadata()?)));
         }
         check_name(name).map_err(io::Error::other)?;
-        let (mut path, mut found) = (self.0.clone(), None::<Metadata>);
+        let mut path = self.0.clone();
+        let mut found = None::<Metadata>;
         for part in name.split('/') {
             if found.is_some_and(|parent| !parent.is_dir()) {
                 return Err(io::Error::other("its path passes through a file or a link"));
@@ -111,10 +112,13 @@ pub(crate) fn list(directory: &Path) -> io::Result<Vec<Entry>> {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             metadata => metadata?,
         };
-        let (kind, size) = match entry.file_name() == *name && check_name(&name).is_ok() {
-            true if metadata.is_file() => (Kind::File, metadata.len()),
-            true if metadata.is_dir() => (Kind::Directory, 0),
-            _ => (Kind::Other, 0),
+        let has_valid_name = entry.file_name() == *name && check_name(&name).is_ok();
+        let (kind, size) = if has_valid_name && metadata.is_file() {
+            (Kind::File, metadata.len())
+        } else if has_valid_name && metadata.is_dir() {
+            (Kind::Directory, 0)
+        } else {
+            (Kind::Other, 0)
         };
         let modified = attributes(&metadata).modified_ns / 1_000_000_000;
         entries.push(Entry { name, kind, size, modified });
@@ -190,7 +194,8 @@ mod tests {
 
     #[test]
     fn names_cannot_leave_the_directory() {
-        let (long, deep) = ("ä".repeat(150), "a/".repeat(450) + "a");
+        let long = "ä".repeat(150);
+        let deep = "a/".repeat(450) + "a";
         let paths = ["", ".", "..", ".. ", "../a", "a/../..", "/etc/passwd", "a//b", "a/", "a\\b"];
         for name in paths.into_iter().chain(["a\0b", "a\nb", ".Ensemble-partial-1", &long, &deep]) {
             assert!(check_name(name).is_err(), "{name:?}");

@@ -36,7 +36,8 @@ fn window(input: &[u8]) -> Option<()> {
         Action::Put { size, .. } => (size, put()),
         Action::Get { .. } => (FILE_BYTES, hello.action.clone()),
     };
-    let (attributes, rate_limit) = (Attributes::default(), hello.rate_limit);
+    let attributes = Attributes::default();
+    let rate_limit = hello.rate_limit;
     let reply = ServerHello { connection_id: CONNECTION_ID, size, attributes, from: 0, rate_limit };
     drive(Transfer::server(PEER, first.id, &hello, reply), &datagrams);
     drive(client(action), &datagrams);
@@ -64,7 +65,8 @@ fn client(action: Action) -> Transfer {
 
 /// Acts as the driver, and checks that each read and write stays within its file and its datagram.
 fn drive(mut transfer: Transfer, datagrams: &[&[u8]]) {
-    let (mut timers, mut out) = (BTreeMap::new(), Outbox::default());
+    let mut timers = BTreeMap::new();
+    let mut out = Outbox::default();
     let mut inputs = vec![Input::Request(Request::Hashed("hash".into())), Input::Start];
     for (now, datagram) in (0..).map(|number| INTERVAL * number).zip(datagrams) {
         inputs.splice(..0, wire::decode(datagram, 0).map(|packet| Input::Message(PEER, packet)));

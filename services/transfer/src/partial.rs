@@ -141,7 +141,8 @@ impl Partial {
     /// Continues an earlier transfer of the same file. Returns the number of bytes that are already
     /// there.
     pub(crate) fn resume(&mut self) -> u64 {
-        let (path, size) = (self.target.resumable_path(), self.target.size);
+        let path = self.target.resumable_path();
+        let size = self.target.size;
         let Some(file) = claim(&path) else { return 0 };
         let mut trailer = [[0; 8]; 2];
         let is_same = file.read_exact_at(trailer.as_flattened_mut(), size).is_ok()
@@ -214,7 +215,8 @@ impl Partial {
 /// The hash of the first bytes of a file.
 pub(crate) fn hash(file: &File, size: u64) -> io::Result<blake3::Hash> {
     const BLOCK: u64 = 128 << 10;
-    let (mut hasher, mut block) = (blake3::Hasher::new(), Vec::new());
+    let mut hasher = blake3::Hasher::new();
+    let mut block = Vec::new();
     for at in (0..size).step_by(BLOCK as usize) {
         block.resize(BLOCK.min(size - at) as usize, 0);
         file.read_exact_at(&mut block, at)?;
@@ -242,7 +244,8 @@ fn lock(file: File, path: &Path) -> Option<File> {
         return None;
     }
     // The previous holder of the lock may have renamed the file after it was opened here.
-    let (opened, named) = (file.metadata().ok()?, path.symlink_metadata().ok()?);
+    let opened = file.metadata().ok()?;
+    let named = path.symlink_metadata().ok()?;
     (change_stamp(&opened) == change_stamp(&named)).then_some(file)
 }
 
@@ -271,12 +274,14 @@ pub(crate) fn trim(root: &RootDirectory, limit: ResumeLimit) -> io::Result<u64> 
         }
     }
     found.sort_by_key(|(modified, ..)| Reverse(*modified));
-    let (mut files, mut bytes) = (0, 0);
+    let mut files = 0;
+    let mut bytes = 0;
     for (modified, path, usage, is_resumable) in found {
         let Some(_lock) = claim(&path) else { continue };
         let is_recent = modified.elapsed().unwrap_or_default() < RESUME_AGE;
         if is_resumable && is_recent && files < limit.files && bytes + usage <= limit.bytes {
-            (files, bytes) = (files + 1, bytes + usage);
+            files += 1;
+            bytes += usage;
         } else {
             fs::remove_file(path)?;
         }
@@ -290,7 +295,8 @@ mod tests {
 
     fn partial(directory: &Path, name: &str, modified_ns: i64) -> Partial {
         let attributes = Some(Attributes { is_directory: false, mode: 0o4750, modified_ns });
-        let (root, name) = (RootDirectory(directory.to_owned()), name.to_owned());
+        let root = RootDirectory(directory.to_owned());
+        let name = name.to_owned();
         let overwrite = Overwrite::Regular;
         Partial::new(Target { root, name, size: 10, attributes, overwrite }).expect("valid")
     }
@@ -329,7 +335,8 @@ mod tests {
     #[test]
     fn trim_keeps_the_limits_and_deletes_only_abandoned_hidden_files() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (directory, root) = (directory.path(), RootDirectory(directory.path().to_owned()));
+        let root = RootDirectory(directory.path().to_owned());
+        let directory = directory.path();
         let _running = written(directory, "running", b"0123456789");
         for name in [".transfer-notes", ".ensemble-partial-notes", "a"] {
             fs::write(directory.join(name), "a user's").expect("written");

@@ -103,7 +103,8 @@ async fn serve(chassis: Chassis) -> anyhow::Result<()> {
     if chassis.common.faults == Switch::On {
         server.apply_faults(chassis.faults.network());
     }
-    let (handle, mut shutdown) = (server.handle(), chassis.shutdown.clone());
+    let handle = server.handle();
+    let mut shutdown = chassis.shutdown.clone();
     view_metrics(&chassis.telemetry.meter(), &[], &COUNTERS)(handle.clone());
     let view = handle.clone();
     let work = async move {

@@ -221,7 +221,8 @@ impl Server {
         let second = self.endpoint.now().as_secs();
         let count = if self.warning_second == second { self.warning_count } else { 0 };
         if count < MAX_WARNINGS_PER_SECOND {
-            (self.warning_second, self.warning_count) = (second, count + 1);
+            self.warning_second = second;
+            self.warning_count = count + 1;
             self.events.publish(warning);
         }
     }
@@ -299,7 +300,8 @@ impl Server {
         let connection = &self.endpoint.connections[&local_id];
         let state = failure.clone().unwrap_or_else(|| "done".to_owned());
         let view = TransferView { state, ..self.transfer_view(local_id, connection) };
-        let (name, peer) = (&view.name, &view.peer);
+        let name = &view.name;
+        let peer = &view.peer;
         match failure {
             None if view.is_upload => {
                 self.view.stored += 1;

@@ -83,7 +83,8 @@ struct TransferState {
 impl TransferState {
     fn new(id: u64, connection: &Connection) -> Self {
         let Connection { peer, is_upload, is_stop_and_wait, is_stored, writes, .. } = *connection;
-        let (view, is_client) = (connection.transfer.view(), connection.request_id.is_some());
+        let view = connection.transfer.view();
+        let is_client = connection.request_id.is_some();
         Self {
             id,
             peer,
@@ -163,7 +164,8 @@ impl Algorithm for SimulatedTransfer {
 
     fn create(&mut self, me: NodeId, records: Vec<DiskRecord>, _: u64) -> Node {
         let starts = self.starts.entry(me).or_default();
-        let (is_first, size) = (*starts == 0, self.setup.number("size"));
+        let is_first = *starts == 0;
+        let size = self.setup.number("size");
         // The ids are short, and no two incarnations have the same.
         let mut node = Node::new(records, *starts * 1_000_000_000 + me.0 * 100);
         *starts += 1;

@@ -134,8 +134,9 @@ impl Socket {
                 && let Some((peer, datagram)) = faults.incoming.pop_due()
             {
                 buffer.bytes[..datagram.len()].copy_from_slice(&datagram);
-                (buffer.peer, buffer.length, buffer.stride) =
-                    (peer, datagram.len(), datagram.len());
+                buffer.peer = peer;
+                buffer.length = datagram.len();
+                buffer.stride = datagram.len();
                 filled = filled.max(index + 1);
             } else if count <= index {
                 break;
@@ -151,7 +152,9 @@ impl Socket {
         let received = match &self.state {
             Some(state) => state.recv((&self.socket).into(), &mut buffers, &mut meta),
             None => self.socket.recv_from(&mut buffers[0]).map(|(length, address)| {
-                (meta[0].addr, meta[0].len, meta[0].stride) = (address, length, length);
+                meta[0].addr = address;
+                meta[0].len = length;
+                meta[0].stride = length;
                 1
             }),
         };
@@ -165,7 +168,8 @@ impl Socket {
         for (received, meta) in self.received.iter_mut().zip(&meta[..count]) {
             received.peer = Peer { address: meta.addr, local: meta.dst_ip };
             // An empty datagram has no stride.
-            (received.length, received.stride) = (meta.len, meta.stride.max(1));
+            received.length = meta.len;
+            received.stride = meta.stride.max(1);
         }
         Ok(count)
     }

@@ -116,7 +116,8 @@ impl Cipher {
             let key = UnboundKey::new(&AES_256_GCM, &blake3::derive_key(context, &material));
             LessSafeKey::new(key.expect("32 bytes"))
         };
-        let (client, server) = (derive(Side::Client), derive(Side::Server));
+        let client = derive(Side::Client);
+        let server = derive(Side::Server);
         let (sealing_key, opening_key) =
             if side == Side::Client { (client, server) } else { (server, client) };
         // Random, because a restarted server may respond to the same `ClientHello` with the same

@@ -137,10 +137,13 @@ impl User {
         interrupts: bool,
     ) -> Result<(), Failure> {
         let content = random_content(&mut self.client.random, sizes);
-        let (size, hash) = (content.len(), hash(&content));
+        let size = content.len();
+        let hash = hash(&content);
         let source = Arc::new(temporary_file(&content)?);
         for resume in [false, true] {
-            let (transfer, name, source) = (self.transfer.clone(), self.name(file), source.clone());
+            let transfer = self.transfer.clone();
+            let name = self.name(file);
+            let source = source.clone();
             let put = move |on_progress: OnProgress<'_>| {
                 transfer.put(source.try_clone()?, &name, resume, on_progress).map(drop)
             };
@@ -167,8 +170,10 @@ impl User {
             return Ok(());
         }
         let content = random_content(&mut self.client.random, sizes);
-        let (size, hash) = (content.len(), hash(&content));
-        let (server, name) = (self.server, self.name(file));
+        let size = content.len();
+        let hash = hash(&content);
+        let server = self.server;
+        let name = self.name(file);
         let seqno = self.client.random.random_range(0..1_000_000);
         let input = json!({ "file": file, "protocol": STOP_AND_WAIT, "size": size, "hash": hash });
         let operation = self.client.begin("put", input);
@@ -181,7 +186,8 @@ impl User {
 
     /// Downloads a file. If it `interrupts` the download, it also resumes it.
     async fn get(&mut self, file: u32, interrupts: bool) -> Result<(), Failure> {
-        let (transfer, name) = (self.transfer.clone(), self.name(file));
+        let transfer = self.transfer.clone();
+        let name = self.name(file);
         let operation = self.client.begin("get", json!({ "file": file, "protocol": WINDOWED }));
         let download = move || get(&transfer, &name, tempfile::tempdir()?.path(), interrupts);
         match spawn_blocking(download).await? {
@@ -230,7 +236,8 @@ fn run(
     interrupts: bool,
     transfer: impl Fn(OnProgress<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (deadline, mut is_interrupted) = (Instant::now() + DEADLINE, false);
+    let deadline = Instant::now() + DEADLINE;
+    let mut is_interrupted = false;
     loop {
         let result = transfer(&mut |view: &View| {
             is_interrupted = interrupts && view.done > 0;

@@ -104,7 +104,8 @@ fn files_of_all_sizes_are_sent_and_received() {
         let client = Client { key, ..server.client() };
         let directory = tempfile::tempdir().expect("a directory");
         for length in [0, 1, 5_000_000] {
-            let (name, content) = (format!("{length} bytes"), content(length));
+            let name = format!("{length} bytes");
+            let content = content(length);
             client.put(file(&content), &name, false, &mut |_| true).expect("sent");
             assert!(server.stored(&name).is_some_and(|stored| stored == content), "{name}");
             client.get(&name, directory.path(), DEFAULT_OPTIONS, &mut |_| true).expect("received");
@@ -120,10 +121,12 @@ fn a_transfer_survives_a_crash_of_its_server() {
     let mut server = Server::start(&[]);
     let client = Client { rate_limit: Some(4_000_000), ..server.client() };
     let content = content(4_000_000);
-    let (mut crashes, mut before) = (0, 0);
+    let mut crashes = 0;
+    let mut before = 0;
     let mut on_progress = |view: &View| {
         if crashes == 0 && view.done > 1_000_000 {
-            (crashes, before) = (1, view.done);
+            crashes = 1;
+            before = view.done;
             server.restart();
         }
         // The transfer resumes, so the first chunks are not sent again.
@@ -138,9 +141,10 @@ fn a_transfer_survives_a_crash_of_its_server() {
 #[test]
 fn an_interrupted_client_resumes() {
     let server = Server::start(&[]);
-    let (content, directory) = (content(4_000_000), tempfile::tempdir().expect("a directory"));
-    let (slow, started) =
-        (Client { rate_limit: Some(10_000_000), ..server.client() }, Instant::now());
+    let content = content(4_000_000);
+    let directory = tempfile::tempdir().expect("a directory");
+    let slow = Client { rate_limit: Some(10_000_000), ..server.client() };
+    let started = Instant::now();
     let source = file(&content);
     let source = || source.try_clone().expect("open");
     let until_half = |view: &View| view.done < 2_000_000;
@@ -165,7 +169,8 @@ fn an_interrupted_client_resumes() {
 #[test]
 fn every_immediate_retry_of_a_killed_client_resumes() {
     let server = Server::start(&[]);
-    let (content, mut arrived) = (content(4_000_000), 0);
+    let content = content(4_000_000);
+    let mut arrived = 0;
     let source = file(&content);
     let source = || source.try_clone().expect("open");
     let slow = Client { rate_limit: Some(1_000_000), ..server.client() };
@@ -187,7 +192,8 @@ fn every_immediate_retry_of_a_killed_client_resumes() {
 #[tokio::test]
 async fn clients_that_resume_one_file_at_once_do_not_take_turns() {
     let server = Server::start(&[]);
-    let (content, started) = (content(3_000_000), Instant::now());
+    let content = content(3_000_000);
+    let started = Instant::now();
     let source = file(&content);
     let client = Client { rate_limit: Some(5_000_000), ..server.client() };
     thread::scope(|scope| {
@@ -334,11 +340,13 @@ fn a_file_that_is_replaced_while_it_is_sent_arrives_as_its_old_version() {
 #[test]
 fn get_replaces_a_different_file_only_with_force() {
     let server = Server::start(&[]);
-    let (client, into) = (server.client(), tempfile::tempdir().expect("a directory"));
+    let client = server.client();
+    let into = tempfile::tempdir().expect("a directory");
     let source = file(b"new");
     source.set_permissions(Permissions::from_mode(0o644)).expect("set");
     client.put(source, "a", false, &mut |_| true).expect("sent");
-    let (local, other) = (into.path().join("a"), into.path().join("other"));
+    let local = into.path().join("a");
+    let other = into.path().join("other");
     let get = |force| {
         client.get("a", into.path(), GetOptions { force, ..DEFAULT_OPTIONS }, &mut |_| true)
     };
@@ -364,7 +372,8 @@ fn get_replaces_a_different_file_only_with_force() {
 fn a_directory_arrives_with_its_modes_and_times() {
     let server = Server::start(&[]);
     let directory = tempfile::tempdir().expect("a directory");
-    let (source, into) = (directory.path().join("top"), directory.path().join("into"));
+    let source = directory.path().join("top");
+    let into = directory.path().join("into");
     fs::create_dir_all(source.join(".git/empty")).expect("created");
     fs::write(source.join(".git/.secret"), "secret").expect("written");
     fs::write(source.join("run"), "").expect("written");
@@ -495,7 +504,10 @@ fn legacy_send(socket: &UdpSocket, server: SocketAddr, delimiter: &str, content:
 /// A legacy server, for one file. It repeats acknowledgements and ignores other messages. As in
 /// Python, a number may have spaces around it.
 fn legacy_receive(socket: &UdpSocket, delimiter: &str) -> (String, Vec<u8>) {
-    let (mut name, mut size, mut next, mut content) = (String::new(), usize::MAX, 0, Vec::new());
+    let mut name = String::new();
+    let mut size = usize::MAX;
+    let mut next = 0;
+    let mut content = Vec::new();
     while content.len() < size {
         let mut message = [0; 1024];
         let (length, client) = socket.recv_from(&mut message).expect("a message");
@@ -508,7 +520,8 @@ fn legacy_receive(socket: &UdpSocket, delimiter: &str) -> (String, Vec<u8>) {
         let response = match kind.trim() {
             "s" => {
                 let (file, total) = rest.split_once(delimiter).expect("a size");
-                (name, size) = (file.to_owned(), total.trim().parse().expect("a number"));
+                name = file.to_owned();
+                size = total.trim().parse().expect("a number");
                 next = seqno + 1;
                 format!("a{delimiter}{next}{delimiter}{}", message.len())
             }

@@ -78,7 +78,8 @@ impl Queue {
             next: worker.requests.get(1).copied(),
         });
         let pending = self.requests.iter().map(|(&id, request)| {
-            let (client, queue) = (request.return_address.peer, self.waiting.get(&request.service));
+            let client = request.return_address.peer;
+            let queue = self.waiting.get(&request.service);
             PendingView {
                 id,
                 client,

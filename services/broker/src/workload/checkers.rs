@@ -23,7 +23,8 @@ pub(super) fn check_replies(history: &History) -> CheckResult {
 }
 
 fn expected_reply(input: &Value) -> Option<String> {
-    let (first, second) = (input["numbers"][0].as_u64()?, input["numbers"][1].as_u64());
+    let first = input["numbers"][0].as_u64()?;
+    let second = input["numbers"][1].as_u64();
     Some(match second {
         Some(second) => format!("gcd for {first} {second} is {}", gcd(first, second)),
         None if is_prime(first) => format!("{first} is prime"),
@@ -118,7 +119,9 @@ mod tests {
 
     fn kill(node: &str, seconds: [u64; 2]) -> Fault {
         let [began_us, ended_us] = seconds.map(|it| it * SECOND);
-        let (kind, nodes, description) = (FaultKind::Kill, vec![node.into()], node.into());
+        let kind = FaultKind::Kill;
+        let nodes = vec![node.into()];
+        let description = node.into();
         Fault {
             kind,
             nodes,

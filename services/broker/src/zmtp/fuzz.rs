@@ -33,7 +33,8 @@ fn run(input: &[u8]) -> Option<()> {
 
 fn decode(input: &[u8], segment_bytes: usize) -> Option<Vec<Received>> {
     let mut decoder = Decoder { limit: LIMIT, ..Decoder::default() };
-    let (mut buffer, mut received) = (BytesMut::new(), Vec::new());
+    let mut buffer = BytesMut::new();
+    let mut received = Vec::new();
     for segment in input.chunks(segment_bytes) {
         buffer.extend_from_slice(segment);
         while let Some(next) = decoder.next(&mut buffer).ok()? {

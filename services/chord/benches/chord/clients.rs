@@ -72,7 +72,9 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) async fn connect(cluster: &Cluster, keys: Arc<[Bytes]>) -> anyhow::Result<Self> {
         let addresses: Vec<_> = cluster.addresses.iter().map(ToString::to_string).collect();
-        let (connector, mut nodes, mut relays) = (Connector::new(None), Vec::new(), Vec::new());
+        let connector = Connector::new(None);
+        let mut nodes = Vec::new();
+        let mut relays = Vec::new();
         for address in &addresses {
             let channel = connector.connect(address, CONNECT_DEADLINE).await?;
             nodes.push(NodeServiceClient::new(channel.clone()));
@@ -162,9 +164,10 @@ impl Clients {
         let value = Bytes::from_static(ROUTED_RESPONSE.as_bytes());
         let request = pb::SaveRequest { key, value, ..pb::SaveRequest::default() };
         let response = self.nodes[node].save(request).await?.into_inner();
-        match response.saved {
-            true => self.path(response.path),
-            false => Err(Status::internal("a new key exists already")),
+        if response.saved {
+            self.path(response.path)
+        } else {
+            Err(Status::internal("a new key exists already"))
         }
     }
 
@@ -177,9 +180,10 @@ impl Clients {
         let hops = nodes.iter().map(usize::to_string).collect();
         let request = compat::Request { payload, hops };
         let response = self.relays[first].forward(request).await?.into_inner();
-        match response.result == ROUTED_RESPONSE && response.hops.len() == path.len() {
-            true => Ok(path),
-            false => Err(Status::internal("the relay did not follow the path")),
+        if response.result == ROUTED_RESPONSE && response.hops.len() == path.len() {
+            Ok(path)
+        } else {
+            Err(Status::internal("the relay did not follow the path"))
         }
     }
 
@@ -215,7 +219,8 @@ impl Clients {
             });
         }
         let tally = Tally::collect(running, FILL_DEADLINE).await?;
-        let (failed, all) = (tally.failed, self.keys.len());
+        let failed = tally.failed;
+        let all = self.keys.len();
         let reason = tally.failure.unwrap_or_default();
         ensure!(failed == 0, "{failed} of {all} saves failed: {reason}");
         Ok(())

@@ -73,7 +73,8 @@ impl Cluster {
         };
         for address in addresses {
             // Its name is its address, as in the paths of Chord nodes.
-            let (name, next) = (address.to_string(), addresses.into());
+            let name = address.to_string();
+            let next = addresses.into();
             let mut process = PeerServer::Relay { name, address, next, routed: true }.start()?;
             process.listening(address).await?;
             cluster.processes.push(process);

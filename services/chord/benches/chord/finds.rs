@@ -18,7 +18,8 @@ pub(super) const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), (
 pub(super) const LIMIT: &str = "limited by the network's round trips";
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
-    let (native, relay) = (Cluster::native().await?, Cluster::relay().await?);
+    let native = Cluster::native().await?;
+    let relay = Cluster::relay().await?;
     let keys = keys(schedule.keys);
     let clients = Clients::connect(&native, keys.clone()).await?;
     let mut relay_clients = Clients::connect(&relay, keys).await?;

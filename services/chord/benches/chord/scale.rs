@@ -91,8 +91,8 @@ async fn simulate(sizes: &[usize]) -> anyhow::Result<Vec<Section>> {
             ring.run_until(ring.now() + SECOND / 2, |_, _| ());
             tokio::task::yield_now().await;
         }
-        let (mean, predicted) =
-            (mean_hops(&mut ring, &ids[..size], &mut random)?, (size as f64).log2() / 2.0);
+        let mean = mean_hops(&mut ring, &ids[..size], &mut random)?;
+        let predicted = (size as f64).log2() / 2.0;
         let figure = Figure::at_size(size, "nodes", "hops", mean).against(predicted);
         hops.add(figure.goal(Goal::RatioAtMost(1.2)));
         let before = ring.counts().steps;
@@ -105,12 +105,14 @@ async fn simulate(sizes: &[usize]) -> anyhow::Result<Vec<Section>> {
 
 fn mean_hops(ring: &mut Simulator<Chord>, ids: &[u64], random: &mut StdRng) -> anyhow::Result<f64> {
     for _ in 0..LOOKUPS {
-        let (id, key) = (Id(random.random()), b"key".to_vec().into());
+        let id = Id(random.random());
+        let key = b"key".to_vec().into();
         let find = Operation { id, key, action: Action::Find, trace: Trace::default() };
         let request = Request::Execute(RequestId(random.random()), find, Mode::Recursive, SECOND);
         ring.request(NodeId(ids[random.random_range(0..ids.len())]), request);
     }
-    let (mut completed, mut hops) = (0, 0);
+    let mut completed = 0;
+    let mut hops = 0;
     ring.run_until(ring.now() + SECOND, |_, step| {
         for notification in step.notifications {
             if let Notification::Completed(_, Ok(result)) = notification {

@@ -151,7 +151,8 @@ impl Chord {
     /// Sends the next page. After the last one, compares once more.
     fn next_page(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
         let Some(repair) = self.repairs.get_mut(&peer.id) else { return };
-        let (proposal, interval) = (repair.proposal, repair.interval);
+        let proposal = repair.proposal;
+        let interval = repair.interval;
         let request = if let Some((first, last)) = repair.ranges.front().copied() {
             let page = self.store.page(first, last, repair.after.clone());
             repair.up_to.clone_from(&page.up_to);

@@ -159,7 +159,8 @@ impl Chord {
     /// Requests the promises that are missing, or continues if there are enough.
     fn prepare(&mut self, out: &mut Outbox<Self>) {
         let Some(term) = &mut self.term else { return };
-        let (proposal, copies) = (term.proposal, self.config.replicas);
+        let proposal = term.proposal;
+        let copies = self.config.replicas;
         term.promises.reaches_all = self.detector.suspected().next().is_none();
         if let Some(group) = term.promises.elect(&term.replicas, copies, &self.forgotten, self.now)
         {
@@ -186,14 +187,16 @@ impl Chord {
         out: &mut Outbox<Self>,
     ) {
         let Some(term) = self.term.as_ref().filter(|term| pending.is_for(term)) else { return };
-        let (interval, proposal) = (term.interval, term.proposal);
+        let interval = term.interval;
+        let proposal = term.proposal;
         let request = PeerRequest::Vote { interval, proposal, step: Step::Prepare };
         self.send_request(voter, request, Purpose::Vote(pending.clone()), out);
     }
 
     fn enter_stage(&mut self, stage: Stage, out: &mut Outbox<Self>) {
         let Some(term) = &mut self.term else { return };
-        let (promises, replicas) = (&term.promises, term.replicas.iter().cloned());
+        let promises = &term.promises;
+        let replicas = term.replicas.iter().cloned();
         let mut peers: BTreeSet<Peer> = match stage {
             Stage::Discard => {
                 let all = promises.sources().into_iter().chain(replicas);
@@ -227,7 +230,9 @@ impl Chord {
     /// Sends the request of the current stage to one node.
     fn send_stage(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
         let Some(term) = &self.term else { return };
-        let (interval, proposal, stage) = (term.interval, term.proposal, term.stage);
+        let interval = term.interval;
+        let proposal = term.proposal;
+        let stage = term.stage;
         let step = match stage {
             Stage::Prepare => Step::Prepare,
             Stage::Discard => Step::Discard(term.promises.outdated_parts(peer)),
@@ -337,7 +342,8 @@ impl Chord {
         if std::mem::replace(&mut term.lease_end, end).is_zero() {
             self.forgotten.clear();
             let group = term.group.voters.iter().map(|voter| voter.peer.clone()).collect();
-            let (interval, term) = (term.interval, term.proposal.term);
+            let interval = term.interval;
+            let term = term.proposal.term;
             Self::emit(Event::Elected { interval, term, group }, out);
             self.release_former_voters(out);
         }

@@ -128,7 +128,8 @@ impl Chord {
 
     pub(crate) fn on_timeout(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         let Some(sent) = self.pending.get(&request_id) else { return };
-        let (peer, sent_at) = (sent.peer.clone(), sent.since);
+        let peer = sent.peer.clone();
+        let sent_at = sent.since;
         self.on_no_response(request_id, out);
         self.count_timeout(&peer, sent_at, out);
     }

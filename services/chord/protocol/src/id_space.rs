@@ -138,10 +138,12 @@ impl Interval {
     /// The interval as one or two inclusive ranges of numbers.
     pub fn ranges(self, id_space: IdSpace) -> impl Iterator<Item = (Id, Id)> {
         // Ids outside the circle wrap.
-        let (first, to) = (id_space.after(self.after, 1), id_space.after(self.to, 0));
-        let (one, two) = match first <= to {
-            true => ((first, to), None),
-            false => ((first, id_space.last()), Some((Id(0), to))),
+        let first = id_space.after(self.after, 1);
+        let to = id_space.after(self.to, 0);
+        let (one, two) = if first <= to {
+            ((first, to), None)
+        } else {
+            ((first, id_space.last()), Some((Id(0), to)))
         };
         std::iter::once(one).chain(two)
     }

@@ -38,7 +38,8 @@ pub struct Invariants<'a> {
 impl<'a> Invariants<'a> {
     /// Collects the members.
     pub fn new(id_space: IdSpace, all: impl IntoIterator<Item = Member<'a>>) -> Self {
-        let (mut members, mut duplicates) = (BTreeMap::new(), Vec::new());
+        let mut members = BTreeMap::new();
+        let mut duplicates = Vec::new();
         for member in all {
             if members.insert(member.node.id, member).is_some() {
                 duplicates.push(member.node.id);
@@ -102,7 +103,8 @@ impl<'a> Invariants<'a> {
         let check = |(id, member): (&Id, &Member)| {
             let expected: Vec<Id> = self.after(*id).take(member.replicas).collect();
             let known: Vec<Id> = member.successors.iter().map(|peer| peer.id).collect();
-            let (known_ids, expected_ids) = (joined(&known, ", "), joined(&expected, ", "));
+            let known_ids = joined(&known, ", ");
+            let expected_ids = joined(&expected, ", ");
             (known != expected)
                 .then(|| format!("{id} has the successors [{known_ids}], not [{expected_ids}]"))
         };
@@ -167,7 +169,8 @@ fn rings(next: &BTreeMap<Id, Id>) -> Vec<Vec<Id>> {
     // The first walk that reached each member.
     let mut walks = BTreeMap::new();
     for start in next.keys() {
-        let (mut path, mut at) = (Vec::new(), *start);
+        let mut path = Vec::new();
+        let mut at = *start;
         while let Some(after) = next.get(&at) {
             if let Some(walk) = walks.insert(at, start) {
                 if walk == start {
@@ -204,7 +207,9 @@ mod tests {
             .map(|(id, next)| (peer(*id), next.iter().copied().map(peer).collect()))
             .collect();
         let members = nodes.iter().map(|(node, successors)| {
-            let (predecessor, replicas, ready) = (None, 2, true);
+            let predecessor = None;
+            let replicas = 2;
+            let ready = true;
             Member { node, predecessor, successors, replicas, ready }
         });
         Invariants::new(IdSpace::new(5), members).one_ring()

@@ -47,7 +47,9 @@ pub(crate) struct Joining {
 
 impl Chord {
     pub(crate) fn join(&mut self, out: &mut Outbox<Self>) {
-        let (now, me, report_time) = (self.now, self.config.me.id, self.config.lease());
+        let now = self.now;
+        let me = self.config.me.id;
+        let report_time = self.config.lease();
         let Phase::Joining(joining) = &mut self.phase else { return };
         let since = *joining.silent_since.get_or_insert(now);
         let Some(at) = joining.next.checked_rem(self.contacts.len()) else {
@@ -235,7 +237,8 @@ impl Chord {
     }
 
     fn announce_leave(&mut self, mut peers: BTreeSet<Peer>, out: &mut Outbox<Self>) {
-        let (predecessor, successors) = (self.predecessor.clone(), self.successors.clone());
+        let predecessor = self.predecessor.clone();
+        let successors = self.successors.clone();
         peers.extend(predecessor.iter().chain(successors.first()).cloned());
         let request = PeerRequest::Leave { predecessor, successors };
         for peer in peers {

@@ -630,9 +630,10 @@ impl Chord {
     }
 
     fn note_space(&mut self, peer: &Peer, info: &NodeInfo) {
-        match !info.has_space && self.successors.contains(peer) {
-            true => self.full.insert(peer.id),
-            false => self.full.remove(&peer.id),
+        if !info.has_space && self.successors.contains(peer) {
+            self.full.insert(peer.id)
+        } else {
+            self.full.remove(&peer.id)
         };
     }
 

@@ -76,12 +76,16 @@ impl Chord {
         timeout: Duration,
         out: &mut Outbox<Self>,
     ) {
-        let error = match self.callers.contains_key(&caller) {
-            true => Some(OperationError::Busy),
-            false if self.is_leaving() => Some(OperationError::NotReady),
-            false if self.config.max_lookups <= self.callers.len() => Some(OperationError::Busy),
-            false if !self.id_space.contains(operation.id) => Some(OperationError::LookupFailed),
-            false => None,
+        let error = if self.callers.contains_key(&caller) {
+            Some(OperationError::Busy)
+        } else if self.is_leaving() {
+            Some(OperationError::NotReady)
+        } else if self.config.max_lookups <= self.callers.len() {
+            Some(OperationError::Busy)
+        } else if !self.id_space.contains(operation.id) {
+            Some(OperationError::LookupFailed)
+        } else {
+            None
         };
         if let Some(error) = error {
             self.totals.failed += 1;
@@ -139,7 +143,8 @@ impl Chord {
             (Goal::Join | Goal::StrongStabilize, _) => lookup.excluded.push(self.config.me.id),
             (Goal::Execute(..) | Goal::Finger(_) | Goal::Inquire(_), _) => (),
         }
-        let (target, excluded) = (lookup.target, lookup.excluded.clone());
+        let target = lookup.target;
+        let excluded = lookup.excluded.clone();
         let next = match lookup.through.clone() {
             Some(other) => Some((other, Reason::Entry)),
             None => self.next_hop(target, &excluded),
@@ -209,7 +214,8 @@ impl Chord {
         lookup.path.push(Hop { peer: peer.clone(), reason, latency: None, responded: false });
         match (&lookup.goal, lookup.mode) {
             (Goal::Execute(_, operation), Mode::Recursive) if is_first_hop => {
-                let (operation, mut path) = (operation.first_step(), lookup.path.clone());
+                let operation = operation.first_step();
+                let mut path = lookup.path.clone();
                 if let Some(hop) = path.last_mut() {
                     hop.responded = true;
                 }
@@ -364,7 +370,8 @@ impl Chord {
                 && !lookup.excluded.contains(&hop.peer.id)
         };
         let last = lookup.path.iter().rev().find(trusted).map(|hop| hop.peer.clone());
-        let (target, request) = (lookup.target, lookup.next_hop_request());
+        let target = lookup.target;
+        let request = lookup.next_hop_request();
         match last {
             Some(last) if last != me => {
                 self.send_request(&last, request, Purpose::Lookup(request_id), out)
@@ -473,7 +480,8 @@ impl Chord {
             }
             // The only attempt had no effect, so the write can begin again.
             Outcome::Rejected(Rejection::Outdated) if lookup.writes_sent == 1 => {
-                (lookup.writes_sent, lookup.since) = (0, None);
+                lookup.writes_sent = 0;
+                lookup.since = None;
                 self.retry_later(request_id, out);
             }
             Outcome::Rejected(Rejection::Outdated) => {

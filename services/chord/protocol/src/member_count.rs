@@ -69,9 +69,10 @@ impl Chord {
             return self.send(&origin, Body::Count(MemberCount { distance: 0, ..count }), out);
         }
         let count = MemberCount { nodes: count.nodes.saturating_add(1), distance, ..count };
-        match successor == self.config.me {
-            true => self.on_member_count(count, out),
-            false => self.send(&successor, Body::Count(count), out),
+        if successor == self.config.me {
+            self.on_member_count(count, out)
+        } else {
+            self.send(&successor, Body::Count(count), out)
         }
     }
 

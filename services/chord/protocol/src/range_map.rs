@@ -24,11 +24,13 @@ impl<T: Clone + Default + PartialEq> RangeMap<T> {
     pub(crate) fn parts(&self, interval: Interval) -> Vec<(Interval, &T)> {
         let mut parts = Vec::new();
         for (first, last) in interval.ranges(self.id_space) {
-            let (mut after, mut value) = (self.id_space.before(first), self.get(first));
+            let mut after = self.id_space.before(first);
+            let mut value = self.get(first);
             for (begin, next) in self.values.range(first..=last).filter(|(id, _)| first < **id) {
                 let to = self.id_space.before(*begin);
                 parts.push((Interval::new(after, to), value));
-                (after, value) = (to, next);
+                after = to;
+                value = next;
             }
             parts.push((Interval::new(after, last), value));
         }
@@ -65,7 +67,8 @@ mod tests {
     #[test]
     fn updates_match_an_array() {
         let id_space = IdSpace::new(3);
-        let (mut map, mut array) = (RangeMap::<u64>::new(id_space), [0; 8]);
+        let mut map = RangeMap::<u64>::new(id_space);
+        let mut array = [0; 8];
         for step in 0..64 {
             let interval = Interval::new(Id(step * 5 % 8), Id(step / 8));
             map.update(interval, |value| *value = (*value + step) % 3);

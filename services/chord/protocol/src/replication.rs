@@ -182,7 +182,8 @@ impl Chord {
 
     /// A page of the keys of this node. The page after the last key begins at the next node.
     fn list(&self, after: (Id, Key), prefix: &[u8], limit: usize) -> Listing {
-        let (me, end) = (self.config.me.id, self.id_space.last());
+        let me = self.config.me.id;
+        let end = self.id_space.last();
         // The interval of a node that crosses 0 is listed in two ranges.
         let last = if after.0 <= me { me } else { end };
         let mut listing = self.store.list(after, last, prefix, limit.clamp(1, PAGE_KEYS));

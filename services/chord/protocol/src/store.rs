@@ -208,7 +208,8 @@ impl Store {
     /// `next` is `None` on the last page.
     pub(crate) fn list(&self, after: (Id, Key), last: Id, prefix: &[u8], limit: usize) -> Listing {
         let mut listing = Listing::default();
-        let (mut bytes, mut scanned) = (0, 0);
+        let mut bytes = 0;
+        let mut scanned = 0;
         let rest = self.items.range((Bound::Excluded(after), Bound::Unbounded));
         for (item_key @ (_, key), stored) in rest.take_while(|((id, _), _)| *id <= last) {
             if matches!(stored.state, State::Value(_)) && key.starts_with(prefix) {
@@ -258,7 +259,8 @@ impl Store {
     fn sums(&self, interval: Interval) -> Vec<(u32, Summary)> {
         let mut sums = Vec::new();
         for (first, last) in interval.ranges(self.id_space) {
-            let (lowest, highest) = (self.bucket(first), self.bucket(last));
+            let lowest = self.bucket(first);
+            let highest = self.bucket(last);
             for (bucket, sum) in self.buckets.range(lowest..=highest) {
                 let (begin, end) = self.bucket_range(*bucket);
                 if first <= begin && end <= last {
@@ -284,7 +286,8 @@ impl Store {
             let mut is_first_bucket = true;
             for bucket in buckets.range(self.bucket(first)..=self.bucket(last)) {
                 let (begin, end) = self.bucket_range(*bucket);
-                let (begin, end) = (begin.max(first), end.min(last));
+                let begin = begin.max(first);
+                let end = end.min(last);
                 match ranges.last_mut().filter(|_| !is_first_bucket) {
                     Some(range)
                         if self.between(range.0, end).take(PAGE_KEYS + 1).count() <= PAGE_KEYS =>

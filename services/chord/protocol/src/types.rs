@@ -162,7 +162,8 @@ pub struct Operation {
 
 impl Debug for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (key, id) = (Text(&self.key), self.id);
+        let key = Text(&self.key);
+        let id = self.id;
         match &self.action {
             Action::Locate => write!(f, "locate {id}"),
             Action::Find => write!(f, "find {key}@{id}"),

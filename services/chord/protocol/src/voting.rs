@@ -69,7 +69,8 @@ impl Votes {
 impl Chord {
     /// Executes one step of an election, unless this node has promised a higher proposal.
     pub(crate) fn vote(&mut self, interval: Interval, proposal: Proposal, step: Step) -> Vote {
-        let (is_prepare, is_commit) = (step == Step::Prepare, matches!(step, Step::Commit { .. }));
+        let is_prepare = step == Step::Prepare;
+        let is_commit = matches!(step, Step::Commit { .. });
         self.votes.highest_term = self.votes.highest_term.max(proposal.term);
         let may_promise = |(_, it): &(Interval, &Promise)| it.proposal.term < proposal.term;
         if is_prepare && self.votes.promises.parts(interval).iter().all(may_promise) {

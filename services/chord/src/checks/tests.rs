@@ -65,7 +65,8 @@ fn wait_until_stable(harness: &mut CheckHarness, ring: &mut [ObservedNode]) {
 
 /// A ring that is stable.
 fn stable_ring(ids: &[u64], bits: u32) -> (CheckHarness, Vec<ObservedNode>) {
-    let (mut harness, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(ids, bits));
+    let mut harness = CheckHarness::new(ChordChecks::default());
+    let mut ring = ring(ids, bits);
     wait_until_stable(&mut harness, &mut ring);
     (harness, ring)
 }
@@ -103,7 +104,8 @@ fn wrong_interval_is_reported_at_once() {
         ("ready", json!({"after": 2, "to": 24}), "24 is responsible for (2, 24], not (16, 24]"),
         ("phase", json!("leaving"), "24 serves keys, but is not a member"),
     ] {
-        let (mut harness, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
+        let mut harness = CheckHarness::new(ChordChecks::default());
+        let mut ring = ring(&IDS, 5);
         view(&mut ring, 24)[field] = value;
         publish_views(&mut harness, &mut ring);
         harness.assert_failed("chord/own-interval", &[evidence]);
@@ -112,7 +114,8 @@ fn wrong_interval_is_reported_at_once() {
 
 #[test]
 fn changing_ring_is_not_checked() {
-    let (mut harness, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
+    let mut harness = CheckHarness::new(ChordChecks::default());
+    let mut ring = ring(&IDS, 5);
     view(&mut ring, 24)["successors"] = peers(&[26]);
     publish_views(&mut harness, &mut ring);
     harness.advance(50_000);
@@ -175,12 +178,13 @@ fn crash_and_repair_are_not_reported() {
 #[test]
 fn ring_is_not_checked_while_a_node_joins_or_leaves() {
     for phase in ["joining", "leaving"] {
-        let (mut harness, mut ring) =
-            (CheckHarness::new(ChordChecks::default()), ring(&IDS[..5], 5));
+        let mut harness = CheckHarness::new(ChordChecks::default());
+        let mut ring = ring(&IDS[..5], 5);
         view(&mut ring, 26)["ready"] = json!(null);
         let mut new = super::tests::ring(&IDS, 5).remove(5);
         let value = new.view.as_mut().expect("the node has a view");
-        (value["phase"], value["ready"]) = (phase.into(), json!(null));
+        value["phase"] = phase.into();
+        value["ready"] = json!(null);
         ring.push(new);
         wait_until_stable(&mut harness, &mut ring);
         harness.assert_inconclusive("chord/one-owner");
@@ -207,7 +211,8 @@ fn ring_has_recovered_when_all_groups_consist_of_running_processes() {
 #[test]
 fn partitioned_rings_are_not_reported() {
     let (mut harness, _) = stable_ring(&IDS, 5);
-    let (mut left, mut right) = (ring(&[2, 16, 24], 5), ring(&[25, 26, 31], 5));
+    let mut left = ring(&[2, 16, 24], 5);
+    let mut right = ring(&[25, 26, 31], 5);
     view(&mut left, 24)["suspected"] = peers(&[25]);
     left.append(&mut right);
     for _ in 0..5 {
@@ -225,7 +230,8 @@ fn ring_with_a_fault_or_an_unobserved_node_is_not_checked() {
     let changes: [fn(&mut Vec<ObservedNode>); 2] =
         [|ring| ring[0].faulty = true, |ring| drop(ring.remove(1))];
     for change in changes {
-        let (mut harness, mut ring) = (CheckHarness::new(ChordChecks::default()), ring(&IDS, 5));
+        let mut harness = CheckHarness::new(ChordChecks::default());
+        let mut ring = ring(&IDS, 5);
         change(&mut ring);
         wait_until_stable(&mut harness, &mut ring);
         harness.assert_inconclusive("chord/one-ring");

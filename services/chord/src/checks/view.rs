@@ -80,14 +80,16 @@ impl View {
         let Topology { node, predecessor, successors, ready, .. } = &self.topology;
         // The list is taken to be full.
         let replicas = successors.len().max(1);
-        let (predecessor, ready) = (predecessor.as_ref(), ready.is_some());
+        let predecessor = predecessor.as_ref();
+        let ready = ready.is_some();
         Member { node, predecessor, successors, replicas, ready }
     }
 
     /// Describes a wrong interval, if the node serves one.
     pub(super) fn interval_violation(&self) -> Option<String> {
         let Topology { node, predecessor, ready, phase, .. } = &self.topology;
-        let (id, ready) = (node.id, (*ready)?);
+        let id = node.id;
+        let ready = (*ready)?;
         // A node keeps its interval while it has no predecessor.
         let own = Interval::new(predecessor.as_ref().map_or(ready.after, |peer| peer.id), id);
         match phase {

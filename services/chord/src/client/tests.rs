@@ -87,7 +87,8 @@ async fn permanent_errors_are_not_retried() {
 
 #[tokio::test]
 async fn client_prefers_the_node_that_responded() {
-    let (client, request) = (client(TIMEOUT), Scripted::<false>::default());
+    let client = client(TIMEOUT);
+    let request = Scripted::<false>::default();
     let next = |status| request.0.lock().expect("the mutex is not poisoned").push(Some(status));
     for (status, preferred) in [(Status::unavailable(""), 1), (Status::unknown(""), 2)] {
         next(status);

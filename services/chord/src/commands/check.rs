@@ -143,7 +143,8 @@ async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
 
 fn member(state: &NodeState) -> Member<'_> {
     let NodeState { node, successors, ready, .. } = state;
-    let (predecessor, replicas) = (state.predecessor.as_ref(), state.replicas as usize);
+    let predecessor = state.predecessor.as_ref();
+    let replicas = state.replicas as usize;
     Member { node, predecessor, successors, replicas, ready: *ready }
 }
 

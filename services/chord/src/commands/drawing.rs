@@ -153,10 +153,8 @@ impl Canvas {
         while shown > 0 && length(shown) > room {
             shown -= 1;
         }
-        let mut column = match to_the_right {
-            true => edge + 2,
-            false => edge.saturating_sub(1 + length(shown)),
-        };
+        let mut column =
+            if to_the_right { edge + 2 } else { edge.saturating_sub(1 + length(shown)) };
         for (_, mark) in &marks[..shown] {
             self.write(row, column, &mark.label, Some(mark.colour));
             column += mark.label.chars().count() + 1;

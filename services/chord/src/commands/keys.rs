@@ -145,7 +145,8 @@ impl Put {
         }
         let saved = context.client.save(&key, &value, overwrite, mode(self.path)).await;
         let saved = saved.map_err(explain(&self.key))?;
-        let (name, node) = (escape(&key), saved.owner.id);
+        let name = escape(&key);
+        let node = saved.owner.id;
         let text = match (wording, saved.outcome) {
             (Wording::Plain, true) => {
                 format!("{name} is set at {}", context.describe(&saved.owner))
@@ -171,7 +172,8 @@ impl Get {
         let key = context.session.bytes(&self.key)?;
         let found = context.client.find(&key, mode(self.path)).await;
         let found = found.map_err(explain(&self.key))?;
-        let (name, node) = (escape(&key), found.owner.id);
+        let name = escape(&key);
+        let node = found.owner.id;
         let mut json = object(Some(found.outcome.is_some()), Some(&key), &found);
         let text = match (wording, found.outcome.as_deref().map(escape)) {
             (Wording::Plain, value) => value.unwrap_or_default(),
@@ -185,9 +187,10 @@ impl Get {
             return wording.fail(context, text, json, Failure::no_such_key(&self.key)).await;
         };
         put(&mut json, "value", &value);
-        match self.path {
-            true => context.session.respond(text, json).await,
-            false => context.session.value(value, text, json).await,
+        if self.path {
+            context.session.respond(text, json).await
+        } else {
+            context.session.value(value, text, json).await
         }
         Ok(())
     }
@@ -198,7 +201,8 @@ impl Delete {
         let key = context.session.bytes(&self.key)?;
         let removed = context.client.remove(&key, mode(self.path)).await;
         let removed = removed.map_err(explain(&self.key))?;
-        let (name, node) = (escape(&key), removed.owner.id);
+        let name = escape(&key);
+        let node = removed.owner.id;
         let text = match (wording, removed.outcome) {
             (Wording::Plain, true) => {
                 format!("{name} is deleted at {}", context.describe(&removed.owner))
@@ -228,7 +232,8 @@ impl Locate {
         let subject = self.key.clone().unwrap_or_else(|| self.id.unwrap_or_default().to_string());
         let located = located.map_err(explain(&format!("locate {subject}")))?;
         let name = key.as_ref().map(|key| format!(", key {}", escape(key))).unwrap_or_default();
-        let (node, id) = (&located.owner, located.id);
+        let node = &located.owner;
+        let id = located.id;
         let text = format!("{} is responsible for id {id}{name}", context.describe(node));
         let text = text + &path(context, &located, self.path);
         context.session.respond(text, object(None, key.as_deref(), &located)).await;

@@ -78,9 +78,10 @@ impl Forget {
         if ids.is_empty() {
             let names = join_or_dash(awaited.iter().map(|peer| context.describe(peer)));
             let awaited: BTreeSet<_> = awaited.iter().map(|peer| peer.id).collect();
-            let text = match awaited.is_empty() {
-                true => "the ring waits for no node".to_owned(),
-                false => format!("the ring waits for {names}"),
+            let text = if awaited.is_empty() {
+                "the ring waits for no node".to_owned()
+            } else {
+                format!("the ring waits for {names}")
             };
             context.session.respond(text, json!({ "awaited": awaited })).await;
             return Ok(());
@@ -199,7 +200,8 @@ pub(super) async fn get_info(context: &Context<'_>) -> Result<(), Failure> {
     }
     let state = registry.state().await.map_err(explain("get_info"))?;
     let predecessor = state.predecessor.as_ref().map_or_else(|| "unknown".to_owned(), line);
-    let (node, predecessor) = (line(&state.node), format!("predecessor {predecessor}"));
+    let node = line(&state.node);
+    let predecessor = format!("predecessor {predecessor}");
     let mut lines = vec![format!("node {node}"), predecessor, "finger table:".to_owned()];
     lines.extend(state.fingers.iter().map(|run| line(&run.peer)));
     context.session.respond(lines.join("\n"), &state).await;

@@ -76,7 +76,9 @@ fn table(context: &Context<'_>, snapshot: &RingSnapshot) -> Table {
     let label = |peer| label(context, snapshot, peer);
     for (number, node) in (1..).zip(&snapshot.nodes) {
         let name = node.identity().map_or_else(|| node.address.clone(), |peer| context.name(peer));
-        let (number, id, name) = (number.into(), join_or_dash(node.id()).into(), name.into());
+        let number = number.into();
+        let id = join_or_dash(node.id()).into();
+        let name = name.into();
         let state = match &node.state {
             Ok(state) => state,
             Err(error) => {

@@ -156,7 +156,8 @@ impl Crawl {
                 if peer.as_ref().is_some_and(|peer| self.responded.contains(peer)) {
                     continue;
                 }
-                let (node, deadline) = (context.node_at(&address), deadline(context));
+                let node = context.node_at(&address);
+                let deadline = deadline(context);
                 requests.spawn(async move {
                     let state = match node {
                         Ok(node) => node.with_deadline(deadline).state().await,

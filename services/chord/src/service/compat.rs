@@ -95,9 +95,10 @@ impl ChordServices for Process {
         let request = request.map(|it| pb::RemoveRequest { key: it.key.into(), ..<_>::default() });
         let response = self.node()?.remove(request).await?.into_inner();
         let id = responsible(response.path).id;
-        let message = match response.removed {
-            true => id.to_string(),
-            false => format!("{key} does not exist in node {id}"),
+        let message = if response.removed {
+            id.to_string()
+        } else {
+            format!("{key} does not exist in node {id}")
         };
         Ok(Response::new(compat::ChordChange { state: response.removed, message }))
     }
@@ -109,10 +110,12 @@ impl ChordServices for Process {
         let key = request.get_ref().key.clone();
         let request = request.map(|it| pb::FindRequest { key: it.key.into(), ..<_>::default() });
         let pb::FindResponse { value, path, .. } = self.node()?.find(request).await?.into_inner();
-        let (state, pb::Peer { id, address }) = (value.is_some(), responsible(path));
-        let message = match state {
-            true => format!("True, {key} is saved in node {id}"),
-            false => format!("False, {key} does not exist in node {id}"),
+        let state = value.is_some();
+        let pb::Peer { id, address } = responsible(path);
+        let message = if state {
+            format!("True, {key} is saved in node {id}")
+        } else {
+            format!("False, {key} does not exist in node {id}")
         };
         Ok(Response::new(compat::ChordLookup { state, id: compat_id(id)?, addr: address, message }))
     }

@@ -64,7 +64,8 @@ impl Discovery {
     }
 
     async fn member_at(self, address: SocketAddr) -> Option<Peer> {
-        let (address, (host, _)) = (address.to_string(), self.name.rsplit_once(':')?);
+        let address = address.to_string();
+        let (host, _) = self.name.rsplit_once(':')?;
         self.connector.expect_host_name(&address, host);
         let channel = self.connector.connect(&address, PROBE_TIMEOUT).await;
         self.connector.forget(&address);

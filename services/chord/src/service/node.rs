@@ -54,8 +54,8 @@ impl Service {
             Ok(None) => return Err(stopping()),
             Err(_) => return Err(error_status(OperationError::Unknown)),
         };
-        let (owner, hops) =
-            (wire::encode_peer(&owner), path.iter().map(wire::encode_hop).collect());
+        let owner = wire::encode_peer(&owner);
+        let hops = path.iter().map(wire::encode_hop).collect();
         Ok((outcome, Some(pb::Path { owner: Some(owner), hops })))
     }
 
@@ -144,10 +144,7 @@ impl NodeService for Service {
     ) -> Result<Response<pb::SaveResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
         let value = wire::value(&request.value)?;
-        let action = match request.overwrite {
-            true => Action::Overwrite(value),
-            false => Action::Save(value),
-        };
+        let action = if request.overwrite { Action::Overwrite(value) } else { Action::Save(value) };
         let (id, key) = self.item_key(&request.key)?;
         let (outcome, path) = self.execute((id, key), action, request.mode(), &metadata).await?;
         Ok(Response::new(pb::SaveResponse { saved: has_changed(&outcome)?, path, id: id.0 }))

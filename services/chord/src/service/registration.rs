@@ -176,7 +176,8 @@ impl Registration {
     /// newcomer must give its id back. An established member keeps running even if the registry
     /// rejects it.
     pub(super) async fn renew(&self, node: &LocalNode, inbox: &Inbox<Chord>) -> RegistryRejection {
-        let (mut backoff, mut retry_delay) = (BACKOFF, None);
+        let mut backoff = BACKOFF;
+        let mut retry_delay = None;
         // A registry that has lost its disk does not know all members during its first lease, and
         // may assign one of their ids. The newcomer learns that with its next renewal.
         let newcomer_until = Instant::now() + *locked(&self.lease) * 4 / 3 + REQUEST_TIMEOUT;
@@ -219,7 +220,8 @@ impl Registration {
             Failure::Rejected(_) | Failure::Unreachable(_) => failure,
         })?;
         if (id, id_space) != (node.me.id, node.ring.id_space) {
-            let (bits, own_bits) = (id_space.bits(), node.ring.id_space.bits());
+            let bits = id_space.bits();
+            let own_bits = node.ring.id_space.bits();
             return Err(Failure::Unreachable(anyhow::anyhow!(
                 "it has m = {bits} and assigns id {id}, but this is node {} with m = {own_bits}",
                 node.me.id

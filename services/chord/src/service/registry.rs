@@ -43,9 +43,12 @@ impl Registry {
         order: JoinOrder,
         chassis: &Chassis,
     ) -> Self {
-        let (id_space, lease, started) = (table.id_space, table.lease, Instant::now());
+        let id_space = table.id_space;
+        let lease = table.lease;
+        let started = Instant::now();
         let table = Mutex::new(table);
-        let (events, network) = (chassis.events.clone(), chassis.faults.network());
+        let events = chassis.events.clone();
+        let network = chassis.faults.network();
         let shared =
             Arc::new(Shared { id_space, lease, started, events, network, table, storage, order });
         let observed = shared.clone();
@@ -168,7 +171,8 @@ impl Registry {
         let taken = |reason, message| Err(status_with_reason(Code::AlreadyExists, reason, message));
         match error {
             RegistrationError::Full => {
-                let (bits, capacity) = (self.0.id_space.bits(), locked(&self.0.table).capacity());
+                let bits = self.0.id_space.bits();
+                let capacity = locked(&self.0.table).capacity();
                 Ok(format!(
                     "the ring is full: with m = {bits} it has at most {capacity} nodes; stop \
                      another node, restart the registry to free the ids of crashed nodes, or \

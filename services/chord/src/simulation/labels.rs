@@ -125,7 +125,8 @@ fn label_request(request: &PeerRequest) -> Label {
         }
         PeerRequest::Vote { interval, proposal, step } => {
             let kind = if matches!(step, Step::Commit { .. }) { LEASE } else { ELECTION };
-            let (ids, term) = (format!("{interval:?}"), proposal.term.to_string());
+            let ids = format!("{interval:?}");
+            let term = proposal.term.to_string();
             routine(kind, vec![call(step_name(step)), ("ids", ids), ("term", term)])
         }
         PeerRequest::GetAssignments(interval) => {

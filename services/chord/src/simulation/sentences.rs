@@ -101,7 +101,8 @@ impl Narrator {
                 Some(Sentence { is_routine, ..responded(to, response)? })
             }
             Body::Route(route) => {
-                let (id, reason) = (route.operation.id, route.path.last()?.reason);
+                let id = route.operation.id;
+                let reason = route.path.last()?.reason;
                 let text = format!("forwards the lookup of {id} to {}", next_node(to, reason));
                 Some(Sentence::new(text, rule_of(reason)).with_tag(route.path.len() - 1))
             }
@@ -134,9 +135,10 @@ impl Narrator {
             }
             Event::Elected { interval, group, .. } => {
                 let is_routine = self.intervals.insert(step.node, *interval) == Some(*interval);
-                let ids = match interval.after == interval.to {
-                    true => "all ids".to_owned(),
-                    false => format!("the ids {interval:?}"),
+                let ids = if interval.after == interval.to {
+                    "all ids".to_owned()
+                } else {
+                    format!("the ids {interval:?}")
                 };
                 let text =
                     format!("is elected for {ids} with the group {}", list(group.iter().map(name)));
@@ -293,7 +295,8 @@ fn completed(result: &Result<OperationResult, OperationError>) -> Sentence {
         Ok(OperationResult { outcome, owner, path }) => {
             let hops = path.len().saturating_sub(1);
             let hops = if hops == 1 { "1 hop".to_owned() } else { format!("{hops} hops") };
-            let (outcome, owner) = (describe_outcome(outcome), name(owner));
+            let outcome = describe_outcome(outcome);
+            let owner = name(owner);
             return Sentence::new(
                 format!("tells its client: {outcome} at {owner}, after {hops}"),
                 OWNER,
@@ -311,7 +314,8 @@ fn completed(result: &Result<OperationResult, OperationError>) -> Sentence {
 
 /// The fingers that have a new node. Those that follow from a new successor are left out.
 fn changed_fingers(step: &Step<'_>) -> Option<Sentence> {
-    let (before, after) = (&step.before.view, &step.after.view);
+    let before = &step.before.view;
+    let after = &step.after.view;
     if before.fingers == after.fingers || before.successors.first() != after.successors.first() {
         return None;
     }

@@ -39,7 +39,9 @@ fn item(value: usize) -> Item {
 }
 
 fn execute(id: u64, key: &'static str, action: Action) -> Validation {
-    let (id, key, trace) = (Id(id), key.into(), Trace::default());
+    let id = Id(id);
+    let key = key.into();
+    let trace = Trace::default();
     request(PeerRequest::Execute { attempt: None, operation: Operation { id, key, action, trace } })
 }
 
@@ -133,7 +135,9 @@ fn lengths_are_limited() {
     assert_eq!((listed(PAGE_KEYS), listed(PAGE_KEYS + 1)), (Ok(()), invalid));
     let route = |count, reason| {
         let hop = Hop { peer: peer(1), reason, latency: None, responded: true };
-        let (id, key, trace) = (Id(1), Key::default(), Trace::default());
+        let id = Id(1);
+        let key = Key::default();
+        let trace = Trace::default();
         let operation = Operation { id, key, action: Action::Locate, trace };
         let path = vec![hop; count];
         check(Body::Route(Route {

@@ -131,7 +131,8 @@ impl Model for RingModel {
 
     /// Long partitions. There are no crashes, because the simulator would not keep them below r.
     fn fault_profile(default: FaultProfile) -> FaultProfile {
-        let (interval, duration) = (Duration::from_millis(1_200), Duration::from_millis(700));
+        let interval = Duration::from_millis(1_200);
+        let duration = Duration::from_millis(700);
         let partitions = Some(FaultRate { interval, duration });
         FaultProfile { crashes: None, partitions, spike_probability: 0.0, loss: 0.0, ..default }
     }

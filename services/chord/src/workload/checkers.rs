@@ -165,7 +165,8 @@ impl<'a> KeyHistory<'a> {
 
     /// The writes that are certainly after `write` and before `operation`.
     fn between(&self, write: &Write, operation: &Operation) -> impl Iterator<Item = &Write<'a>> {
-        let (from_us, to_us) = (write.done_us, operation.began_us);
+        let from_us = write.done_us;
+        let to_us = operation.began_us;
         self.writes.iter().filter(move |it| from_us < it.operation.began_us && it.done_us < to_us)
     }
 

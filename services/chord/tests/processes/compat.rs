@@ -66,7 +66,8 @@ async fn ring_of_six_matches_the_course_document() {
 /// `Registry 127.0.0.1:5000 5`, and `Node 127.0.0.1:5000 127.0.0.1:5001`.
 #[tokio::test]
 async fn processes_accept_the_legacy_arguments() {
-    let (registry, node) = (free_address(), free_address());
+    let registry = free_address();
+    let node = free_address();
     let directory = tempfile::tempdir().unwrap();
     let start = |binary: &str, arguments: [&str; 2]| {
         let mut command = Command::new(binary);

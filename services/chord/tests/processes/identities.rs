@@ -15,7 +15,8 @@ use crate::ring::{LEASE_MS, NODE, TIMEOUT, TestRing, until};
 #[tokio::test]
 async fn partitioned_registry_assigns_an_id_only_after_it_has_healed() {
     let mut ring = TestRing::with_registry(5, vec![("ENSEMBLE_FAULTS", "on".into())]).await;
-    let ((address, _), connector) = (ring.registry.clone().unwrap(), Connector::new(None));
+    let (address, _) = ring.registry.clone().unwrap();
+    let connector = Connector::new(None);
     let partition = Injection::Partition { peers: Vec::new(), direction: Direction::Both };
     partition.inject(&connector, &address).await.unwrap();
     ring.run(1);
@@ -50,7 +51,8 @@ async fn full_ring_rejects_another_node() {
     let (is_success, log) = ring.wait_for_exit(3).await;
     assert!(!is_success && log.contains("the ring is full: with m = 1 it has at most 2"), "{log}");
     // A legacy client gets the errors in the response.
-    let (mut registry, member) = (ring.registry_client().await, ring.addresses[&1].clone());
+    let mut registry = ring.registry_client().await;
+    let member = ring.addresses[&1].clone();
     for (address, reason) in [
         ("127.0.0.1:1", "start the registry with a larger m"),
         (&*member, "is already registered as node"),
@@ -115,7 +117,8 @@ async fn only_one_process_has_an_address() {
     // A registration would have taken the id from the first process.
     assert!(log.contains("another process uses this port") && !log.contains("registered"), "{log}");
     // On another host, the address may be free.
-    let (address, id) = (ring.addresses[&1].clone(), ring.state(1).await.node.id);
+    let address = ring.addresses[&1].clone();
+    let id = ring.state(1).await.node.id;
     let again = pb::RegisterRequest { address: address.clone(), id: None, incarnation: 7 };
     let response = ring.registry_client().await.register(again).await.unwrap().into_inner();
     assert_eq!((response.id, response.lease_ms), (Some(id.0), LEASE_MS));
@@ -130,7 +133,8 @@ async fn false_identity_is_rejected() {
     without.grow(2).await;
     let with = TestRing::stable(8, 2).await;
     for (ring, cluster) in [(&with, "ensemble/8/registry"), (&without, "ensemble/64/sha1")] {
-        let (one, two) = (ring.state(1).await.node, ring.state(2).await.node);
+        let one = ring.state(1).await.node;
+        let two = ring.state(2).await.node;
         let node = |node: u64, address: &str| Handshake {
             system: "chord".into(),
             version: 2,
@@ -166,8 +170,8 @@ async fn new_node_at_an_old_address_is_not_confused_with_the_old_one() {
     let before = ring.state(2).await.node;
     ring.kill(2);
     // The registry will assign another id to the same address.
-    let (mut registry, request) =
-        (ring.registry_client().await, pb::DeregisterRequest { id: before.id.0 });
+    let mut registry = ring.registry_client().await;
+    let request = pb::DeregisterRequest { id: before.id.0 };
     registry.deregister(request).await.unwrap();
     assert_eq!(registry.deregister(request).await.unwrap_err().code(), Code::NotFound);
     ring.run(2);

@@ -57,7 +57,9 @@ async fn ring_works_without_its_registry() {
     ring.run(3);
     ring.run(4);
     ring.wait_until_stable().await;
-    let (keys, before, client) = (ring.fill().await, ring.state(3).await.node, ring.client(2));
+    let keys = ring.fill().await;
+    let before = ring.state(3).await.node;
+    let client = ring.client(2);
     client.find(b"key-0", None).await.unwrap();
     ring.registry_process = None;
     ring.wait_for_log(1, "the registry does not respond; continuing without it").await;

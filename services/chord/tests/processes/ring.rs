@@ -191,7 +191,8 @@ impl TestRing {
     pub(crate) async fn fill(&self) -> Vec<String> {
         let keys = (0..20).map(|number| format!("key-{number}")).collect::<Vec<_>>();
         for (key, number) in keys.iter().zip(self.nodes.keys().cycle()) {
-            let (client, name) = (self.client(*number), key.as_bytes());
+            let client = self.client(*number);
+            let name = key.as_bytes();
             assert!(client.save(name, name, false, None).await.unwrap().outcome, "{key}");
         }
         keys

@@ -23,7 +23,8 @@ const MESSAGE_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) async fn send(address: SocketAddr, duration: Duration) -> anyhow::Result<u64> {
     let client = TraceServiceClient::connect(format!("http://{address}")).await;
     let mut client = client.with_context(|| format!("sending spans to {address}"))?;
-    let (end, mut spans) = (Instant::now() + duration, 0);
+    let end = Instant::now() + duration;
+    let mut spans = 0;
     let mut ticks = tokio::time::interval(MESSAGE_INTERVAL);
     while ticks.tick().await < end {
         let response = client.export(message(spans)).await?.into_inner();

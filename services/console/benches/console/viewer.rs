@@ -46,11 +46,13 @@ impl Viewer {
 
     /// Returns the ages of all changes that arrive within `duration`, in microseconds.
     pub(super) async fn watch(mut self, duration: Duration) -> anyhow::Result<Vec<u32>> {
-        let (end, mut ages) = (Instant::now() + duration, Vec::new());
+        let end = Instant::now() + duration;
+        let mut ages = Vec::new();
         // The snapshot contains old views.
         self.count_nodes().await?;
         while let Ok(frame) = timeout_at(end, self.next()).await {
-            let (frame, now) = (frame?, now_us());
+            let frame = frame?;
+            let now = now_us();
             for rest in frame.split(CHANGED).skip(1) {
                 let digits = rest.split(|c: char| !c.is_ascii_digit()).next();
                 let changed: u64 = digits.unwrap_or_default().parse().context("a time")?;

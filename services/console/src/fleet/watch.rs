@@ -186,7 +186,8 @@ impl Watcher {
             }
             let update = match response.payload {
                 Some(Payload::View(view)) if view.len() > VIEW_LIMIT => {
-                    let (size, limit) = (view.len() >> 10, VIEW_LIMIT >> 10);
+                    let size = view.len() >> 10;
+                    let limit = VIEW_LIMIT >> 10;
                     Update::Event(format!("its view has {size} KiB; at most {limit} are shown"))
                 }
                 Some(Payload::View(view)) => Update::View(view),
@@ -218,7 +219,8 @@ impl Watcher {
     /// Reports the identity of the process, and whether it supports faults.
     async fn identify(&self, response: &WatchResponse, channel: Channel) {
         let uptime = Duration::from_micros(response.since_start_us);
-        let (role, name) = (response.role.clone(), response.node.clone());
+        let role = response.role.clone();
+        let name = response.node.clone();
         let started = Some(now().saturating_sub(uptime.as_millis() as u64));
         let target = self.service.to_string();
         self.report(Update::Identity(Identity { target, role, name, started })).await;
@@ -230,7 +232,8 @@ impl Watcher {
     /// `chord-registry`.
     async fn identify_by_service(&self) {
         let name = self.service.split_once('-').map_or(&*self.service, |(_, name)| name);
-        let (role, name) = (self.service.to_string(), name.to_owned());
+        let role = self.service.to_string();
+        let name = name.to_owned();
         let target = self.service.to_string();
         self.report(Update::Identity(Identity { target, role, name, started: None })).await;
         self.identified.notify_one();

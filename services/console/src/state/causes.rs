@@ -75,9 +75,10 @@ fn describe(
         return vec!["is healed".to_owned()];
     }
     let partition = |Partition { peers, direction }: &Partition| {
-        let peers = match peers.is_empty() {
-            true => "all others".to_owned(),
-            false => peers.iter().map(&service).collect::<Vec<_>>().join(", "),
+        let peers = if peers.is_empty() {
+            "all others".to_owned()
+        } else {
+            peers.iter().map(&service).collect::<Vec<_>>().join(", ")
         };
         match direction {
             Direction::Both => format!("is partitioned from {peers}"),

@@ -18,7 +18,8 @@ fn at(port: u16) -> Arc<str> {
 
 fn identity(role: &str, name: &str, started: u64) -> Update {
     let target = format!("service-{name:.8}");
-    let (role, name) = (role.to_owned(), name.to_owned());
+    let role = role.to_owned();
+    let name = name.to_owned();
     Update::Identity(Identity { target, role, name, started: Some(started) })
 }
 
@@ -348,7 +349,8 @@ fn fault_is_one_event_although_the_node_reports_it_too() {
 #[test]
 fn stopped_node_stays_until_its_system_is_taken_down() {
     let mut state = one_node();
-    let (name, text) = ("service-1".to_owned(), "is stopped".to_owned());
+    let name = "service-1".to_owned();
+    let text = "is stopped".to_owned();
     let events = vec![Event { number: 1, at: 1_990, service: name.clone(), text }];
     let services =
         vec![Service { name, address: ([127, 0, 0, 1], 1).into(), process: Process::Stopped }];

@@ -131,7 +131,8 @@ mod tests {
         assert_eq!(tracker.to("A"), 20);
         for second in 3..60 {
             // Reports are never exactly punctual.
-            let (jitter, late) = (second % 3, f64::from(u32::try_from(second % 2).unwrap()) / 50.0);
+            let jitter = second % 3;
+            let late = f64::from(u32::try_from(second % 2).unwrap()) / 50.0;
             let changed =
                 tracker.update(second as f64 + late, &[("A", 980 + 20 * second + jitter)]);
             assert!(!changed, "second {second}: {:?}", tracker.rates);

@@ -63,7 +63,8 @@ struct Browser {
 fn reachable(nodes: &Nodes) -> Vec<(String, Node)> {
     let reachable = nodes.values().filter(|node| node.health != Health::Unreachable);
     let node = |node: &crate::messages::Node| {
-        let (id, address) = (node.name.clone(), node.address.clone());
+        let id = node.name.clone();
+        let address = node.address.clone();
         (node.role.clone(), Node { id, service: node.service.clone(), address })
     };
     reachable.map(node).collect()
@@ -191,12 +192,15 @@ async fn execute(
     let span = (!request.is_quiet).then(|| ConsoleSpan::start(&console.0.telemetry, name));
     let parent = span.as_ref().map_or_else(Span::unsampled, |span| span.span().clone());
     let text = format!("{} {}", request.system, request.words.join(" "));
-    let (text, started_at) = (truncate_text(text, COMMAND_LINE_LIMIT), now());
+    let text = truncate_text(text, COMMAND_LINE_LIMIT);
+    let started_at = now();
     if !request.is_quiet {
         // The action follows only when the command has ended, and never if it is cancelled.
         console.state().add_cause(started_at, &request.system, text.clone());
     }
-    let (started, mut last, mut failure) = (Instant::now(), Value::Null, None);
+    let started = Instant::now();
+    let mut last = Value::Null;
+    let mut failure = None;
     let running = parent.scope(async {
         while let Some(output) = execution.next().await {
             match output {
@@ -238,7 +242,8 @@ fn allows(mut command: &Command, mut path: &ArgMatches) -> bool {
     while is_allowed(command) {
         let Some((name, rest)) = path.subcommand() else { return true };
         let Some(inner) = command.find_subcommand(name) else { return false };
-        (command, path) = (inner, rest);
+        command = inner;
+        path = rest;
     }
     false
 }

@@ -82,7 +82,9 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
         let issued = authority.issue(&out.join(service), names, arguments.days);
         issued.with_context(|| format!("certificate of {service}"))?;
     }
-    let (count, days, out) = (services.len(), arguments.days, out.display());
+    let count = services.len();
+    let days = arguments.days;
+    let out = out.display();
     let signer = if existed { "the existing authority" } else { "a new authority" };
     let mut stdout = io::stdout();
     writeln!(stdout, "{count} certificates for {days} days, signed by {signer}, in {out}")?;
@@ -166,7 +168,8 @@ impl Authority {
             let path = out.join(name);
             fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
         };
-        let (pem, key) = (read("ca.crt")?, read("ca.key")?);
+        let pem = read("ca.crt")?;
+        let key = read("ca.key")?;
         let key = KeyPair::from_pem(&key).with_context(|| format!("{}/ca.key", out.display()))?;
         let der = CertificateDer::from_pem_slice(pem.as_bytes())
             .with_context(|| format!("{}/ca.crt", out.display()))?;
@@ -270,8 +273,10 @@ mod tests {
 
     #[test]
     fn key_of_another_authority_is_rejected() {
-        let (one, other) = (tempfile::tempdir(), tempfile::tempdir());
-        let (one, other) = (one.expect("a directory"), other.expect("a directory"));
+        let one = tempfile::tempdir();
+        let other = tempfile::tempdir();
+        let one = one.expect("a directory");
+        let other = other.expect("a directory");
         Authority::create(one.path()).expect("created");
         Authority::create(other.path()).expect("created");
         fs::copy(other.path().join("ca.key"), one.path().join("ca.key")).expect("copied");

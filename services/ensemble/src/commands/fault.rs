@@ -138,7 +138,8 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
                 .await?
         }
         Fault::Delay { group, min_ms, max_ms } => {
-            let (min_ms, max_ms) = (*min_ms, max_ms.unwrap_or((min_ms + 200).min(60_000)));
+            let max_ms = max_ms.unwrap_or((min_ms + 200).min(60_000));
+            let min_ms = *min_ms;
             ensure!(min_ms <= max_ms, "--max-ms {max_ms} is less than --min-ms {min_ms}");
             let names = services
                 .inject(&resolve(&group.services).await?, Injection::Delay { min_ms, max_ms })
@@ -284,9 +285,12 @@ impl Services {
                 }
             }
         }
-        let sides = [&group, &others].map(|side| match side.is_empty() {
-            true => "everything".to_owned(),
-            false => list(side.iter().map(|(node, _)| node)),
+        let sides = [&group, &others].map(|side| {
+            if side.is_empty() {
+                "everything".to_owned()
+            } else {
+                list(side.iter().map(|(node, _)| node))
+            }
         });
         let partition =
             network::partition(&self.candidates.connector, group, others, direction).await;

@@ -209,14 +209,16 @@ fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
     }
     if options.kubernetes {
         for kind in [FaultKind::Wipe, FaultKind::PowerLoss] {
-            let (is_chosen, name) = (options.faults.contains(&kind), kind.name());
+            let is_chosen = options.faults.contains(&kind);
+            let name = kind.name();
             ensure!(!is_chosen, "--faults {name} would discard data on the volumes; remove it");
         }
         kinds.retain(|kind| DELETIONS.contains(kind) || options.faults.contains(kind));
     }
-    let (short_fault, timing) = match options.quick {
-        true => (QUICK_SHORT_FAULT, workload.nemesis.quick_timing),
-        false => (SHORT_FAULT, workload.nemesis.timing),
+    let (short_fault, timing) = if options.quick {
+        (QUICK_SHORT_FAULT, workload.nemesis.quick_timing)
+    } else {
+        (SHORT_FAULT, workload.nemesis.timing)
     };
     Ok(fault_test::Options {
         seed: options.seed.unwrap_or_else(short_seed),

@@ -25,7 +25,8 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     let state = context.directory()?.running()?;
     let services = state.map(|state| state.services).unwrap_or_default();
     let projects = containers::projects().await;
-    let (mut out, mut table) = (io::stdout(), Table::new(["SYSTEM", "STATE", "DESCRIPTION"]));
+    let mut out = io::stdout();
+    let mut table = Table::new(["SYSTEM", "STATE", "DESCRIPTION"]);
     for Panel { system, about, .. } in catalog::PANELS {
         let members = services.iter().filter(|service| is_of_system(&service.role, system));
         let count = members.clone().count();

@@ -77,7 +77,8 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         }
     }
     last.sort_by(|(one, _), (other, _)| one.cmp(other));
-    let (raw, palette) = (arguments.raw, context.palette);
+    let raw = arguments.raw;
+    let palette = context.palette;
     show(last.into_iter().map(|(_, line)| line).collect(), raw, palette)?;
     if !arguments.follow {
         return Ok(ExitCode::SUCCESS);

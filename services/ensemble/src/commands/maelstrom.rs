@@ -158,7 +158,8 @@ impl Test {
         live: Option<Viewers>,
         signals: &mut StopSignals,
     ) -> Result<Option<TestRun>> {
-        let (options, directory) = (&self.options, output.report().with_file_name(LOGS));
+        let options = &self.options;
+        let directory = output.report().with_file_name(LOGS);
         let clients = options.client_count() as u64;
         let display = ProgressDisplay::new(seed, Some(options.time_limit), clients);
         let on_progress = |progress| match progress {

@@ -67,7 +67,8 @@ pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<Exi
     }
     let mut killed = Vec::new();
     for service in &target.state.services {
-        let (name, phase) = (&service.service, service.state.name());
+        let name = &service.service;
+        let phase = service.state.name();
         let pid = service.pid.with_context(|| format!("{name} is not running: it is {phase}"))?;
         killed.push((name, pid));
     }

@@ -97,7 +97,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<ExitCode> {
 
 /// How to step through a run of `ensemble test --bug`, if its system has a simulation.
 pub(super) fn describe_test_run(system: &str, bug: &str, seed: u64) -> Option<String> {
-    let (system, script) = (find(system)?.system, format!("setup test bug={bug} seed={seed}"));
+    let system = find(system)?.system;
+    let script = format!("setup test bug={bug} seed={seed}");
     let server = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_PORT));
     let link = console::simulator_link(server, system, Some(("run", &script)));
     Some(format!(

@@ -32,9 +32,10 @@ impl System {
         let options = Options::from_arg_matches(&self.arguments)?;
         let definition = self.commands.definition();
         let is_shell = self.arguments.subcommand_name() == Some(SHELL);
-        let usage = match is_shell {
-            true => self.commands.shell_usage(),
-            false => self.commands.usage(&self.arguments)?,
+        let usage = if is_shell {
+            self.commands.shell_usage()
+        } else {
+            self.commands.usage(&self.arguments)?
         };
         if let Some((option, reason)) = options.ignored(usage) {
             eprintln!("ensemble: {option} has no effect, because this command {reason}; remove it");
@@ -48,17 +49,14 @@ impl System {
             return Ok(ExitCode::from(2));
         }
         let terminal = Terminal::new(&options, definition.get_name(), context).await?;
-        let code = match is_shell {
-            true => {
-                // Without a cluster, the history lasts until the shell ends.
-                let history = context.directory().map(|it| it.history(definition.get_name()));
-                let history = history.unwrap_or_default();
-                shell::run(self.commands, terminal, &options, history).await
-            }
-            false => {
-                let terminal = Arc::new(terminal);
-                options.output(false).run(self.commands, &self.arguments, &terminal).await
-            }
+        let code = if is_shell {
+            // Without a cluster, the history lasts until the shell ends.
+            let history = context.directory().map(|it| it.history(definition.get_name()));
+            let history = history.unwrap_or_default();
+            shell::run(self.commands, terminal, &options, history).await
+        } else {
+            let terminal = Arc::new(terminal);
+            options.output(false).run(self.commands, &self.arguments, &terminal).await
         };
         match code {
             Ok(code) => Ok(ExitCode::from(code)),

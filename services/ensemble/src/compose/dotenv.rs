@@ -30,7 +30,8 @@ pub(crate) fn parse(
 fn assignment(line: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<(String, String)> {
     let line = line.strip_prefix("export ").unwrap_or(line);
     let (name, value) = line.split_once('=').context("is not an assignment NAME=value")?;
-    let (name, value) = (name.trim(), value.trim());
+    let name = name.trim();
+    let value = value.trim();
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c)) {
         bail!("`{name}` is not a valid variable name");
     }

@@ -341,7 +341,8 @@ fn list_or_map<'de, D: Deserializer<'de>, T: Default, V: Deserialize<'de>>(
     item: impl FnMut(&mut T, String),
     entry: impl FnMut(&mut T, String, V),
 ) -> Result<T, D::Error> {
-    let (value, entries) = (T::default(), PhantomData);
+    let value = T::default();
+    let entries = PhantomData;
     deserializer.deserialize_any(ListOrMap { expecting, item, entry, value, entries })
 }
 
@@ -526,7 +527,8 @@ mod tests {
              \x20   networks: { n: { ipv4_address: 10.0.0.1 }, m: }\n\
              \x20   volumes: [{ type: bind, source: ./a, target: /b, read_only: true }]\n",
         );
-        let (s, t) = (&compose.services["s"], &compose.services["t"]);
+        let s = &compose.services["s"];
+        let t = &compose.services["t"];
         assert_eq!(environment(s), [("A", Some("1")), ("B", None), ("C", Some("x=y"))]);
         assert_eq!(s.depends_on.0["t"].condition, Condition::Started);
         let mounts = s.mounts().collect::<Vec<_>>();

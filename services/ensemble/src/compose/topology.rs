@@ -265,7 +265,9 @@ impl Topology {
             }
         }
         if chosen.is_empty() {
-            let (file, profile, available) = (&self.file, profiles.join(","), self.list_profiles());
+            let file = &self.file;
+            let profile = profiles.join(",");
+            let available = self.list_profiles();
             if let Some(service) = selection.names.iter().find(|name| skipped.contains(name))
                 && profiles.is_empty()
             {

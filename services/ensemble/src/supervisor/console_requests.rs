@@ -27,7 +27,8 @@ impl Services {
         if self.events.len() == EVENTS_LIMIT {
             self.events.pop_front();
         }
-        let (service, text) = (service.to_owned(), text.into());
+        let service = service.to_owned();
+        let text = text.into();
         self.events.push_back(Event { number, at: now(), service, text });
     }
 

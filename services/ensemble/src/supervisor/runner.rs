@@ -271,7 +271,8 @@ impl<'a> HealthMonitor<'a> {
     async fn change(&mut self) -> Change {
         loop {
             sleep(self.interval()).await;
-            let (unit, certs) = (self.unit, self.client_certs.as_deref());
+            let unit = self.unit;
+            let certs = self.client_certs.as_deref();
             let report =
                 health::report(unit.address, certs, &unit.health_service, CHECK_TIMEOUT).await;
             if let Ok(report) = &report

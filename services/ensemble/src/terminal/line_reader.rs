@@ -44,7 +44,8 @@ impl LineReader {
             }
             return spawn_blocking(|| io::stdin().lines().next().transpose()).await?;
         };
-        let (prompt, file) = (format!("{prompt}> "), self.history_file.clone());
+        let prompt = format!("{prompt}> ");
+        let file = self.history_file.clone();
         let read = move || edit(&mut editor.lock().expect("no panic"), &prompt, &file);
         spawn_blocking(read).await?
     }

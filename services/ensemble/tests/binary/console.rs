@@ -67,7 +67,8 @@ impl Console {
 
     fn send(&self, method: &str, path: &str, headers: &str, body: &str) -> Box<dyn Connection> {
         let mut stream = self.connect();
-        let (host, length) = (&self.address, body.len());
+        let host = &self.address;
+        let length = body.len();
         write!(
             stream,
             "{method} {path} HTTP/1.0\r\nhost: {host}\r\nconnection: close\r\n{headers}\
@@ -402,7 +403,8 @@ fn browsers_without_certificate_reach_only_the_page() {
     assert_eq!(console.get("/events").0, 401);
     let log = sandbox.succeed(&["logs", "console"]);
     let token = &log.split_once("#token=").expect("a link with the token").1[..32];
-    let (json_body, login) = ("content-type: application/json\r\n", json!({ "token": token }));
+    let json_body = "content-type: application/json\r\n";
+    let login = json!({ "token": token });
     let (_, head, _) = console.request("POST", "/login", json_body, &login.to_string());
     let cookie = head.split("set-").find(|it| it.starts_with("cookie: ")).expect("a cookie");
     let cookie = format!("{}\r\n", cookie.split(';').next().expect("its value"));

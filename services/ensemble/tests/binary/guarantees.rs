@@ -38,7 +38,8 @@ fn every_other_system_passes_its_fault_test() {
 }
 
 fn assert_passes(workload: &Workload) {
-    let (sandbox, system) = (Sandbox::new(), workload.system);
+    let sandbox = Sandbox::new();
+    let system = workload.system;
     // Half the default rate, because this build is not optimised. scripts/soak runs the full one.
     let text = sandbox.succeed(&["test", system, "--quick", "--rate", "10", "--seed", "1"]);
     assert!(text.contains(&format!("{system} passed:")), "{text}");

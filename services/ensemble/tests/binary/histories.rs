@@ -27,7 +27,8 @@ fn outcome_of_a_write_decides_which_reads_are_valid() {
         ("info", "null", 0),
         ("info", "2", 3),
     ] {
-        let (end, response) = (format!("0 {outcome} write 1"), format!("1 ok read {read}"));
+        let end = format!("0 {outcome} write 1");
+        let response = format!("1 ok read {read}");
         let (actual, text) = check(&["0 invoke write 1", &end, "1 invoke read null", &response]);
         assert_eq!(actual, Some(code), "{outcome}, {read}: {text}");
     }

@@ -114,7 +114,8 @@ fn only_partial_results_are_marked_as_incomplete() {
 
 #[test]
 fn another_cluster_is_reached_only_by_its_addresses() {
-    let (running, mut sandbox) = (start_with_long_timeouts(), Sandbox::empty());
+    let running = start_with_long_timeouts();
+    let mut sandbox = Sandbox::empty();
     let address = format!("127.0.0.1:{}", running.ports[0]);
     assert_eq!(sandbox.succeed(&["overlay", "forward", "--at", &address, "hello"]), COMPLETE);
     sandbox.succeed(&["health", &address]);

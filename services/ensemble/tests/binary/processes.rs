@@ -244,7 +244,8 @@ fn commands_use_the_certificate_of_administrators_if_there_is_one() {
 #[cfg(target_os = "linux")]
 #[test]
 fn each_host_runs_its_processes_at_its_address() {
-    let (mut one, mut two) = (Sandbox::new(), Sandbox::new());
+    let mut one = Sandbox::new();
+    let mut two = Sandbox::new();
     two.ports.clone_from(&one.ports);
     // Every address in 127.0.0.0/8 belongs to this machine.
     for sandbox in [&mut one, &mut two] {

@@ -87,7 +87,8 @@ fn server_records_runs_and_rejects_other_sites() {
         stream.read_to_string(&mut response).expect("a response");
         response
     };
-    let (local, foreign) = ("host: localhost", "host: localhost\r\nsec-fetch-site: cross-site");
+    let local = "host: localhost";
+    let foreign = "host: localhost\r\nsec-fetch-site: cross-site";
     let record = |headers, script: &str| {
         call(
             "POST /simulations/raft",

@@ -79,7 +79,8 @@ fn task_runs_within_a_memory_limit_until_its_client_is_gone() {
     for (earlier, is_terminated) in [false, true].into_iter().enumerate() {
         let mut run = sandbox.command(&["tasks", "--timeout", "60", "run", "--", endless]);
         let mut run = run.stdout(Stdio::piped()).spawn().expect("started");
-        let (mut output, mut kibibytes) = (run.stdout.take().expect("piped"), [0; 6]);
+        let mut output = run.stdout.take().expect("piped");
+        let mut kibibytes = [0; 6];
         output.read_exact(&mut kibibytes).expect("output");
         assert_eq!(&kibibytes, b"262144");
         if is_terminated {

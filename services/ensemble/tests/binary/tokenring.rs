@@ -201,7 +201,8 @@ fn children_end_with_the_command_and_a_command_that_cannot_start_frees_the_lock(
 
 #[test]
 fn role_starts_with_the_variables_of_a_lock() {
-    let (ring, address) = (Ring::start(), format!("127.0.0.1:{}", free_ports(1)[0]));
+    let ring = Ring::start();
+    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
     let words = ["--", env!("CARGO_BIN_EXE_ensemble"), "role", "tokenring-node", "inner"];
     let machines = format!("inner={address}");
     let mut wrapper = Process::start(ring.lock(0, &words).env("TOKENRING_MACHINES", machines));
@@ -232,7 +233,8 @@ fn command_reads_the_terminal_gets_ctrl_c_and_gives_the_terminal_back() {
     let ring = Ring::start();
     let inner = "trap 'exit 6' INT; read line; touch $line; while :; do sleep 1; done";
     ring.sandbox.write("inner", inner);
-    let (ensemble, address) = (env!("CARGO_BIN_EXE_ensemble"), &ring.addresses[0]);
+    let ensemble = env!("CARGO_BIN_EXE_ensemble");
+    let address = &ring.addresses[0];
     // With its output in a file, the command gets the terminal only when it reads from it.
     for (name, redirection) in [("direct", ""), ("redirected", "> output")] {
         let lock = format!("{ensemble} tokenring --endpoints {address} lock -- sh inner");

@@ -61,7 +61,8 @@ fn write_in_the_console_creates_one_trace() {
         let start = span["start"].as_f64().expect("a time");
         (start, start + span["duration_us"].as_f64().expect("a time") / 1e3)
     };
-    let ((from, to), (began, ended)) = (times(root), times(request));
+    let (from, to) = times(root);
+    let (began, ended) = times(request);
     assert!(from <= began && began <= ended && ended <= to + 0.01, "{spans:#?}");
     // The client knows the leader. A busy machine may cause an election in between, so this waits
     // for six commands in a row without a redirect, which a client that guesses does not achieve.

@@ -6,7 +6,8 @@ use crate::sandbox::{Sandbox, eventually, free_ports};
 
 #[test]
 fn client_needs_no_temporary_directory() {
-    let (mut sandbox, ports) = (Sandbox::empty(), free_ports(2));
+    let mut sandbox = Sandbox::empty();
+    let ports = free_ports(2);
     let [address, side] = [0, 1].map(|index| format!("127.0.0.1:{}", ports[index]));
     sandbox.variables.push(("TMPDIR".to_owned(), "/dev/null/missing".to_owned()));
     let mut server = sandbox.command(&["role", "transfer-server", &address]);

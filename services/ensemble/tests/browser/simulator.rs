@@ -42,7 +42,8 @@ fn step_through_lesson(
     simulation: &stepper::Simulation,
     problems: &mut String,
 ) {
-    let (system, (name, text)) = (simulation.system, simulation.lessons[0]);
+    let system = simulation.system;
+    let (name, text) = simulation.lessons[0];
     let sentences = text.lines().filter_map(|line| Some(line.split_once(" ms  ")?.1));
     let sentences: Vec<_> = sentences.map(|it| it.split(" Bug: ").next().unwrap_or(it)).collect();
     open(page, address, system, &format!("lesson={name}"));

@@ -125,7 +125,8 @@ fn kill_and_replay(sandbox: &Sandbox, page: &Page, service: &str) {
                    .find((it) => it.textContent.endsWith(arguments[0]));
                  row.click();
                  return /^\\d\\d:\\d\\d:\\d\\d\\.\\d{3}/.test(row.textContent);";
-    let (current, kill) = (".events [aria-current]", format!("{service} is killed by a user"));
+    let current = ".events [aria-current]";
+    let kill = format!("{service} is killed by a user");
     page.wait_until("the kill is listed with milliseconds", click, &[json!(kill)]);
     page.expect_text(current, &kill);
     eventually("a later event shows the dead node", || {

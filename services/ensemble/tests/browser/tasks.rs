@@ -124,7 +124,8 @@ fn run_pause_and_edit(sandbox: &Sandbox, page: &Page) {
 
     let listed = sandbox.succeed(&["tasks", "--json", "schedule", "list"]);
     let listed: Value = serde_json::from_str(&listed).expect("JSON");
-    (schedule["cron"], schedule["paused"]) = (json!("0 4 1 1 *"), json!(true));
+    schedule["cron"] = json!("0 4 1 1 *");
+    schedule["paused"] = json!(true);
     for (name, value) in schedule.as_object().expect("an object") {
         assert_eq!(&listed[name], value, "{name}");
     }

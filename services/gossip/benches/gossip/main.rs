@@ -107,7 +107,8 @@ impl Group {
     async fn native(addresses: &[SocketAddr]) -> anyhow::Result<Self> {
         let peers = (1..=NODES).zip(addresses).map(|(id, address)| format!("{id}={address}"));
         let peers = peers.collect::<Vec<_>>().join(",");
-        let (mut processes, mut clients) = (Vec::new(), Vec::new());
+        let mut processes = Vec::new();
+        let mut clients = Vec::new();
         for (id, address) in (1..).zip(addresses) {
             let mut command = command(env!("CARGO_BIN_EXE_gossip-node"));
             command.args([&format!("{id}"), &address.to_string(), &peers]);
@@ -120,7 +121,8 @@ impl Group {
     }
 
     async fn serf(program: &Path) -> anyhow::Result<Self> {
-        let (addresses, commands) = (free_addresses::<NODES>(), free_addresses::<NODES>());
+        let addresses = free_addresses::<NODES>();
+        let commands = free_addresses::<NODES>();
         let mut processes = Vec::new();
         for (id, (address, rpc)) in addresses.iter().zip(&commands).enumerate() {
             let mut command = command(program);
@@ -153,7 +155,8 @@ impl Group {
         for client in clients {
             watches.push(client.watch(None).await?);
         }
-        let (started, author) = (Instant::now(), clients[0].clone());
+        let started = Instant::now();
+        let author = clients[0].clone();
         let publishing = tokio::spawn(async move { author.publish(None, &event).await });
         for watch in &mut watches {
             tokio::time::timeout(DEADLINE, watch.next()).await??;
@@ -218,7 +221,8 @@ async fn crashes(serf: &Path, count: usize) -> anyhow::Result<Section> {
     let title = "one of five members fails: time until all others know";
     let mut section = Section::new(title, "Serf, local profile");
     for (name, failure) in Failure::ALL {
-        let (mut ours, mut peer) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut peer = Vec::new();
         for _ in 0..count {
             ours.push(Group::native(&free_address_list(NODES)).await?.fail(failure).await? / 1e3);
             peer.push(Group::serf(serf).await?.fail(failure).await? / 1e3);
@@ -286,7 +290,8 @@ fn simulate(nodes: u64, seed: u64) -> anyhow::Result<Outcome> {
     });
     group.run_until(Duration::ZERO, |_, _| ());
     group.request(NodeId(1), Request::Publish(RequestId(1), None, "rumor".into()));
-    let (mut last, mut messages) = (Duration::ZERO, 0);
+    let mut last = Duration::ZERO;
+    let mut messages = 0;
     // The author responds within a second. After that, SWIM would complete the partial views.
     group.run_until(Duration::from_micros(1_000_500), |_, step| {
         for notification in step.notifications {
@@ -327,7 +332,8 @@ async fn rounds(quick: bool) -> anyhow::Result<Vec<Section>> {
                 Spread::of(all.iter().map(read)).median,
             )
         };
-        let (log2, ln) = ((nodes as f64).log2(), (nodes as f64).ln());
+        let log2 = (nodes as f64).log2();
+        let ln = (nodes as f64).ln();
         section
             .add(median("rounds", |it| it.rounds).against(log2 + ln).goal(Goal::RatioAtMost(1.2)));
         let missed: usize = all.iter().map(|it| it.missed).sum();

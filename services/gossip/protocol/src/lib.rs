@@ -373,7 +373,9 @@ impl Gossip {
                 }
             }
             newest => {
-                let (rumor, is_hot, duplicates_from) = (rumor.clone(), false, Vec::new());
+                let rumor = rumor.clone();
+                let is_hot = false;
+                let duplicates_from = Vec::new();
                 *newest =
                     Some(Arrival { rumor, from, round, is_hot, duplicates: 0, duplicates_from });
             }

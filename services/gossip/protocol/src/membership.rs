@@ -185,7 +185,8 @@ impl Membership {
             // An announcement needs only the node id and the address.
             (node, MemberId { node, address, started_ms: 0, rejoins: 0 })
         });
-        let (seeds, swim) = (seeds.collect(), new_swim(me, seed));
+        let seeds = seeds.collect();
+        let swim = new_swim(me, seed);
         Self { swim, seeds, state: DriverState::default(), is_disseminating: false }
     }
 
@@ -247,7 +248,8 @@ impl Membership {
     /// in time.
     pub(crate) fn notify_suspects(&self, out: &mut Outbox<Gossip>) {
         for member in self.swim.iter_members().filter(|it| it.state() == State::Suspect) {
-            let (member, incarnation) = (member.id().clone(), member.incarnation());
+            let incarnation = member.incarnation();
+            let member = member.id().clone();
             out.send(member.node, Message::Suspect { member, incarnation });
         }
     }
@@ -289,7 +291,8 @@ impl Membership {
         let mut members = self.swim.iter_members();
         let is_alive = |it: &&Member<MemberId>| it.id().node == node && it.state() == State::Alive;
         let Some(member) = members.find(is_alive) else { return };
-        let (member_id, incarnation) = (member.id().clone(), member.incarnation());
+        let member_id = member.id().clone();
+        let incarnation = member.incarnation();
         drop(members);
         let suspect = Member::new(member_id.clone(), incarnation, State::Suspect);
         let token = self.state.token;

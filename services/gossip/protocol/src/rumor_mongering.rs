@@ -129,7 +129,8 @@ pub(crate) struct RumorMongering {
 
 impl RumorMongering {
     pub(crate) fn new(me: NodeId) -> Self {
-        let (hot_rumors, local) = (BTreeMap::new(), BTreeMap::new());
+        let hot_rumors = BTreeMap::new();
+        let local = BTreeMap::new();
         Self { me, members: 1, hot_rumors, local, order: Vec::new() }
     }
 

@@ -84,7 +84,9 @@ fn selected_seeds() -> Option<std::ops::Range<u64>> {
 /// Every rumor reaches every member, and all members see each other.
 #[test]
 fn guarantees_hold_in_simulation() {
-    let (mut delivered, mut partitions, mut crashes) = (0, 0, 0);
+    let mut delivered = 0;
+    let mut partitions = 0;
+    let mut crashes = 0;
     // With seed 1881, a node takes a new identity while all others restart.
     for seed in selected_seeds().unwrap_or(0..60).chain([1881]) {
         let nodes = 3 + seed % 5;
@@ -140,7 +142,8 @@ fn no_member_is_declared_down_in_an_hour_of_loss() {
 
 /// Returns the time until the last member has declared node 2 down.
 fn time_to_detect(group: &mut Simulator<Gossip>, nodes: usize) -> Duration {
-    let (start, mut detectors) = (group.now(), BTreeSet::new());
+    let start = group.now();
+    let mut detectors = BTreeSet::new();
     let mut detected = None;
     group.run_until(start + SECOND * 10, |_, step| {
         if step.notifications.contains(&Notification::Down(NodeId(2)))
@@ -362,7 +365,8 @@ fn spread(seed: u64, nodes: u64) -> (Spread, u32) {
     let start = Duration::from_millis(100);
     group.run_until(start, |_, _| ());
     publish(&mut group, 1, None, "rumor");
-    let (mut spread, mut last) = (None, start);
+    let mut spread = None;
+    let mut last = start;
     group.run_until(start + SECOND * 2, |_, step| {
         for notification in step.notifications {
             if let Notification::Published(_, result) = notification {
@@ -377,7 +381,9 @@ fn spread(seed: u64, nodes: u64) -> (Spread, u32) {
 
 #[test]
 fn rumor_reaches_all_members_in_logarithmic_time_and_is_measured() {
-    let (mut rounds, nodes, runs) = (0, 100, 50);
+    let mut rounds = 0;
+    let nodes = 100;
+    let runs = 50;
     for seed in 0..runs {
         let (spread, actual_rounds) = spread(seed, nodes);
         assert_eq!((spread.reached.len(), spread.members), (100, 100));

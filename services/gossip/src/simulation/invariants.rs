@@ -40,7 +40,8 @@ pub(super) struct Invariants {
 impl Invariants {
     /// Looks at the input and the messages of a step, which [`Self::check`] does not get.
     pub(super) fn on_step(&mut self, step: &Step<'_, SimulatedGossip>) {
-        let (node, checksum) = (step.node, step.after.checksum);
+        let node = step.node;
+        let checksum = step.after.checksum;
         self.checksums.insert((node, checksum));
         let compares = step.sent().any(|(_, message)| matches!(message, Message::Checksum { .. }));
         if compares {

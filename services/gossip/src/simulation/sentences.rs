@@ -31,7 +31,8 @@ pub(super) fn explain(step: &Step, refutation: Option<u16>, nodes: usize) -> Sen
     for Sentence { text, rule, .. } in swim::changes(step, refutation).chain(response(step)) {
         sentence.text = format!("{}; it {text}", sentence.text);
         if sentence.is_routine {
-            (sentence.rule, sentence.is_routine) = (rule, false);
+            sentence.rule = rule;
+            sentence.is_routine = false;
         }
     }
     Sentence { text: format!("{} {}", step.node, sentence.text), ..sentence }
@@ -156,12 +157,13 @@ fn round(step: &Step) -> Sentence {
     let Some((_, first)) = copies(step).next() else {
         return Sentence::routine("ends a round without forwarding a rumor", MONGERING);
     };
-    let (content, receivers) =
-        (rumors(first.iter().map(|it| &it.rumor)), copies(step).map(|it| it.0));
+    let content = rumors(first.iter().map(|it| &it.rumor));
+    let receivers = copies(step).map(|it| it.0);
     let text = format!("forwards {content} to {}", list(receivers));
-    match has_expired {
-        true => Sentence::new(format!("{text}, and loses interest after its last round"), EXPIRY),
-        false => Sentence::new(text, MONGERING),
+    if has_expired {
+        Sentence::new(format!("{text}, and loses interest after its last round"), EXPIRY)
+    } else {
+        Sentence::new(text, MONGERING)
     }
 }
 
@@ -173,11 +175,10 @@ fn period(step: &Step) -> Sentence {
     };
     let suspects = step.sent().filter(|(_, message)| matches!(message, Message::Suspect { .. }));
     let suspects: Vec<_> = suspects.map(|(to, _)| to).collect();
-    match suspects.is_empty() {
-        true => Sentence::routine(text, COMPARE),
-        false => {
-            Sentence::routine(format!("{text}, and its suspicion to {}", list(suspects)), COMPARE)
-        }
+    if suspects.is_empty() {
+        Sentence::routine(text, COMPARE)
+    } else {
+        Sentence::routine(format!("{text}, and its suspicion to {}", list(suspects)), COMPARE)
     }
 }
 
@@ -185,7 +186,8 @@ fn period(step: &Step) -> Sentence {
 fn response(step: &Step) -> Option<Sentence> {
     let (text, rule) = step.notifications().find_map(|notification| match notification {
         Notification::Published(_, spread) => {
-            let (reached, members) = (spread.reached.len(), spread.members);
+            let reached = spread.reached.len();
+            let members = spread.members;
             Some((format!("responds that {reached} of {members} members have reported"), REPORT))
         }
         Notification::Read(_, values) => Some((format!("responds {}", rumors(values)), LOCAL)),

@@ -90,7 +90,8 @@ pub(super) fn receive(step: &Step, from: NodeId, packet: &[u8]) -> Sentence {
 
 /// How the step has changed the node's opinion of the members, and of itself.
 pub(super) fn changes(step: &Step, refutation: Option<u16>) -> impl Iterator<Item = Sentence> {
-    let (before, after) = (step.before, step.after);
+    let before = step.before;
+    let after = step.after;
     let added = |old: &[NodeId], new: &[NodeId]| -> Vec<_> {
         new.iter().copied().filter(|node| old.binary_search(node).is_err()).collect()
     };

@@ -164,7 +164,8 @@ impl Model for GroupModel {
         random: &mut StdRng,
     ) -> (&'static str, Value, Request) {
         self.values += 1;
-        let (key, value) = (format!("k{}", random.random_range(1..=KEYS)), self.values.to_string());
+        let key = format!("k{}", random.random_range(1..=KEYS));
+        let value = self.values.to_string();
         let request =
             Request::Publish(request_id, Some(key.as_str().into()), value.as_str().into());
         ("set", json!({ "key": key, "value": value }), request)

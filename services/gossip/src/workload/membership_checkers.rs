@@ -86,7 +86,8 @@ fn has_cause(history: &History, stalls: &[Stall], members: &[&str], at_us: u64) 
 fn check_no_false_deaths(history: &History, stalls: &[Stall]) -> CheckResult {
     let mut known = BTreeMap::new();
     let false_death = history.succeeded("members").find_map(|(index, operation, members)| {
-        let (observer, now) = (node(operation), down(members));
+        let observer = node(operation);
+        let now = down(members);
         let before = known.insert(observer, now.clone())?;
         let mut new = now.difference(&before);
         let member =
@@ -94,15 +95,16 @@ fn check_no_false_deaths(history: &History, stalls: &[Stall]) -> CheckResult {
         let reason = format!("{observer} declares {member} down, without a fault or a stall");
         Some(Violation { reason, operations: vec![index] })
     });
-    let (checked, violation) =
-        (history.of("members").count(), false_death.or_else(|| still_down(history)));
+    let checked = history.of("members").count();
+    let violation = false_death.or_else(|| still_down(history));
     let title = "A healthy member is not declared down, and a member that returns is up again";
     let result = CheckResult::new("gossip/no-false-deaths", title, checked, violation);
     let end_us = history.operations.last().map_or(0, |last| last.began_us);
     let mut seconds = (AFTERMATH_US..end_us).step_by(SECOND_US as usize);
-    match seconds.all(|at_us| has_cause(history, stalls, &[], at_us)) {
-        true => result.inconclusive("the members stalled all the time; use a less busy machine"),
-        false => result,
+    if seconds.all(|at_us| has_cause(history, stalls, &[], at_us)) {
+        result.inconclusive("the members stalled all the time; use a less busy machine")
+    } else {
+        result
     }
 }
 
@@ -115,10 +117,11 @@ fn outage_us(fault: &Fault, stalls: &[Stall]) -> u64 {
         *stalled.entry(*node).or_default() += overlap;
     }
     let victims = fault.nodes.iter().map(|node| stalled.get(&**node).copied().unwrap_or(0));
-    let outage = match fault.kind.ends_process() {
+    let outage = if fault.kind.ends_process() {
         // A container restarts before the fault ends.
-        true => victims.min().unwrap_or(0),
-        false => fault.ended_us - fault.began_us,
+        victims.min().unwrap_or(0)
+    } else {
+        fault.ended_us - fault.began_us
     };
     let others = stalled.iter().filter(|(node, _)| !hits(fault, node));
     outage.saturating_sub(others.map(|(_, time)| *time).max().unwrap_or(0))
@@ -129,7 +132,8 @@ fn check_deaths_are_noticed(history: &History, stalls: &[Stall]) -> CheckResult 
     for (index, operation, members) in history.succeeded("members") {
         lists.entry(node(operation)).or_default().push((index, operation.began_us, down(members)));
     }
-    let (mut noticed, mut violation) = (0, None);
+    let mut noticed = 0;
+    let mut violation = None;
     for (observer, lists) in lists {
         let mut unnoticed_us = 0;
         for fault in history.faults.iter().filter(|it| is_outage(it) && !hits(it, observer)) {
@@ -140,13 +144,15 @@ fn check_deaths_are_noticed(history: &History, stalls: &[Stall]) -> CheckResult 
             let missed =
                 fault.nodes.iter().find(|node| during().all(|it| !it.2.contains(&***node)));
             let Some(missed) = missed else {
-                (noticed, unnoticed_us) = (noticed + 1, 0);
+                noticed += 1;
+                unnoticed_us = 0;
                 continue;
             };
             unnoticed_us +=
                 Some(outage_us(fault, stalls)).filter(|it| *it >= LONG_OUTAGE_US).unwrap_or(0);
             if unnoticed_us >= DETECTION_US && violation.is_none() {
-                let (kind, seconds) = (fault.kind.name(), unnoticed_us / SECOND_US);
+                let kind = fault.kind.name();
+                let seconds = unnoticed_us / SECOND_US;
                 let reason = format!(
                     "{observer} does not declare {missed} down in a {kind}, and has now missed \
                      {seconds} s of outages"
@@ -173,8 +179,9 @@ mod tests {
         stalls: &[(u64, u64)],
     ) -> History {
         let operation = |name, node, second, response| {
-            let (input, at, outcome) =
-                (json!({ "node": node }), second * SECOND_US, Outcome::Succeeded(response));
+            let input = json!({ "node": node });
+            let at = second * SECOND_US;
+            let outcome = Outcome::Succeeded(response);
             Operation { client: 0, name, input, began_us: at, ended_us: at, outcome }
         };
         let lists =
@@ -229,8 +236,10 @@ mod tests {
     #[test]
     fn long_outages_must_be_noticed_unless_the_others_stall() {
         let noticed = |faults, stalls| verdicts(&history(&[(0, &[])], faults, stalls))[1];
-        let (freeze, partition) = (FaultKind::Freeze, FaultKind::Partition);
-        let (long, two) = ([(freeze, 1, 13)], [(freeze, 1, 7), (partition, 11, 17)]);
+        let freeze = FaultKind::Freeze;
+        let partition = FaultKind::Partition;
+        let long = [(freeze, 1, 13)];
+        let two = [(freeze, 1, 7), (partition, 11, 17)];
         assert_eq!(noticed(&long, &[]), Verdict::Failed);
         assert_eq!(noticed(&long, &[(2, 6)]), Verdict::Inconclusive);
         assert_eq!(noticed(&two, &[]), Verdict::Failed);

@@ -51,10 +51,11 @@ impl Monitors {
 
     pub(super) fn start(client: &Client) -> anyhow::Result<Self> {
         let (sender, observations) = mpsc::channel(OBSERVATIONS_LIMIT);
-        let (nodes, mut running) = (client.nodes("gossip-node"), JoinSet::new());
+        let nodes = client.nodes("gossip-node");
+        let mut running = JoinSet::new();
         for node in &nodes {
-            let (member, service) =
-                (connect(client, node, client.deadline())?, node.service.clone());
+            let member = connect(client, node, client.deadline())?;
+            let service = node.service.clone();
             let monitor = Monitor { member, service, observations: sender.clone() };
             running.spawn(monitor.clone().watch_texts(format!("{}/", client.run())));
             running.spawn(monitor.poll_members(nodes.clone()));
@@ -112,7 +113,8 @@ impl Monitor {
     }
 
     async fn poll_members(self, nodes: Vec<Node>) {
-        let (mut known, mut polled_at) = (None, Instant::now());
+        let mut known = None;
+        let mut polled_at = Instant::now();
         loop {
             let members = self.member.members().await;
             let elapsed = std::mem::replace(&mut polled_at, Instant::now()).elapsed();

@@ -64,7 +64,8 @@ pub(super) fn check_no_lost_texts(history: &History) -> CheckResult {
         received.map(|(_, it, sent)| (text(it, "node"), sent.as_str())).collect();
     let sends: Vec<_> = history.of("send").filter(|(_, it)| must_survive(history, it)).collect();
     let watches: Vec<_> = history.succeeded("watch").collect();
-    let (mut checked, mut violation) = (0, None);
+    let mut checked = 0;
+    let mut violation = None;
     for (opened, watch, _) in watches.iter().filter(|(_, _, event)| *event == "opened") {
         let node = text(watch, "node");
         let closed =
@@ -94,7 +95,8 @@ fn check_no_lost_writes(history: &History) -> CheckResult {
         Some((*key, *survivors.max_by_key(|(_, write)| acknowledged(write))?))
     });
     let latest: BTreeMap<_, _> = latest.collect();
-    let (mut checked, mut violation) = (0, None);
+    let mut checked = 0;
+    let mut violation = None;
     for (index, read, entry) in history.succeeded("read") {
         let key = text(read, "key");
         let Some(&(latest_index, latest)) = latest.get(key) else { continue };
@@ -119,7 +121,9 @@ fn check_no_lost_writes(history: &History) -> CheckResult {
 }
 
 fn check_convergence(history: &History) -> CheckResult {
-    let (mut first, mut checked, mut violation) = (BTreeMap::new(), 0, None);
+    let mut first = BTreeMap::new();
+    let mut checked = 0;
+    let mut violation = None;
     for (index, read, entry) in history.succeeded("read") {
         checked += 1;
         let key = text(read, "key");
@@ -140,7 +144,8 @@ fn check_last_writer_wins(history: &History) -> CheckResult {
     // For each key: the recent writes with the time from which they must be replaced, and the
     // latest of the others.
     let mut keys = BTreeMap::<_, (Vec<(u64, Version, usize)>, (Version, usize))>::new();
-    let (mut checked, mut violation) = (0, None);
+    let mut checked = 0;
+    let mut violation = None;
     for (index, write) in writes(history) {
         let Some(response) = write.response() else { continue };
         let (recent, latest) = keys.entry(text(write, "key")).or_default();
@@ -149,7 +154,8 @@ fn check_last_writer_wins(history: &History) -> CheckResult {
         }
         checked += 1;
         if version(response) < latest.0 && violation.is_none() {
-            let (old, new) = (describe(&history.operations[latest.1]), describe(write));
+            let old = describe(&history.operations[latest.1]);
+            let new = describe(write);
             let reason = format!("{old} wins against {new}, which came later");
             violation = Some(Violation { reason, operations: vec![latest.1, index] });
         }
@@ -162,7 +168,8 @@ fn check_last_writer_wins(history: &History) -> CheckResult {
 
 fn check_no_invented_values(history: &History) -> CheckResult {
     // The key is empty for a text.
-    let (mut written, mut results) = (BTreeMap::new(), Vec::new());
+    let mut written = BTreeMap::new();
+    let mut results = Vec::new();
     for (index, operation) in history.operations.iter().enumerate() {
         let key = text(operation, "key");
         let response = operation.response().unwrap_or(&Value::Null);

@@ -522,9 +522,10 @@ impl Links {
             let Some(is_new) = link.fail((!code.is_empty()).then_some(&reason)) else { return };
             is_new
         };
-        match code.is_empty() || !is_new {
-            true => debug!(to = peer.name, reason, "no link"),
-            false => warn!(to = peer.name, reason, code, "rejected by another node"),
+        if code.is_empty() || !is_new {
+            debug!(to = peer.name, reason, "no link")
+        } else {
+            warn!(to = peer.name, reason, code, "rejected by another node")
         }
         if !code.is_empty() {
             self.0.hooks.on_rejected(peer, &code, &reason);

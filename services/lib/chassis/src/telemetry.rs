@@ -184,13 +184,13 @@ impl Telemetry {
     /// Starts the span of a call, if the call is sampled. `parent` comes from its headers.
     pub(crate) fn call_span(&self, method: &str, parent: Span, caller: Caller) -> Span {
         let is_root = parent.is_none();
-        let is_admitted = || match is_root {
-            true => self.sampler.admits(caller, Instant::now()),
-            false => parent.is_sampled(),
+        let is_admitted = || {
+            if is_root { self.sampler.admits(caller, Instant::now()) } else { parent.is_sampled() }
         };
-        let span = match !self.samples_by_rate || is_admitted() {
-            true => self.span(method, SpanKind::Server, parent),
-            false => Span::unsampled(),
+        let span = if !self.samples_by_rate || is_admitted() {
+            self.span(method, SpanKind::Server, parent)
+        } else {
+            Span::unsampled()
         };
         if is_root && !span.is_sampled() {
             self.sampler.skip();
@@ -232,7 +232,8 @@ impl Telemetry {
 
     /// Exports all pending metrics and spans, within a time limit.
     pub(crate) async fn flush(&self) {
-        let (metrics, traces) = (self.metrics.clone(), self.traces.clone());
+        let metrics = self.metrics.clone();
+        let traces = self.traces.clone();
         // Shutdown blocks until a thread has exported everything, and that thread needs this
         // runtime.
         let flushing = tokio::task::spawn_blocking(move || {

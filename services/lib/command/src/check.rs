@@ -90,7 +90,8 @@ impl Check {
         let mut watching = JoinSet::new();
         let mut unobserved = BTreeMap::new();
         let start_watching = |watching: &mut JoinSet<_>, address: String, delay| {
-            let (connector, sender) = (session.connector().clone(), sender.clone());
+            let connector = session.connector().clone();
+            let sender = sender.clone();
             watching.spawn(async move {
                 sleep(delay).await;
                 let result = watch(&connector, panel.system, &address, &sender).await;
@@ -148,7 +149,8 @@ fn check(checker: &mut Checker, report: &Report) -> bool {
 
 /// What the process at this address waits for, or that it is not ready.
 pub fn waiting(session: &Session, address: &str) -> impl Future<Output = Option<String>> + use<> {
-    let (connector, address) = (session.connector().clone(), address.to_owned());
+    let connector = session.connector().clone();
+    let address = address.to_owned();
     let deadline = session.deadline().min(HEALTH_TIMEOUT);
     async move {
         let report = health::report_through(&connector, &address, READINESS, deadline);

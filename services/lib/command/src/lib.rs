@@ -112,9 +112,8 @@ impl Commands {
 
 /// Makes `-5` an argument of every command instead of an unknown option: `reverse -5 degrees`.
 fn allow_negative_numbers(command: Command) -> Command {
-    let allow = |argument: Arg| match argument.is_positional() {
-        true => argument.allow_negative_numbers(true),
-        false => argument,
+    let allow = |argument: Arg| {
+        if argument.is_positional() { argument.allow_negative_numbers(true) } else { argument }
     };
     command.mut_args(allow).mut_subcommands(allow_negative_numbers)
 }

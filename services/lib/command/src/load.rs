@@ -98,8 +98,10 @@ async fn summarize(session: &Session, by_kind: &BTreeMap<&'static str, Outcomes>
     for (kind, outcomes) in by_kind {
         let mut latencies: Vec<_> = outcomes.iter().flatten().map(Duration::as_millis).collect();
         latencies.sort_unstable();
-        let (succeeded, failed) = (latencies.len(), outcomes.len() - latencies.len());
-        let (p50, max) = (latencies.get(succeeded / 2), latencies.last());
+        let succeeded = latencies.len();
+        let failed = outcomes.len() - latencies.len();
+        let p50 = latencies.get(succeeded / 2);
+        let max = latencies.last();
         let ms = |latency: Option<&u128>| latency.map(|ms| format!("{ms} ms")).unwrap_or_default();
         let cells = [kind.to_string(), succeeded.to_string(), failed.to_string(), ms(p50), ms(max)];
         table.row(cells.map(Into::into));

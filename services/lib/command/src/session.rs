@@ -268,7 +268,8 @@ impl Session {
             return Ok(node.clone());
         }
         if is_address(name) {
-            let (id, service) = (name.to_owned(), name.to_owned());
+            let id = name.to_owned();
+            let service = name.to_owned();
             return Ok(Node { id, service, address: name.to_owned() });
         }
         if nodes.is_empty() {
@@ -375,9 +376,10 @@ impl Session {
     ///
     /// The user types escapes, and one is malformed.
     pub fn bytes(&self, argument: &str) -> Result<Vec<u8>, Failure> {
-        match self.frontend.escaped() {
-            true => Ok(crate::bytes::unescape(argument)?),
-            false => Ok(argument.as_bytes().to_vec()),
+        if self.frontend.escaped() {
+            Ok(crate::bytes::unescape(argument)?)
+        } else {
+            Ok(argument.as_bytes().to_vec())
         }
     }
 
@@ -421,7 +423,8 @@ impl Session {
 
     /// The content of a file argument.
     pub async fn read<const S: bool>(&self, file: &File<S>) -> Result<Vec<u8>, Failure> {
-        let (frontend, name) = (self.frontend.clone(), file.0.clone());
+        let frontend = self.frontend.clone();
+        let name = file.0.clone();
         let label = name.display().to_string();
         // On a blocking thread, so that Ctrl-C still works.
         let read = tokio::task::spawn_blocking(move || frontend.read(&name)).await?;

@@ -7,7 +7,8 @@ use testing::checks::{BEGIN, CheckHarness, ObservedNode};
 const LIMIT: &str = "example/limit";
 
 fn within_limit(view: &Value) -> Option<Result<(), String>> {
-    let (active, limit) = (field(view, "active")?, field(view, "limit")?);
+    let active = field(view, "active")?;
+    let limit = field(view, "limit")?;
     Some(if active <= limit { Ok(()) } else { Err(format!("{active} of {limit}")) })
 }
 

@@ -71,7 +71,8 @@ impl CheckResult {
         });
         let is_unchecked = checked == 0 && violation.is_none();
         let inconclusive_reason = is_unchecked.then(|| "there was nothing to check".to_owned());
-        let (title, checked) = (title.into(), checked as u64);
+        let title = title.into();
+        let checked = checked as u64;
         Self { id, title, limit: "", checked, violation, inconclusive_reason }
     }
 

@@ -60,9 +60,12 @@ impl Client {
     /// Creates another client with an unused number, for work that runs at the same time as that of
     /// this one. A workload can then have several kinds of clients, however few the user chooses.
     pub fn fork(&mut self) -> Self {
-        let (number, random) = (self.recorder.new_client(), StdRng::from_rng(&mut self.random));
-        let (frontend, recorder) = (self.frontend.clone(), self.recorder.clone());
-        let (period, is_stopped) = (self.interval.period(), self.is_stopped.clone());
+        let number = self.recorder.new_client();
+        let random = StdRng::from_rng(&mut self.random);
+        let frontend = self.frontend.clone();
+        let recorder = self.recorder.clone();
+        let period = self.interval.period();
+        let is_stopped = self.is_stopped.clone();
         Self::new(number, random, frontend, recorder, period, is_stopped)
     }
 
@@ -141,9 +144,10 @@ impl Client {
             let host = address.rsplit_once(':').map_or("", |(host, _)| host);
             addresses.extend(view[field].as_u64().map(|port| format!("{host}:{port}")));
         }
-        match addresses.is_empty() {
-            true => Err(Failure::new(format!("no node of {role} reports a {field}"))),
-            false => Ok(addresses),
+        if addresses.is_empty() {
+            Err(Failure::new(format!("no node of {role} reports a {field}")))
+        } else {
+            Ok(addresses)
         }
     }
 

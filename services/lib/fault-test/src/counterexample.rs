@@ -93,7 +93,8 @@ fn check_run(workload: &Workload, run: Run) -> Option<Counterexample> {
     let (title, violation) =
         results.iter().find_map(|it| Some((&it.title, it.violation.as_ref()?)))?;
     let guarantee = run.violation.is_none().then(|| title.clone());
-    let (reason, events) = (violation.reason.clone(), explain(&run, violation));
+    let reason = violation.reason.clone();
+    let events = explain(&run, violation);
     let counterexample =
         events.iter().map(|(at, line)| (microseconds(*at), line.clone())).collect();
     let test_run = TestRun { counterexample, ..test_run(workload, run, results) };
@@ -121,7 +122,8 @@ fn explain(run: &Run, violation: &Violation) -> Vec<(Duration, String)> {
     let faults = run.history.faults.iter().filter(|fault| fault.kind != FaultKind::Kill);
     let faults = faults.filter(|it| time(it.began_us) <= last && first <= time(it.ended_us));
     events.extend(faults.take(CAUSES_LIMIT).map(|fault| {
-        let (kind, until) = (fault.kind.name(), time(fault.ended_us).as_secs_f64());
+        let kind = fault.kind.name();
+        let until = time(fault.ended_us).as_secs_f64();
         (time(fault.began_us), format!("fault: {kind} {}, until {until:.3} s", fault.description))
     }));
     events.sort_by_key(|(at, _)| *at);

@@ -76,7 +76,8 @@ impl History {
     /// The periods in which no fault was active and the system had recovered from the earlier
     /// ones, in microseconds since the start. Guarantees of progress apply to them.
     pub fn fault_free_periods(&self) -> Vec<Range<u64>> {
-        let (mut periods, mut from) = (Vec::new(), 0);
+        let mut periods = Vec::new();
+        let mut from = 0;
         for fault in &self.faults {
             periods.push(from..fault.began_us);
             from = from.max(fault.recovered_us);
@@ -102,7 +103,8 @@ impl History {
         let responses = self.operations.iter().enumerate();
         let responses = responses
             .filter_map(|(index, operation)| Some((index, operation, operation.response()?)));
-        let (mut checked, mut violation) = (0, None);
+        let mut checked = 0;
+        let mut violation = None;
         for (index, operation, response) in responses {
             checked += 1;
             if let (None, Err(reason)) = (&violation, check(&operation.input, response)) {
@@ -162,7 +164,8 @@ impl Recorder {
         let mut operations = self.operations();
         let ended_us = self.elapsed_us();
         if let Some(operation) = operations.get_mut(index) {
-            (operation.ended_us, operation.outcome) = (ended_us, outcome);
+            operation.ended_us = ended_us;
+            operation.outcome = outcome;
         }
     }
 

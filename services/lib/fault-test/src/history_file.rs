@@ -26,9 +26,11 @@ pub fn json_lines(history: &History) -> String {
     let mut lines = Vec::new();
     let mut processes = vec![0; operations.len()];
     // The processes that can take an operation, by client, and how many each client has had.
-    let (mut idle, mut counts) = (BTreeSet::new(), vec![0; clients as usize]);
+    let mut idle = BTreeSet::new();
+    let mut counts = vec![0; clients as usize];
     for (at_us, has_ended, index) in ends {
-        let (operation, process) = (&operations[index], &mut processes[index]);
+        let operation = &operations[index];
+        let process = &mut processes[index];
         let client = operation.client;
         let (kind, value, error) = match &operation.outcome {
             _ if !has_ended => ("invoke", &operation.input, None),
@@ -54,7 +56,8 @@ pub fn json_lines(history: &History) -> String {
     }
     for fault in faults.iter().filter(|fault| fault.problem.is_none()) {
         for (at_us, verb) in [(fault.began_us, "start"), (fault.ended_us, "stop")] {
-            let (name, value) = (format!("{verb}-{}", fault.kind.name()), &fault.description);
+            let name = format!("{verb}-{}", fault.kind.name());
+            let value = &fault.description;
             lines.push((
                 at_us,
                 json!({ "process": "nemesis", "type": "info", "f": name, "value": value }),

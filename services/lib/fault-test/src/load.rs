@@ -46,7 +46,8 @@ impl Load {
         let mut client = || {
             let number = recorder.new_client();
             let random = StdRng::seed_from_u64(random.random());
-            let (frontend, recorder) = (frontend.clone(), recorder.clone());
+            let frontend = frontend.clone();
+            let recorder = recorder.clone();
             Client::new(number, random, frontend, recorder, period, is_stopped.clone())
         };
         // All clients have their numbers before the first one runs, because it may fork.

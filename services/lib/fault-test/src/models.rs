@@ -161,7 +161,8 @@ fn store_output(response: &Value) -> Result<store::Output, String> {
         if item.is_null() {
             return Ok::<_, String>(None);
         }
-        let (version, created) = (number(item, "version")?, number(item, "created")?);
+        let version = number(item, "version")?;
+        let created = number(item, "created")?;
         Ok(Some(store::Item { value: text(item, "value")?, version, created }))
     };
     if let Some(found) = response.get("found") {

@@ -157,7 +157,8 @@ impl Nemesis<'_> {
             (FaultKind::OneWayPartition, false) => Direction::Out,
             _ => Direction::Both,
         };
-        let (left, right) = (services(&hit).join(", "), services(&others).join(", "));
+        let left = services(&hit).join(", ");
+        let right = services(&others).join(", ");
         let description = match (bridge, direction) {
             (Some(bridge), _) => format!("{left} | {right}, and {} reaches both", bridge.service),
             (None, Direction::In) => format!("no messages to {left}"),
@@ -277,9 +278,10 @@ impl Nemesis<'_> {
     async fn heal_newest(&mut self) {
         let Some(active) = self.active.last() else { return };
         let index = active.index;
-        let result = match self.faults[index].kind.is_applied_by_process() {
-            true => self.request_healing().await,
-            false => self.heal_processes(active).await,
+        let result = if self.faults[index].kind.is_applied_by_process() {
+            self.request_healing().await
+        } else {
+            self.heal_processes(active).await
         };
         match (active.is_injected, result) {
             (false, _) => self.report(index, "the test ended during the injection".to_owned()),

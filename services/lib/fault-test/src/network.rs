@@ -40,7 +40,8 @@ pub async fn partition(
     let names = |nodes: &[NamedNode]| -> Vec<String> {
         nodes.iter().filter_map(|(_, name)| name.clone()).collect()
     };
-    let (group_names, other_names) = (names(&group), names(&others));
+    let group_names = names(&group);
+    let other_names = names(&others);
     let mut faults = Vec::new();
     for (node, name) in group {
         // No names stand for all peers.

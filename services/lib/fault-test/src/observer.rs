@@ -107,7 +107,8 @@ impl Observer {
         let state = Arc::new(Mutex::new(state));
         let mut watching = JoinSet::new();
         for (index, node) in nodes.into_iter().enumerate() {
-            let (frontend, state) = (frontend.clone(), state.clone());
+            let frontend = frontend.clone();
+            let state = state.clone();
             watching.spawn(async move {
                 loop {
                     let (sender, mut reports) = mpsc::channel(REPORTS_LIMIT);
@@ -218,8 +219,11 @@ impl ObserverState {
     fn check(&mut self, index: usize) {
         let node = &self.nodes[index];
         let Some((_, name)) = node.key.split_once('/') else { return };
-        let (key, view, started) = (&*node.key, node.view.as_ref(), node.started);
-        let (reachable, faulty) = (node.status() != NodeStatus::Down, node.is_faulty);
+        let key = &*node.key;
+        let view = node.view.as_ref();
+        let started = node.started;
+        let reachable = node.status() != NodeStatus::Down;
+        let faulty = node.is_faulty;
         let at = now();
         let observation = Observation { key, name, view, reachable, started, faulty };
         self.checker.observe(at, &observation);

@@ -155,7 +155,8 @@ fn has_taken_effect(kind: FaultKind, faults: &[Fault]) -> bool {
 
 /// Describes the chosen kinds of faults that have not taken effect.
 fn kinds_without_effect(kinds: &[FaultKind], faults: &[Fault]) -> Vec<String> {
-    let (mut problems, mut untried) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut untried = Vec::new();
     for kind in kinds.iter().filter(|kind| !has_taken_effect(**kind, faults)) {
         match faults.iter().rfind(|fault| fault.kind == *kind).and_then(|it| it.problem.as_ref()) {
             Some(problem) => problems.push(format!("{} had no effect: {problem}", kind.name())),
@@ -237,7 +238,8 @@ impl Test<'_> {
             }
         };
         if timeout(RECOVERY_TIMEOUT, failover).await.is_err() {
-            let (seconds, kind) = (RECOVERY_TIMEOUT.as_secs(), kind.name());
+            let seconds = RECOVERY_TIMEOUT.as_secs();
+            let kind = kind.name();
             self.outage = Some(format!(
                 "in {seconds} s of {kind} ({description}), the other nodes never completed \
                  {FAILOVER_OPERATIONS} operations in a row"
@@ -285,8 +287,8 @@ impl Test<'_> {
             && let Some(obstacle) = obstacle()
         {
             let cause = faults.last().map(|it| format!("{} ({})", it.kind.name(), it.description));
-            let (seconds, cause) =
-                (RECOVERY_TIMEOUT.as_secs(), cause.unwrap_or("the start".into()));
+            let seconds = RECOVERY_TIMEOUT.as_secs();
+            let cause = cause.unwrap_or("the start".into());
             self.stuck = Some(format!("{seconds} s after {cause}, {obstacle}"));
             return false;
         }

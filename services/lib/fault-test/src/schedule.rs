@@ -56,7 +56,8 @@ impl Schedule {
                 0 => is_usually_long(kind) || Some(kind) == substitute,
                 _ => self.random.random_ratio(1, 3),
             };
-            let (pause, short) = (self.draw_short(), self.draw_short());
+            let pause = self.draw_short();
+            let short = self.draw_short();
             let duration = if is_long { self.long + short / 2 } else { short };
             episodes.push(Episode { pause, kind: *kind, duration, overlap: None });
         }
@@ -64,7 +65,8 @@ impl Schedule {
         let overlap =
             self.draw_kind(kinds, |kind| matches!(kind, FaultKind::Kill | FaultKind::Freeze));
         if let (Some(kind), Some(_)) = (outer, overlap) {
-            let (pause, duration) = (self.draw_short(), 2 * self.draw_short());
+            let pause = self.draw_short();
+            let duration = 2 * self.draw_short();
             episodes.push(Episode { pause, kind, duration, overlap });
         }
         episodes.shuffle(&mut self.random);

@@ -207,7 +207,8 @@ pub fn simulate<M: Model>(seed: u64, mutation: Mutation<M::Protocol>) -> Run {
     while simulation.run.violation.is_none()
         && let Some(step) = simulation.next_step(end)
     {
-        let (mut log, run) = (log.lock().expect("the lock is not poisoned"), &mut simulation.run);
+        let mut log = log.lock().expect("the lock is not poisoned");
+        let run = &mut simulation.run;
         run.events.extend(log.lines.drain(..).map(|line| (step.now, line)));
         run.causes.extend(log.causes.drain(..).map(|line| (step.now, line)));
         run.violation = log.violation.take();
@@ -249,7 +250,8 @@ type CurrentFault = (FaultKind, Vec<NodeId>, String);
 fn current_faults<P: Protocol>(simulator: &Simulator<P>, count: u64) -> Vec<CurrentFault> {
     let nodes = || (1..=count).map(NodeId);
     let mut faults = Vec::new();
-    let (mut ends, mut links) = (Vec::new(), Vec::new());
+    let mut ends = Vec::new();
+    let mut links = Vec::new();
     for node in nodes() {
         if simulator.is_paused(node) {
             faults.push((FaultKind::Freeze, vec![node], node.to_string()));
@@ -257,10 +259,12 @@ fn current_faults<P: Protocol>(simulator: &Simulator<P>, count: u64) -> Vec<Curr
             faults.push((FaultKind::Kill, vec![node], node.to_string()));
         }
         for peer in nodes().filter(|peer| simulator.is_partitioned(node, *peer)) {
-            match simulator.is_partitioned(peer, node) {
-                true if peer < node => continue,
-                true => links.push(format!("between {node} and {peer}")),
-                false => links.push(format!("from {node} to {peer}")),
+            if !simulator.is_partitioned(peer, node) {
+                links.push(format!("from {node} to {peer}"));
+            } else if peer < node {
+                continue;
+            } else {
+                links.push(format!("between {node} and {peer}"));
             }
             ends.extend([node, peer]);
         }
@@ -338,7 +342,8 @@ impl<M: Model> Simulation<M> {
         for (node, mutated) in self.simulator.nodes() {
             let read = self.model.read(node, &mutated.protocol).into_iter();
             self.run.history.operations.extend(read.map(|(name, input, response)| {
-                let (client, outcome) = (CLIENTS, Outcome::Succeeded(response));
+                let client = CLIENTS;
+                let outcome = Outcome::Succeeded(response);
                 Operation { client, name, input, began_us: at, ended_us: at, outcome }
             }));
         }
@@ -369,8 +374,8 @@ impl<M: Model> Simulation<M> {
         let (name, input, request) = self.model.request(request_id, self.simulator.random());
         let began_us = microseconds(now);
         let outcome = Outcome::Unknown("no response before the end of the test".to_owned());
-        let (client_number, ended_us) =
-            (client as u64, microseconds(M::FAULT_TIME + M::HEALED_TIME));
+        let client_number = client as u64;
+        let ended_us = microseconds(M::FAULT_TIME + M::HEALED_TIME);
         let operation =
             Operation { client: client_number, name, input, began_us, ended_us, outcome };
         let index = self.run.history.operations.len();
@@ -381,7 +386,8 @@ impl<M: Model> Simulation<M> {
 
     fn end(&mut self, index: usize, outcome: Outcome) {
         let operation = &mut self.run.history.operations[index];
-        (operation.ended_us, operation.outcome) = (microseconds(self.simulator.now()), outcome);
+        operation.ended_us = microseconds(self.simulator.now());
+        operation.outcome = outcome;
     }
 
     /// Records the faults that have begun or ended since the last step.
@@ -399,7 +405,9 @@ impl<M: Model> Simulation<M> {
         let recovered_us = microseconds(M::FAULT_TIME + M::HEALED_TIME / 2);
         for fault in current {
             if !self.open_faults.iter().any(|index| is_same(&faults[*index], &fault)) {
-                let ((kind, nodes, description), began_us, ended_us) = (fault, now_us, now_us);
+                let (kind, nodes, description) = fault;
+                let began_us = now_us;
+                let ended_us = now_us;
                 let nodes = nodes.iter().map(NodeId::to_string).collect();
                 self.open_faults.push(faults.len());
                 let problem = None;
@@ -417,7 +425,8 @@ impl<M: Model> Simulation<M> {
     }
 
     fn handle(&mut self, step: &Step<Mutated<M::Protocol>>) {
-        let (now, node) = (step.now, step.node);
+        let now = step.now;
+        let node = step.node;
         self.record_faults();
         let mut violation = None;
         for notification in &step.notifications {

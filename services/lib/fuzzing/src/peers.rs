@@ -52,7 +52,8 @@ impl Scenario {
     where
         Message<A>: Serialize,
     {
-        let (mut seeds, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut seeds = Vec::new();
+        let mut seen = BTreeSet::new();
         self.simulate::<A>(Vec::new(), &mut |(header, message)| {
             let bytes = codec::encode(message).expect("the messages of a scenario are short");
             if seen.insert((A::label(message).kind, bytes.len())) {
@@ -72,7 +73,8 @@ impl Scenario {
         let ids = algorithm.nodes();
         let mut nodes: Vec<_> = ids.iter().map(|id| algorithm.create(*id, vec![], id.0)).collect();
         let mut inputs: VecDeque<_> = (0..ids.len()).map(|node| (node, Input::Start)).collect();
-        let (mut timers, mut out) = (BTreeMap::new(), Outbox::default());
+        let mut timers = BTreeMap::new();
+        let mut out = Outbox::default();
         let mut requests = self.simulation.requests.iter();
         for tick in 0..TICKS {
             let now = Duration::from_millis(self.tick_ms) * tick.into();

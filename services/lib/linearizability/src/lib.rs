@@ -126,11 +126,11 @@ fn minimize<M: Model>(
     let responded = |index: &usize| history[*index].response.as_ref().map(|(at, _)| *at);
     let mut candidates = Vec::new();
     for (index, operation) in history.iter().enumerate() {
-        match responded(&last).is_some_and(|end| end < operation.invoked) {
+        if responded(&last).is_some_and(|end| end < operation.invoked) {
             // It may belong to a later violation, which would make every response here needless.
-            true => forgotten[index] = true,
-            false if index != last && operation.response.is_some() => candidates.push(index),
-            false => (),
+            forgotten[index] = true;
+        } else if index != last && operation.response.is_some() {
+            candidates.push(index);
         }
     }
     candidates.sort_by_key(responded);

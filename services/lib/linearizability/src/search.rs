@@ -82,9 +82,11 @@ struct Path<State> {
 impl<'a, M: Model> Search<'a, M> {
     /// Prepares a search in which the responses of the `forgotten` operations are unknown.
     pub(crate) fn new(history: &'a History<M>, forgotten: &[bool], reuse: Reuse) -> Self {
-        let (mut completed, mut unknown) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut completed = Vec::new();
+        let mut unknown = BTreeMap::<_, Vec<_>>::new();
         for (index, operation) in history.iter().enumerate() {
-            let (input, invoked) = (&operation.input, operation.invoked);
+            let input = &operation.input;
+            let invoked = operation.invoked;
             match &operation.response {
                 Some((responded, output)) if !forgotten[index] => {
                     let responded = invoked.max(*responded);

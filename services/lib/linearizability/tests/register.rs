@@ -15,7 +15,8 @@ fn history(
     values: u64,
     unknown: f64,
 ) -> History {
-    let (mut history, mut value) = (History::new(), 0);
+    let mut history = History::new();
+    let mut value = 0;
     for instant in concurrency..concurrency + length {
         let new = random.random_range(0..values);
         let (input, output) = match random.random_range(0..3) {

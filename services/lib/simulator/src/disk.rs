@@ -31,7 +31,8 @@ impl<P: Protocol> Disk<P> {
     /// Ends the current sync. Returns its records, and the effects that precede the next record.
     pub(super) fn release(&mut self) -> (Vec<P::Record>, Vec<Effect<P>>) {
         let synced = self.sync.take().map_or(0, |sync| sync.records);
-        let (mut records, mut effects) = (Vec::with_capacity(synced), Vec::new());
+        let mut records = Vec::with_capacity(synced);
+        let mut effects = Vec::new();
         while let Some(effect) = self.queue.pop_front() {
             match effect {
                 Effect::Persist(record) if records.len() < synced => records.push(record),

@@ -143,7 +143,8 @@ fn draw(
     max: Duration,
     random: &mut StdRng,
 ) -> Duration {
-    let (fastest, slowest) = (*usual.start(), *usual.end());
+    let fastest = *usual.start();
+    let slowest = *usual.end();
     if probability > 0.0 && random.random_bool(probability) {
         random.random_range(slowest..=max)
     } else if fastest == slowest {

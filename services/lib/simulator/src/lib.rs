@@ -490,7 +490,8 @@ impl<P: Protocol> Simulator<P> {
 
     /// Records a message that is dropped when it is sent.
     fn record_lost(&mut self, from: NodeId, to: NodeId, message: P::Message, reason: DropReason) {
-        let (id, arrives) = (self.next_message_id(), self.now + *self.profile.latency.start());
+        let id = self.next_message_id();
+        let arrives = self.now + *self.profile.latency.start();
         self.record(|| Change::Sent(Envelope { id, from, to, message }, arrives));
         self.record(|| Change::Dropped(id, reason));
     }

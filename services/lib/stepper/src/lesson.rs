@@ -92,7 +92,8 @@ impl Lesson {
         let Recording { events, violation, .. } = self.record(simulation)?;
         let mut blocks =
             Vec::from_iter((!self.title.is_empty()).then(|| format!("# {}\n", self.title)));
-        let (mut rest, mut commands) = (&events[..], 0);
+        let mut rest = &events[..];
+        let mut commands = 0;
         for chapter in &self.chapters {
             let mut block = String::new();
             let narration = chapter.narration.iter().map(|line| format!("# {line}"));
@@ -120,7 +121,8 @@ impl Lesson {
 
     /// Records the events of the script, and none after it.
     fn record(&self, simulation: &Simulation) -> Result<Recording, String> {
-        let (script, mut whole) = (self.script(), Recording::default());
+        let script = self.script();
+        let mut whole = Recording::default();
         while whole.end.is_none() && !whole.is_script_done {
             let from = whole.events.len();
             let mut part = simulation.record(&script, from..2 * from + BATCH)?;

@@ -30,7 +30,9 @@ pub(crate) struct Narrator<A: Algorithm> {
 
 impl<A: Algorithm> Narrator<A> {
     pub(crate) fn new(algorithm: A) -> Self {
-        let (states, started, trigger) = (States::<A>::new(), BTreeSet::new(), Trigger::Start);
+        let states = States::<A>::new();
+        let started = BTreeSet::new();
+        let trigger = Trigger::Start;
         Self { algorithm, states, started, trigger, narration: None, panic: None }
     }
 }
@@ -55,7 +57,8 @@ impl<A: Algorithm> StepObserver<A::Protocol> for Narrator<A> {
         effects: &[Effect<A::Protocol>],
         bug: Option<String>,
     ) {
-        let (after, trigger) = (A::state(protocol), &self.trigger);
+        let after = A::state(protocol);
+        let trigger = &self.trigger;
         let is_start = matches!(trigger, Trigger::Start | Trigger::Restart);
         let known = self.states.get(&node).filter(|_| !is_start);
         let before = known.unwrap_or(&after);

@@ -171,7 +171,9 @@ impl<A: Algorithm> Recorder<A> {
         let sentence = match &changes[0].1 {
             Change::Dropped(id, reason) => {
                 let (from, to, _) = self.messages[id];
-                let (from, to, reason) = (A::name(from), A::name(to), describe(*reason));
+                let from = A::name(from);
+                let to = A::name(to);
+                let reason = describe(*reason);
                 Sentence::routine(format!("A message from {from} to {to} is dropped: {reason}"), "")
             }
             Change::Status(node, status) => {
@@ -205,9 +207,10 @@ impl<A: Algorithm> Recorder<A> {
             }
             Change::Rescheduled(id, arrives) => self.changes.rescheduled.push((id, arrives)),
             Change::Timer(node, timer, due) => {
-                match due.is_some_and(|due| due <= at + CONTINUATION_TIME) {
-                    true => self.continuations.insert((node, timer), self.len()),
-                    false => self.continuations.remove(&(node, timer)),
+                if due.is_some_and(|due| due <= at + CONTINUATION_TIME) {
+                    self.continuations.insert((node, timer), self.len())
+                } else {
+                    self.continuations.remove(&(node, timer))
                 };
                 self.changes.timers.insert((node, timer), (at, due));
             }
@@ -243,15 +246,19 @@ impl<A: Algorithm> Recorder<A> {
         if self.is_skipping {
             return;
         }
-        let (changes, index) = (std::mem::take(&mut self.changes), self.len());
+        let changes = std::mem::take(&mut self.changes);
+        let index = self.len();
         let Sentence { text, rule, tag, is_routine } = sentence;
-        let (is_step, has_bug) = (node.is_some(), bug.is_some());
+        let is_step = node.is_some();
+        let has_bug = bug.is_some();
         let is_routine = is_routine && !has_bug;
         self.outlines.push(Outline { at, is_step, is_routine, has_bug, cause });
         if index < self.wanted.start {
             return;
         }
-        let (at, node, position) = (microseconds(at), node.map(A::name), self.position);
+        let at = microseconds(at);
+        let node = node.map(A::name);
+        let position = self.position;
         let event =
             Event { at, node, text, rule, tag, is_routine, bug, position, ..changes.into() };
         self.bytes += event.states.values().map(|state| state.get().len()).sum::<usize>();

@@ -112,9 +112,10 @@ impl Setup {
                 return Err(format!("there is no parameter {name}; use bug, {}", names.join(", ")));
             }
         }
-        match setup.is_test && setup.bug.is_none() {
-            true => Err("the run of a test needs a bug: add bug=NAME".to_owned()),
-            false => Ok(setup),
+        if setup.is_test && setup.bug.is_none() {
+            Err("the run of a test needs a bug: add bug=NAME".to_owned())
+        } else {
+            Ok(setup)
         }
     }
 }
@@ -264,8 +265,9 @@ fn duration(word: &str) -> Result<Duration, String> {
         (Ok(number), "s") => Duration::from_secs(number),
         _ => return Err(format!("{word} is no duration; write 250us, 500ms or 2s")),
     };
-    match duration <= TIME_LIMIT {
-        true => Ok(duration),
-        false => Err(format!("a run lasts at most {} s", TIME_LIMIT.as_secs())),
+    if duration <= TIME_LIMIT {
+        Ok(duration)
+    } else {
+        Err(format!("a run lasts at most {} s", TIME_LIMIT.as_secs()))
     }
 }

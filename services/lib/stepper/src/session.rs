@@ -91,8 +91,8 @@ pub(crate) fn record<A: Algorithm>(
 impl<A: Algorithm> Session<A> {
     fn new(simulation: &Simulation, setup: &Setup, wanted: Range<usize>) -> Result<Self, String> {
         let algorithm = A::new(setup).map_err(|reason| failure("setup", &reason))?;
-        let (narrator, seed) =
-            (Arc::new(Mutex::new(Narrator::new(algorithm))), setup.number("seed"));
+        let narrator = Arc::new(Mutex::new(Narrator::new(algorithm)));
+        let seed = setup.number("seed");
         let test = simulation
             .workload
             .bugs
@@ -210,7 +210,8 @@ impl<A: Algorithm> Session<A> {
     fn finish_command(&mut self, text: String) {
         let command = self.recorder.position.command;
         self.recorder.position = Position { command, done: command + 1, steps: 0 };
-        let (now, journal) = (self.now(), self.take_journal());
+        let now = self.now();
+        let journal = self.take_journal();
         self.recorder.add_action(now, journal, text);
     }
 

@@ -48,7 +48,8 @@ impl CheckHarness {
     pub fn advance(&mut self, mut ms: u64) {
         while ms > 0 {
             let step = ms.min(1_000);
-            (self.at, ms) = (self.at + step, ms - step);
+            self.at += step;
+            ms -= step;
             self.checker.tick(self.at);
         }
     }
@@ -57,7 +58,8 @@ impl CheckHarness {
     pub fn observe(&mut self, node: &ObservedNode) {
         let name = node.key.split_once('/').map_or(&*node.key, |(_, name)| name);
         let ObservedNode { reachable, started, faulty, .. } = *node;
-        let (key, view) = (&*node.key, node.view.as_ref());
+        let key = &*node.key;
+        let view = node.view.as_ref();
         let observation = Observation { key, name, view, reachable, started, faulty };
         self.checker.observe(self.at, &observation);
     }

@@ -68,7 +68,8 @@ impl Collector {
     /// Starts a collector at this address.
     pub fn start_at(address: &str) -> Self {
         let incoming = TcpIncoming::bind(address.parse().expect("an address")).expect("a port");
-        let (address, spans) = (incoming.local_addr().expect("it is bound"), Spans::default());
+        let address = incoming.local_addr().expect("it is bound");
+        let spans = Spans::default();
         let service = TraceServiceServer::new(spans.clone());
         tokio::spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
         Self { address, spans }

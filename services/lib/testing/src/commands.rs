@@ -48,11 +48,13 @@ pub fn frontend(addresses: &[String], deadline: Duration) -> Arc<dyn Frontend> {
 impl Nodes {
     fn new(addresses: &[String], deadline: Duration) -> Self {
         let node = |(id, address): (usize, &String)| {
-            let (id, address) = (id.to_string(), address.clone());
+            let id = id.to_string();
+            let address = address.clone();
             Node { service: format!("node-{id}"), id, address }
         };
         let nodes = (1..).zip(addresses).map(node).collect();
-        let (connector, cache) = (Connector::new(None), Cache::default());
+        let connector = Connector::new(None);
+        let cache = Cache::default();
         Self { nodes, endpoints: Vec::new(), deadline, connector, cache, input: Mutex::default() }
     }
 }

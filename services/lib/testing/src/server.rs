@@ -88,7 +88,8 @@ impl Server {
         // No outgoing connection gets this port while the server is down.
         let listener = TcpListener::bind(free_address()).await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let (connections, tasks) = (Connections::default(), Vec::new());
+        let connections = Connections::default();
+        let tasks = Vec::new();
         Self { address, listener: Some(listener), connections, tasks }
     }
 

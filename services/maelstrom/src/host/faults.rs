@@ -47,7 +47,8 @@ impl Host {
     }
 
     fn inject(&mut self, injection: Injection) {
-        let (kind, description) = (injection.kind, injection.describe(&self.names.nodes));
+        let kind = injection.kind;
+        let description = injection.describe(&self.names.nodes);
         self.progress(format!("{:<17} {description}", kind.name()));
         self.network.fault = injection.network_fault();
         for &node in &injection.hit {
@@ -90,6 +91,7 @@ impl Host {
             }
         }
         let fault = self.faults.last_mut().expect("the active fault is recorded");
-        (fault.ended_us, fault.recovered_us) = (self.now_us, self.now_us);
+        fault.ended_us = self.now_us;
+        fault.recovered_us = self.now_us;
     }
 }

@@ -132,9 +132,10 @@ fn check_progress(history: &History) -> CheckResult {
         return result(None);
     };
     let reason = format!("no {name} has succeeded, of {} that were sent", indexes.len());
-    match indexes.len() < MIN_ATTEMPTS {
-        true => result(None).inconclusive(format!("{reason}; raise --rate or --time-limit")),
-        false => result(Some(Violation { reason, operations: indexes[..3].to_vec() })),
+    if indexes.len() < MIN_ATTEMPTS {
+        result(None).inconclusive(format!("{reason}; raise --rate or --time-limit"))
+    } else {
+        result(Some(Violation { reason, operations: indexes[..3].to_vec() }))
     }
 }
 
@@ -148,9 +149,10 @@ fn check_availability(history: &History, required: f64) -> CheckResult {
         reason: format!("{} of {total} requests did not succeed", unsuccessful.len()),
         operations: unsuccessful.into_iter().take(3).collect(),
     });
-    let title = match required < 1.0 {
-        true => format!("At least {} % of the requests succeed", (required * 1e4).round() / 1e2),
-        false => "Every request succeeds".to_owned(),
+    let title = if required < 1.0 {
+        format!("At least {} % of the requests succeed", (required * 1e4).round() / 1e2)
+    } else {
+        "Every request succeeds".to_owned()
     };
     CheckResult::new("test/availability", title, total, violation)
 }

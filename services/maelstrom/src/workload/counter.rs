@@ -52,14 +52,16 @@ impl Workload for Counter {
 
     /// Requires two rounds, because a counter that still changes can pass through a possible sum.
     fn has_converged(&self, history: &History) -> bool {
-        let (reads, sums) = (FinalReads::new(history, &self.nodes), Sums::new(history));
+        let reads = FinalReads::new(history, &self.nodes);
+        let sums = Sums::new(history);
         let last = reads.last(2);
         let is_final = |value: &Value| value == last[0].2 && sums.contains(value);
         reads.is_complete(2) && last.iter().all(|(.., value)| is_final(value))
     }
 
     fn check(&self, history: &History) -> Findings {
-        let (reads, sums) = (FinalReads::new(history, &self.nodes), Sums::new(history));
+        let reads = FinalReads::new(history, &self.nodes);
+        let sums = Sums::new(history);
         let last = reads.last(1);
         let wrong = last.iter().find(|(.., value)| !sums.contains(value));
         let wrong = wrong.map(|(index, read, value)| Violation {
@@ -80,9 +82,10 @@ impl Workload for Counter {
                 format!("the nodes still disagree in their final reads: {first}, {second}");
             Violation { reason, operations: vec![one.0, other.0] }
         });
-        let (sum_id, agreement_id) = match self.only_grows {
-            true => ("g-counter/sum", "g-counter/convergence"),
-            false => ("pn-counter/sum", "pn-counter/convergence"),
+        let (sum_id, agreement_id) = if self.only_grows {
+            ("g-counter/sum", "g-counter/convergence")
+        } else {
+            ("pn-counter/sum", "pn-counter/convergence")
         };
         let title = "In the end every node counts each acknowledged add exactly once";
         let checked = history.succeeded("add").count();
@@ -132,7 +135,8 @@ impl Sums {
 
     fn explain(&self) -> String {
         let certain = format!("the acknowledged adds sum to {}", self.acknowledged);
-        let (lowest, highest) = (self.ranges[0].0, self.ranges[self.ranges.len() - 1].1);
+        let lowest = self.ranges[0].0;
+        let highest = self.ranges[self.ranges.len() - 1].1;
         if lowest == highest {
             return certain;
         }
@@ -156,8 +160,8 @@ mod tests {
         let adds = adds.map(|(delta, outcome)| ("n0", "add", json!({"delta": delta}), outcome));
         let reads = rounds.iter().cloned();
         let reads = reads.flat_map(|[one, other]| [final_read("n0", one), final_read("n1", other)]);
-        let (counter, history) =
-            (workload("-w pn-counter"), history(adds.into_iter().chain(reads)));
+        let counter = workload("-w pn-counter");
+        let history = history(adds.into_iter().chain(reads));
         (counter.check(&history), counter.has_converged(&history))
     }
 

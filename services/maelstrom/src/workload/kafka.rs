@@ -147,7 +147,8 @@ impl Kafka {
         let offset = body["offset"].as_i64().ok_or(OFFSET)?;
         let key = request.fields["key"].as_str().unwrap_or_default().to_owned();
         let (lowest, highest) = self.acknowledged.entry(key).or_insert((offset, offset));
-        (*lowest, *highest) = (offset.min(*lowest), offset.max(*highest));
+        *lowest = offset.min(*lowest);
+        *highest = offset.max(*highest);
         Ok(offset.into())
     }
 

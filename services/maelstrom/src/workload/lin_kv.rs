@@ -67,7 +67,8 @@ impl Workload for LinKv {
             return Request { name: "read", fields: json!({"key": key.name}) };
         }
         key.last_sent += 1;
-        let (name, new) = (key.name, key.last_sent);
+        let name = key.name;
+        let new = key.last_sent;
         if random.random() {
             return Request { name: "write", fields: json!({"key": name, "value": new}) };
         }
@@ -103,7 +104,9 @@ impl Workload for LinKv {
                 by_key.entry(operation.input["key"].as_u64()).or_default().push(index);
             }
         }
-        let (mut checked, mut violation, mut inconclusive) = (0, None, 0);
+        let mut checked = 0;
+        let mut violation = None;
+        let mut inconclusive = 0;
         for indexes in by_key.values() {
             let operations = indexes.iter().map(|index| translate(&history.operations[*index]));
             let operations: Vec<_> = operations.collect();
@@ -226,11 +229,14 @@ mod tests {
 
     #[test]
     fn correct_store_passes_with_many_keys_and_successful_cas() {
-        let (mut lin_kv, mut random) = (workload("--concurrency 25"), StdRng::seed_from_u64(1));
-        let (mut store, mut steps) = (BTreeMap::<_, Value>::new(), Vec::new());
+        let mut lin_kv = workload("--concurrency 25");
+        let mut random = StdRng::seed_from_u64(1);
+        let mut store = BTreeMap::<_, Value>::new();
+        let mut steps = Vec::new();
         for _ in 0..3_000 {
             let request = lin_kv.request(0, &mut random);
-            let (name, fields) = (request.name, request.fields.clone());
+            let name = request.name;
+            let fields = request.fields.clone();
             let value = store.entry(fields["key"].as_u64()).or_default();
             if name == "cas" && *value != fields["from"] {
                 steps.push(("n0", name, fields, failed()));

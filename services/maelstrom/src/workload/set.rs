@@ -116,15 +116,16 @@ impl Workload for Set {
     }
 
     fn check(&self, history: &History) -> Findings {
-        let (adds, reads) = (self.adds(history), FinalReads::new(history, &self.nodes));
+        let adds = self.adds(history);
+        let reads = FinalReads::new(history, &self.nodes);
         let (violation, lost) = find_loss(&adds, &reads).unzip();
         let title = "Every acknowledged value reaches every node";
         let checked = history.succeeded(self.names.add).count();
         let no_loss = reads.result(self.names.no_loss, title, checked, violation);
 
         let title = "A read returns only values that a client has sent";
-        let (checked, violation) =
-            (history.succeeded("read").count(), find_creation(&adds, history));
+        let checked = history.succeeded("read").count();
+        let violation = find_creation(&adds, history);
         let no_creation = CheckResult::new(self.names.no_creation, title, checked, violation);
         Findings { results: vec![no_loss, no_creation], figures: figures(&adds, history), lost }
     }
@@ -204,7 +205,8 @@ fn find_creation(adds: &Adds<'_>, history: &History) -> Option<Violation> {
                 None => format!("{value}, which no client has sent"),
             }
         };
-        let (node, time) = (node(read), seconds(read.ended_us));
+        let node = node(read);
+        let time = seconds(read.ended_us);
         let reason = format!("a read of {node} at {time} returned the value {what}");
         Some(Violation { reason, operations })
     })

@@ -26,7 +26,9 @@ impl Workload for UniqueIds {
     }
 
     fn check(&self, history: &History) -> Findings {
-        let (mut seen, mut violation, mut is_ambiguous) = (BTreeMap::new(), None, false);
+        let mut seen = BTreeMap::new();
+        let mut violation = None;
+        let mut is_ambiguous = false;
         for (index, second, id) in history.succeeded("generate") {
             let mut sorted = id.clone();
             sorted.sort_all_objects();
@@ -47,7 +49,8 @@ impl Workload for UniqueIds {
             violation = Some(Violation { reason, operations: vec![earlier, index] });
             break;
         }
-        let (title, checked) = ("No id is returned twice", history.succeeded("generate").count());
+        let title = "No id is returned twice";
+        let checked = history.succeeded("generate").count();
         let mut result = CheckResult::new("unique-ids/no-duplicates", title, checked, violation);
         if is_ambiguous {
             result = result.inconclusive(

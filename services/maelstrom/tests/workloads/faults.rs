@@ -138,7 +138,8 @@ fn paused_node_is_silent_and_responds_afterwards() {
     let (run, hit, messages) = observe("pause", FaultKind::Freeze);
     let senders: BTreeSet<_> = messages.iter().map(|message| message.link.0).collect();
     assert_eq!(senders, (0..5).filter(|node| !hit.contains(node)).collect());
-    let (fault, operations) = (&run.result.history.faults[0], &run.result.history.operations);
+    let fault = &run.result.history.faults[0];
+    let operations = &run.result.history.operations;
     assert!(operations.iter().all(|operation| operation.response().is_some()));
     let is_late = |it: &&Operation| it.began_us + 500_000 < it.ended_us;
     let late = operations.iter().find(is_late).expect("a request meets the pause");
@@ -150,7 +151,8 @@ fn killed_node_is_down_and_then_serves_again() {
     let (run, hit, messages) = observe("kill", FaultKind::Kill);
     let expected = links(|from, to| !hit.contains(&from) && hit.contains(&to));
     assert_eq!(blocked_links(&messages), expected);
-    let (fault, operations) = (&run.result.history.faults[0], &run.result.history.operations);
+    let fault = &run.result.history.faults[0];
+    let operations = &run.result.history.operations;
     let outcomes = |from_us, to_us| {
         let operations = operations.iter().filter(|it| it.input["node"] == fault.nodes[0]);
         let operations = operations.filter(|it| (from_us..to_us).contains(&it.began_us));

@@ -71,7 +71,8 @@ pub(crate) fn kafka(state: &mut Value, request: &Value) -> Value {
 
 /// The write with the highest `timestamp` of its request wins, so the order of requests is free.
 pub(crate) fn registers(state: &mut Value, request: &Value) -> Value {
-    let (mut txn, mut writes) = (request["txn"].clone(), BTreeMap::new());
+    let mut txn = request["txn"].clone();
+    let mut writes = BTreeMap::new();
     for step in list(&mut txn) {
         let key = key(&step[1]);
         if step[0] == "r" {

@@ -48,8 +48,15 @@ pub(crate) struct Gossip {
 
 impl Gossip {
     pub(crate) fn new(machine: Machine) -> Self {
-        let (state, seen, unacknowledged) = Default::default();
-        Self { retries: true, deduplicates: true, machine, state, clock: 0, seen, unacknowledged }
+        Self {
+            retries: true,
+            deduplicates: true,
+            machine,
+            state: Default::default(),
+            clock: 0,
+            seen: Default::default(),
+            unacknowledged: BTreeMap::new(),
+        }
     }
 
     fn on_request(&mut self, mut request: Message, out: &mut Outbox) {

@@ -64,7 +64,8 @@ pub(crate) fn simulate(flags: &str, new_node: fn() -> Node, seed: u64) -> Run {
     let arguments = ["test", "--bin", "node"].into_iter().chain(flags.split_whitespace());
     let host = Host::new(&Options::parse_from(arguments), seed);
     let processes = host.names.nodes.iter().map(|_| None).collect();
-    let (now, random) = (Duration::ZERO, StdRng::seed_from_u64(!seed));
+    let now = Duration::ZERO;
+    let random = StdRng::seed_from_u64(!seed);
     let mut simulation = Simulation { host, new_node, processes, now, random, effects: Vec::new() };
     simulation.input(Input::Start);
     while !simulation.host.is_done() {

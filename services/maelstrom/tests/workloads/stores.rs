@@ -18,7 +18,8 @@ pub(crate) fn stored(machine: Machine, service: &'static str, update: &'static s
 
 /// Keeps its state in seq-kv, and writes a new value before each read so that it is not stale.
 pub(crate) fn stored_with_fresh_reads(machine: Machine) -> Node {
-    let (service, update) = ("seq-kv", "cas");
+    let service = "seq-kv";
+    let update = "cas";
     Node::new(Stored { machine, service, update, writes: Some(0), pending: BTreeMap::new() })
 }
 
@@ -54,7 +55,8 @@ impl Stored {
             "cas" => json!({ "from": old, "to": new, "create_if_not_exists": true }),
             _ => json!({ "value": new }),
         };
-        (update["type"], update["key"]) = (self.update.into(), "state".into());
+        update["type"] = self.update.into();
+        update["key"] = "state".into();
         self.pending.insert(out.request(self.service, update), (request, Some(response)));
     }
 }
@@ -103,8 +105,12 @@ impl Program for Proxy {
 /// The leader is the first node with a recent heartbeat. It writes to lin-kv, and serves reads from
 /// its cache without checking that it is still the only leader.
 pub(crate) fn caching_leader() -> Node {
-    let (cache, heartbeats) = Default::default();
-    Node::new(CachingLeader { proxy: Proxy::new("lin-kv"), cache, ticks: 0, heartbeats })
+    Node::new(CachingLeader {
+        proxy: Proxy::new("lin-kv"),
+        cache: BTreeMap::new(),
+        ticks: 0,
+        heartbeats: BTreeMap::new(),
+    })
 }
 
 struct CachingLeader {

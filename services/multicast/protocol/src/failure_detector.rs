@@ -154,9 +154,10 @@ impl Multicast {
 
     /// Returns the last known view of a node.
     pub(crate) fn view_of(&self, node: NodeId) -> ViewId {
-        match node == self.config.me {
-            true => self.view.id,
-            false => self.peers.get(&node).map_or(ViewId::NONE, |peer| peer.view),
+        if node == self.config.me {
+            self.view.id
+        } else {
+            self.peers.get(&node).map_or(ViewId::NONE, |peer| peer.view)
         }
     }
 
@@ -185,7 +186,9 @@ impl Multicast {
     /// Rejoins like a restarted node, because the promises of the other process are unknown. The
     /// delivered batches stay valid.
     fn rejoin(&mut self, out: &mut Outbox<Self>) {
-        (self.view, self.promised, self.change) = (View::NONE, ViewId::NONE, None);
+        self.view = View::NONE;
+        self.promised = ViewId::NONE;
+        self.change = None;
         self.configuration = Configuration::new(self.config.initial_members.clone());
         self.pending.clear();
         out.notify(Notification::Replaced);

@@ -37,7 +37,8 @@ impl History {
     /// Drops all batches, and continues after a missing one with this timestamp.
     pub fn reset(&mut self, after: Timestamp) {
         self.batches.clear();
-        (self.size, self.start) = (0, after);
+        self.size = 0;
+        self.start = after;
     }
 
     /// Returns the timestamp of the last batch that is no longer stored.

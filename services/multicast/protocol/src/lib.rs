@@ -257,12 +257,15 @@ impl Multicast {
         let was_suspected = self.alive_peers(now).all(|node| node != from);
         self.discover(now, from, heartbeat.contacts, out);
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        (peer.latest, peer.received_at) = (latest, Some(now));
-        (peer.receives_from, peer.view) = (heartbeat.receives_from, heartbeat.view);
+        peer.latest = latest;
+        peer.received_at = Some(now);
+        peer.receives_from = heartbeat.receives_from;
+        peer.view = heartbeat.view;
         if peer.promised.0 != heartbeat.promised {
             peer.promised = (heartbeat.promised, now);
         }
-        (peer.is_joint, peer.is_leaving) = (heartbeat.is_joint, heartbeat.is_leaving);
+        peer.is_joint = heartbeat.is_joint;
+        peer.is_leaving = heartbeat.is_leaving;
         self.merge_configuration(heartbeat.view, heartbeat.is_joint);
         if was_suspected {
             // All nodes learn at once that this one no longer suspects the sender.

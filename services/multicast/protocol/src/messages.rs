@@ -127,9 +127,10 @@ impl Batch {
 impl Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.timestamp)?;
-        match self.members.is_empty() {
-            true => write!(f, " {:?}", self.posts),
-            false => write!(f, " members {:?}", self.members),
+        if self.members.is_empty() {
+            write!(f, " {:?}", self.posts)
+        } else {
+            write!(f, " members {:?}", self.members)
         }
     }
 }

@@ -66,7 +66,8 @@ impl Multicast {
         if in_flight.count() >= WINDOW {
             return None;
         }
-        let (mut posts, mut size) = (Vec::new(), 0);
+        let mut posts = Vec::new();
+        let mut size = 0;
         while let Some(post) = self.queue.pop_front_if(|post| {
             size += post.size();
             posts.is_empty() || size <= MAX_BATCH_BYTES

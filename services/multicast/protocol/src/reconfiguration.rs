@@ -75,15 +75,19 @@ impl Multicast {
         let is_up_to_date = |node: &NodeId| views.get(node) == Some(&self.view.id);
         let mut nodes = current.nodes.clone();
         nodes.extend(views.keys().copied().filter(is_up_to_date));
-        nodes.retain(|node| match views.contains_key(node) {
-            true => !is_leaving(*node),
-            false => self.peers.get(node).is_some_and(|peer| now < peer.forget_at),
+        nodes.retain(|node| {
+            if views.contains_key(node) {
+                !is_leaving(*node)
+            } else {
+                self.peers.get(node).is_some_and(|peer| now < peer.forget_at)
+            }
         });
         nodes.extend(&self.config.initial_members);
         let next = Configuration { nodes, old: Some(current.nodes.clone()) };
-        match next.nodes != current.nodes && next.has_majority(is_up_to_date) {
-            true => next,
-            false => current.clone(),
+        if next.nodes != current.nodes && next.has_majority(is_up_to_date) {
+            next
+        } else {
+            current.clone()
         }
     }
 

@@ -108,7 +108,8 @@ impl Multicast {
         group: BTreeSet<NodeId>,
         out: &mut Outbox<Self>,
     ) {
-        let (me, crash_vector) = (self.config.me, self.crash_vector.clone());
+        let me = self.config.me;
+        let crash_vector = self.crash_vector.clone();
         let number = self.max_view_number + 1;
         let initial_members =
             self.config.initial_members.iter().filter_map(|node| crash_vector.get(node));
@@ -221,7 +222,8 @@ impl Multicast {
         } else {
             max_clock.max(Clock::epoch_start(epoch))
         };
-        let (clock, sender) = (Clock(first.0 + 1), self.config.me);
+        let clock = Clock(first.0 + 1);
+        let sender = self.config.me;
         let timestamp = Timestamp { clock, sender };
         let batch = Batch { timestamp, posts: [].into(), members: members.clone() };
         self.pending.insert(timestamp, batch);
@@ -238,9 +240,10 @@ impl Multicast {
                 pending: self.pending.values().cloned().collect(),
                 authors: self.authors.clone(),
             };
-            match node == self.config.me {
-                true => local_start = Some(start),
-                false => out.send(node, Message::StartView(start)),
+            if node == self.config.me {
+                local_start = Some(start);
+            } else {
+                out.send(node, Message::StartView(start))
             }
         }
         if let Some(start) = local_start {
@@ -301,7 +304,8 @@ impl Multicast {
         self.pending = pending.filter(|(timestamp, _)| self.history.last() < *timestamp).collect();
         let acks = start.members.iter().map(|member| (*member, start.clock)).collect();
         self.acks = BTreeMap::from([(self.config.me, acks)]);
-        (self.sent, self.sent_at_heartbeat) = (start.clock, start.clock);
+        self.sent = start.clock;
+        self.sent_at_heartbeat = start.clock;
         self.configuration = start.configuration;
         self.view = View { id: start.view, members: start.members, clock: start.clock };
         self.change = None;

@@ -53,7 +53,8 @@ impl Invariants {
         if let Some(status) = states.get(&node) {
             let mut foreign = status.batches.iter().filter(|batch| batch.sender != node);
             if let Some(batch) = foreign.find(|it| it.received.is_some_and(|at| at <= it.clock)) {
-                let (text, clock) = (quote(&batch.text), batch.clock);
+                let text = quote(&batch.text);
+                let clock = batch.clock;
                 let reason = format!("{node} receives {text}, and its clock does not pass {clock}");
                 return Err(violation(CLOCK_CONDITION, reason));
             }

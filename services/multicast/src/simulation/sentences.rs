@@ -33,13 +33,15 @@ pub(super) fn explain(step: &Step) -> Sentence {
     for Sentence { text, rule, .. } in consequences.into_iter().flatten() {
         sentence.text = format!("{}; it {text}", sentence.text);
         if sentence.is_routine {
-            (sentence.rule, sentence.is_routine) = (rule, false);
+            sentence.rule = rule;
+            sentence.is_routine = false;
         }
     }
     sentence.text = format!("{} {}", step.node, sentence.text);
-    match step.before.clock == step.after.clock {
-        true => sentence,
-        false => sentence.with_tag(step.after.clock),
+    if step.before.clock == step.after.clock {
+        sentence
+    } else {
+        sentence.with_tag(step.after.clock)
     }
 }
 
@@ -80,9 +82,10 @@ fn describe_input(step: &Step) -> Sentence {
 }
 
 fn queue(batches: &[Batch]) -> String {
-    match batches.iter().all(|batch| batch.posts.is_empty()) {
-        true => "no text in its queue".to_owned(),
-        false => format!("{} in its queue", texts(batches)),
+    if batches.iter().all(|batch| batch.posts.is_empty()) {
+        "no text in its queue".to_owned()
+    } else {
+        format!("{} in its queue", texts(batches))
     }
 }
 
@@ -99,14 +102,16 @@ fn first_text(status: &Status) -> Option<&BatchStatus> {
 }
 
 fn flush(step: &Step) -> Sentence {
-    let (clock, receivers) = (step.after.clock, list(step.sent().map(|(to, _)| to)));
+    let clock = step.after.clock;
+    let receivers = list(step.sent().map(|(to, _)| to));
     let batch = match step.sent().next() {
         Some((_, Message::Packet(packet))) => packet.batches.first(),
         // The only member delivers its batch at once.
         _ => delivered(step).last().filter(|_| step.before.clock != clock),
     };
     if let Some(batch) = batch {
-        let (texts, timestamp) = (texts([batch]), timestamp(batch.timestamp));
+        let texts = texts([batch]);
+        let timestamp = timestamp(batch.timestamp);
         let text = format!(
             "increments its clock to {clock}, and multicasts {texts} with timestamp {timestamp}"
         );
@@ -131,12 +136,14 @@ fn heartbeat_timer(step: &Step) -> Sentence {
     let Some((_, longest)) = repeats.iter().max_by_key(|(_, batches)| batches.len()) else {
         return Sentence::routine("sends heartbeats", HEARTBEAT);
     };
-    let (receivers, texts) = (list(repeats.iter().map(|(to, _)| to)), texts(*longest));
+    let receivers = list(repeats.iter().map(|(to, _)| to));
+    let texts = texts(*longest);
     Sentence::new(format!("lacks acknowledgements of {receivers}, and retransmits {texts}"), FIFO)
 }
 
 fn receive(step: &Step, from: NodeId, packet: &Packet) -> Sentence {
-    let (before, after) = (step.before, step.after);
+    let before = step.before;
+    let after = step.after;
     let has_texts = packet.batches.iter().any(|batch| !batch.posts.is_empty());
     let content = if has_texts { texts(&packet.batches) } else { "an acknowledgement".to_owned() };
     if !before.active || packet.view != step.protocol.view_id() {
@@ -159,7 +166,8 @@ fn receive(step: &Step, from: NodeId, packet: &Packet) -> Sentence {
             Sentence::new(text, FIFO)
         }
         [batch] => {
-            let (own, sent) = (before.clock, batch.timestamp.clock.count());
+            let own = before.clock;
+            let sent = batch.timestamp.clock.count();
             let text = format!(
                 "queues {} {}, and sets its clock to max({own}, {sent}) + 1 = {}",
                 texts([batch]),
@@ -169,7 +177,8 @@ fn receive(step: &Step, from: NodeId, packet: &Packet) -> Sentence {
             Sentence::new(text, RECEIVE)
         }
         _ => {
-            let (texts, clock) = (texts(new), after.clock);
+            let texts = texts(new);
+            let clock = after.clock;
             Sentence::new(
                 format!("queues {texts} from {from}, and sets its clock to {clock}"),
                 RECEIVE,
@@ -183,7 +192,8 @@ fn acknowledgement(step: &Step, from: NodeId) -> Sentence {
     let is_progress = first_text(step.before) != first_text(step.after);
     match first_text(step.after).filter(|first| !first.waits_for.is_empty()) {
         Some(first) if is_progress && delivered(step).next().is_none() => {
-            let (first, missing) = (quote(&first.text), list(&first.waits_for));
+            let missing = list(&first.waits_for);
+            let first = quote(&first.text);
             Sentence::new(format!("{text}, but {first} still waits for {missing}"), DELIVER)
         }
         _ => Sentence::routine(text, DELIVER),
@@ -206,7 +216,8 @@ fn view_change(step: &Step) -> Option<Sentence> {
         Some((to, change.view.number))
     });
     let (receivers, views): (Vec<_>, Vec<_>) = proposals.unzip();
-    let (before, after) = (step.before, step.after);
+    let before = step.before;
+    let after = step.after;
     if let Some(view) = views.first() {
         let lost = before.members.iter().filter(|it| **it != step.node && !receivers.contains(it));
         let lost: Vec<_> = lost.collect();

@@ -45,7 +45,8 @@ fn each_bug_violates_an_invariant_that_the_correct_algorithm_keeps() {
 fn invariants_hold_in_runs_with_many_faults() {
     let mut deliveries = 0;
     for seed in 0..10 {
-        let (mut random, nodes) = (StdRng::seed_from_u64(seed), 1 + seed % 5);
+        let mut random = StdRng::seed_from_u64(seed);
+        let nodes = 1 + seed % 5;
         let mut script = format!("setup nodes={nodes} seed={seed} loss={} jitter=300", seed % 3);
         for round in 0..15 {
             let [one, other] = [(); 2].map(|()| random.random_range(1..=nodes));

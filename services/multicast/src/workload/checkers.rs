@@ -38,9 +38,11 @@ fn field<'a>(operation: &'a Operation, name: &str) -> &'a str {
 }
 
 fn sequences(history: &History) -> Vec<Sequence<'_>> {
-    let (mut open, mut closed) = (BTreeMap::new(), Vec::new());
+    let mut open = BTreeMap::new();
+    let mut closed = Vec::new();
     for (index, operation) in history.operations.iter().enumerate() {
-        let (node, watch) = (field(operation, "node"), field(operation, "watch"));
+        let node = field(operation, "node");
+        let watch = field(operation, "watch");
         match (operation.name, operation.response().and_then(Value::as_array)) {
             ("gap", _) => closed.extend(open.remove(&(node, watch))),
             ("read", Some(texts)) => {
@@ -75,7 +77,8 @@ fn check_agreement(
         }
     }
     let sent: Vec<_> = history.of("send").collect();
-    let (mut checked, mut violation) = (0, None);
+    let mut checked = 0;
+    let mut violation = None;
     for (close, operation) in history.of("close") {
         let node = field(operation, "node");
         // A gap excuses the texts that were too old for the state transfer.
@@ -107,7 +110,8 @@ fn check_agreement(
 
 /// Checks that a text has the same predecessor and the same successor in all sequences.
 fn check_total_order(sequences: &[Sequence]) -> CheckResult {
-    let (mut neighbours, mut violation) = (BTreeMap::new(), None);
+    let mut neighbours = BTreeMap::new();
+    let mut violation = None;
     for Sequence { node, texts } in sequences {
         for pair in texts.windows(2) {
             for (side, (text, _), (other, index)) in
@@ -172,7 +176,9 @@ fn check_availability(history: &History) -> CheckResult {
     };
     let faults = history.faults.iter().filter(is_severe).cloned().collect();
     let severe = History { operations: Vec::new(), faults };
-    let (mut first_failure, mut checked, mut violation) = (None, 0, None);
+    let mut first_failure = None;
+    let mut checked = 0;
+    let mut violation = None;
     for (index, operation) in history.operations.iter().enumerate() {
         // On a busy machine, the group may deliver texts whose senders have stopped waiting.
         if operation.name == "read" {
@@ -284,7 +290,8 @@ mod tests {
         {
             let send = |second: u64| {
                 let mut send = operation("send", json!({}), json!("delivered"));
-                (send.began_us, send.ended_us) = (second * SECOND_US, second * SECOND_US);
+                send.began_us = second * SECOND_US;
+                send.ended_us = second * SECOND_US;
                 if (2..2 + outage_s).contains(&second) {
                     send.outcome = Outcome::Unknown(String::new());
                 }

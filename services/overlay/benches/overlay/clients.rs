@@ -52,7 +52,8 @@ impl Clients {
 }
 
 pub(super) async fn connect(address: &str) -> anyhow::Result<Vec<Channel>> {
-    let (connector, mut channels) = (Connector::new(None), Vec::new());
+    let connector = Connector::new(None);
+    let mut channels = Vec::new();
     for _ in 0..CHANNELS {
         channels.push(connector.connect(address, CONNECT_DEADLINE).await?);
     }

@@ -42,7 +42,8 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
 
 /// Returns the memory of the largest idle process and of the peer in each round, in MiB.
 async fn memory(schedule: Schedule) -> anyhow::Result<[Vec<f64>; 2]> {
-    let (mut overlay, mut peer) = (Vec::new(), Vec::new());
+    let mut overlay = Vec::new();
+    let mut peer = Vec::new();
     for _ in 0..schedule.rounds {
         let cluster = Cluster::start(start_overlay).await?;
         let [address] = free_addresses();
@@ -57,7 +58,8 @@ async fn memory(schedule: Schedule) -> anyhow::Result<[Vec<f64>; 2]> {
 
 /// Starts the leader and the peer in turn. Returns the times of each, in milliseconds.
 async fn starts(schedule: Schedule) -> anyhow::Result<[Vec<f64>; 2]> {
-    let (mut overlay, mut peer) = (Vec::new(), Vec::new());
+    let mut overlay = Vec::new();
+    let mut peer = Vec::new();
     for _ in 0..schedule.starts {
         let addresses: [SocketAddr; 6] = free_addresses();
         let address = addresses[0];

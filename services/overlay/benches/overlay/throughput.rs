@@ -14,9 +14,11 @@ const IN_FLIGHT: [usize; 4] = [1, 16, 64, 100];
 const GOAL_IN_FLIGHT: usize = 64;
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
-    let (overlay, peer) =
-        (Cluster::start(start_overlay).await?, Cluster::start(start_relay).await?);
-    let (mut sections, mut ours_mib, mut peer_mib) = (Vec::new(), Vec::new(), Vec::new());
+    let overlay = Cluster::start(start_overlay).await?;
+    let peer = Cluster::start(start_relay).await?;
+    let mut sections = Vec::new();
+    let mut ours_mib = Vec::new();
+    let mut peer_mib = Vec::new();
     for in_flight in IN_FLIGHT {
         let mut sides = [
             Clients::start("ours", &overlay, in_flight, schedule).await?,

@@ -321,11 +321,10 @@ impl Overlay {
 
     fn send_heartbeat(&self, peer: NodeId, out: &mut Outbox<Self>) {
         let Some(neighbour) = self.neighbours.get(&peer) else { return };
-        let message = match self.leaving {
-            true => Message::Leaving,
-            false => {
-                Message::Heartbeat { two_way: neighbour.last_heard >= self.heartbeat_deadline() }
-            }
+        let message = if self.leaving {
+            Message::Leaving
+        } else {
+            Message::Heartbeat { two_way: neighbour.last_heard >= self.heartbeat_deadline() }
         };
         out.send(peer, message);
     }
@@ -514,7 +513,8 @@ impl Overlay {
         if let Some(missing) = report.missing.first_mut() {
             missing.part = Some(part);
         } else {
-            let (process, part) = (self.config.me, Some(part));
+            let process = self.config.me;
+            let part = Some(part);
             report.missing.push(Missing { process, reason: Reason::Unreachable, part });
         }
     }
@@ -657,7 +657,8 @@ impl Overlay {
         if let Some(active) = self.active_requests.get_mut(&request_id) {
             if active.local_part.is_some() {
                 // The local work has timed out, so this process counts as missing.
-                let (process, part) = (self.config.me, active.local_part.take());
+                let process = self.config.me;
+                let part = active.local_part.take();
                 active.report.missing.push(Missing { process, reason: Reason::TimedOut, part });
             }
             active.pending = 0;
@@ -700,7 +701,8 @@ impl Overlay {
     }
 
     fn assert_invariants(&self) {
-        let (active, queued) = (self.active_requests.len(), self.queue.len());
+        let active = self.active_requests.len();
+        let queued = self.queue.len();
         assert!(active <= self.config.active_limit, "active requests exceed the limit");
         assert!(queued <= self.queue_limit(), "queued requests exceed the limit");
         assert!(

@@ -137,7 +137,8 @@ impl Part {
     pub fn split(&self, operation: Operation, weights: &[usize]) -> Vec<Self> {
         let sum: usize = weights.iter().sum();
         let mut parts = Vec::with_capacity(weights.len());
-        let (mut start, mut weight_so_far) = (0, 0);
+        let mut start = 0;
+        let mut weight_so_far = 0;
         for (index, weight) in weights.iter().enumerate() {
             weight_so_far += weight;
             let end = match operation {

@@ -38,10 +38,12 @@ pub(super) struct Graph {
 impl Lint {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let config = Config::read(self.file.as_deref())?;
-        let (problems, count) = (lint(&config), config.processes.len());
-        let text = match problems.is_empty() {
-            true => format!("{count} processes, no problem"),
-            false => problems.join("\n"),
+        let problems = lint(&config);
+        let count = config.processes.len();
+        let text = if problems.is_empty() {
+            format!("{count} processes, no problem")
+        } else {
+            problems.join("\n")
         };
         session.respond(text, json!({ "processes": count, "problems": problems })).await;
         if problems.is_empty() { Ok(()) } else { Err(Failure::silent(1)) }

@@ -29,7 +29,8 @@ type State = (Node, anyhow::Result<Load>);
 
 impl Status {
     pub(super) fn usage(&self) -> Usage {
-        let (endpoints, until_ctrl_c) = (self.nodes.is_empty(), self.watch.is_some());
+        let endpoints = self.nodes.is_empty();
+        let until_ctrl_c = self.watch.is_some();
         Usage { endpoints, until_ctrl_c, ..Usage::REQUEST }
     }
 
@@ -58,7 +59,8 @@ impl Status {
 async fn states(session: &Session, nodes: &[Node]) -> Vec<State> {
     let mut requests = JoinSet::new();
     for node in nodes.iter().cloned() {
-        let (connector, deadline) = (session.connector().clone(), session.deadline());
+        let connector = session.connector().clone();
+        let deadline = session.deadline();
         requests.spawn(async move {
             let pending = async {
                 let client = Client::connect(&connector, &node.address, deadline).await?;
@@ -139,14 +141,20 @@ fn table(states: &[State]) -> String {
                 let error = format!("{error:#}").replace(&format!("{address}: "), "");
                 let state = Cell::painted("unreachable", Colour::Red);
                 let mut row = [""; 10].map(Cell::from);
-                (row[0], row[1], row[3], row[9]) = (id.into(), state, address.into(), error.into());
+                row[0] = id.into();
+                row[1] = state;
+                row[3] = address.into();
+                row[9] = error.into();
                 table.row(row);
                 continue;
             }
         };
-        let neighbour = |neighbour: &Neighbour| match neighbour.alive {
-            true => neighbour.process_id.clone(),
-            false => format!("{}(down)", neighbour.process_id),
+        let neighbour = |neighbour: &Neighbour| {
+            if neighbour.alive {
+                neighbour.process_id.clone()
+            } else {
+                format!("{}(down)", neighbour.process_id)
+            }
         };
         let neighbours = metrics.neighbours.iter().map(neighbour).collect::<Vec<_>>().join(" ");
         let colour = if neighbours.contains("(down)") { Colour::Yellow } else { Colour::Green };

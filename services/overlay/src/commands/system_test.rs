@@ -50,7 +50,8 @@ impl Test {
                 step(session, "digest of 8 MiB", digest_largest_payload(client, deadline)).await,
             );
         }
-        let (steps, failed) = (results.len(), results.iter().filter(|passed| !**passed).count());
+        let steps = results.len();
+        let failed = results.iter().filter(|passed| !**passed).count();
         let text = format!("{steps} steps, {failed} failed, {:.1?}", started.elapsed());
         session.respond(text, json!({ "steps": steps, "failed": failed })).await;
         if failed == 0 { Ok(()) } else { Err(Failure::silent(1)) }
@@ -61,11 +62,9 @@ impl Test {
 async fn step(session: &Session, name: &str, work: impl Future<Output = Result<String>>) -> bool {
     let started = Instant::now();
     let result = work.await;
-    let (duration, passed) = (started.elapsed(), result.is_ok());
-    let mark = match passed {
-        true => paint(Colour::Green, "ok    "),
-        false => paint(Colour::Red, "FAILED"),
-    };
+    let duration = started.elapsed();
+    let passed = result.is_ok();
+    let mark = if passed { paint(Colour::Green, "ok    ") } else { paint(Colour::Red, "FAILED") };
     let detail = result.unwrap_or_else(|error| format!("{error:#}"));
     let json = json!({ "step": name, "passed": passed, "detail": detail });
     session.respond(format!("{mark} {name}: {detail} ({duration:.1?})"), json).await;
@@ -101,7 +100,8 @@ async fn status(client: &Client, deadline: Duration) -> Result<String> {
         Load::Native(metrics) => metrics,
         Load::Compat(metrics) => {
             ensure!(metrics.is_healthy, "it reports that it is not healthy");
-            let (active, limit) = (metrics.active_requests, metrics.max_capacity);
+            let active = metrics.active_requests;
+            let limit = metrics.max_capacity;
             return Ok(format!("{active} of {limit} active, {} in the queue", metrics.queue_size));
         }
     };

@@ -105,9 +105,10 @@ fn check_part(
     let end = end.ok_or("its part is outside the payload")?;
     let chunk = blake3::CHUNK_LEN as u64;
     let is_subtree = offset.is_multiple_of(chunk) && (end.is_multiple_of(chunk) || end == *total);
-    match operation == Operation::Digest && !is_subtree {
-        true => Err("its part does not match a subtree of the hash"),
-        false => Ok(()),
+    if operation == Operation::Digest && !is_subtree {
+        Err("its part does not match a subtree of the hash")
+    } else {
+        Ok(())
     }
 }
 
@@ -190,7 +191,9 @@ mod tests {
     fn messages_are_checked() {
         let request = |operation, offset, total, hop| {
             let part = Part { offset, total, bytes: "abc".into() };
-            let (teams, detour, trace) = (Teams::BOTH, true, Trace::default());
+            let teams = Teams::BOTH;
+            let detour = true;
+            let trace = Trace::default();
             let task = Task { operation, teams, detour, part, timeout: Duration::MAX, trace };
             let mut message =
                 Message::Request { request_id: RequestId(1), task, hops: vec![NodeId(hop)] };
@@ -209,7 +212,8 @@ mod tests {
             assert_eq!(request(operation, offset, total, hop), Err(problem));
         }
         let response = |process| {
-            let (queued, total) = (Duration::ZERO, Duration::ZERO);
+            let queued = Duration::ZERO;
+            let total = Duration::ZERO;
             let visit = Visit { process, parent: None, queued, total, part: None };
             let outcome = Ok(Report { visits: vec![visit], ..Report::default() });
             check(

@@ -62,7 +62,8 @@ impl Invariants {
     /// Returns a neighbour that stays down after a two-way heartbeat, or that the process claims
     /// not to hear.
     fn ignored_neighbour(&mut self, step: &Step<'_, SimulatedOverlay>) -> Option<NodeId> {
-        let (heard, now) = (self.heard.entry(step.node).or_default(), step.protocol.now);
+        let heard = self.heard.entry(step.node).or_default();
+        let now = step.protocol.now;
         if matches!(step.trigger, Trigger::Restart) {
             heard.clear();
         }
@@ -105,7 +106,8 @@ impl Invariants {
         let mut calls = protocol.iter().flat_map(|protocol| protocol.calls.values());
         match calls.find(|call| call.arrived + call.task.timeout < now) {
             Some(call) if !was_paused => {
-                let (waited, timeout) = (now - call.arrived, call.task.timeout.as_millis());
+                let waited = now - call.arrived;
+                let timeout = call.task.timeout.as_millis();
                 let waited = waited.as_millis();
                 violate(
                     DEADLINE,
@@ -129,7 +131,8 @@ fn find_gap(entry: NodeId, task: &Task, report: &Report) -> Option<String> {
     let words_of = |part| bytes_of(task, part).split(|it| *it == b' ').filter(|it| !it.is_empty());
     let words = counted().flat_map(words_of).count() as u64;
     ((bytes, words) != (task.part.total, report.count.words)).then(|| {
-        let (count, total) = (report.count.words, task.part.total);
+        let count = report.count.words;
+        let total = task.part.total;
         format!("reports {count} of {words} counted words, and covers {bytes} of {total} bytes")
     })
 }

@@ -39,7 +39,8 @@ pub(super) fn label(message: &Message) -> Label {
         }
         Message::Leaving => ("Leaving", 6, String::new(), Vec::new()),
     };
-    let (is_response, is_routine) = (kind == "Response", kind == "Heartbeat");
+    let is_response = kind == "Response";
+    let is_routine = kind == "Heartbeat";
     Label { kind, text, colour, is_response, is_routine, fields }
 }
 

@@ -56,7 +56,9 @@ pub(super) fn explain(step: &Step<'_>) -> Sentence {
 }
 
 fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, &'static str) {
-    let (before, after, from) = (&step.before.view, &step.after.view, name(from));
+    let before = &step.before.view;
+    let after = &step.after.view;
+    let from = name(from);
     let is_ignored = before.totals.ignored < after.totals.ignored;
     match message {
         _ if after.neighbours.iter().all(|(neighbour, _)| *neighbour != from) => {
@@ -96,7 +98,8 @@ fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, &'st
 }
 
 fn rule_of_request(step: &Step<'_>) -> &'static str {
-    let (before, after) = (&step.before.view, &step.after.view);
+    let before = &step.before.view;
+    let after = &step.after.view;
     if before.active == before.active_limit {
         LIMIT
     } else if after.role == "worker" {
@@ -116,7 +119,8 @@ fn detour(to: NodeId, message: &Message) -> Option<Team> {
 
 /// What the process does, one clause for each action.
 fn actions(step: &Step<'_>) -> Vec<String> {
-    let (before, after) = (&step.before.view, &step.after.view);
+    let before = &step.before.view;
+    let after = &step.after.view;
     let mut actions: Vec<_> = step.notifications().filter_map(describe_event).collect();
     let cancelled = step.sent().filter(|(_, message)| matches!(message, Message::Cancel(_)));
     let cancelled: BTreeSet<_> = cancelled.map(|(to, _)| name(to)).collect();

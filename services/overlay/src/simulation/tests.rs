@@ -38,7 +38,8 @@ fn invariants_hold_in_runs_with_many_faults() {
     let letter = |number: u64| char::from(b'A' + (number % 6) as u8);
     for seed in 0..18 {
         let round = |at: u64| {
-            let (one, other) = (letter(seed + at), letter(seed / 3 + 5 * at));
+            let one = letter(seed + at);
+            let other = letter(seed / 3 + 5 * at);
             let wait = 10 * (1 + (seed + at) % 9);
             format!(
                 "request A count a bb ccc é d;request {one} process;request A process pink;\

@@ -103,7 +103,8 @@ fn ignore_heartbeats(node: &Node, input: Input<Node>) -> Option<Input<Node>> {
 fn marks_as_down(node: NodeId, _: &Node, effects: &[Effect<Node>]) -> Option<String> {
     effects.iter().find_map(|effect| {
         let Effect::Notify(Notification::Event(Event::Down(other))) = effect else { return None };
-        let (node, other) = (name(node), name(*other));
+        let node = name(node);
+        let other = name(*other);
         Some(format!("{node} marks {other} as down, and ignores its heartbeats from now on"))
     })
 }

@@ -62,9 +62,10 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
             (Some("digest"), _) => String::new(),
             (_, _) => return Ok(()),
         };
-        match response["result"] == expected {
-            true => Ok(()),
-            false => Err(format!("{} instead of {expected:?}", response["result"])),
+        if response["result"] == expected {
+            Ok(())
+        } else {
+            Err(format!("{} instead of {expected:?}", response["result"]))
         }
     });
     vec![check_responded(history), missing, check_only_faulty_missing(history, &processes), results]
@@ -84,9 +85,10 @@ fn parts(response: &Value, field: &str) -> Vec<(usize, usize)> {
 /// Returns the lines, words and bytes of a text, or of the processed parts if some are missing.
 fn count(text: &str, response: &Value) -> String {
     let part = |(start, end)| text.get(start..end).unwrap_or_default();
-    let parts: Vec<_> = match response["complete"] == true {
-        true => vec![text],
-        false => parts(response, "parts").into_iter().map(part).collect(),
+    let parts: Vec<_> = if response["complete"] == true {
+        vec![text]
+    } else {
+        parts(response, "parts").into_iter().map(part).collect()
     };
     let sum = |count: fn(&str) -> usize| parts.iter().map(|part| count(part)).sum::<usize>();
     let lines = sum(|part| part.matches('\n').count());
@@ -126,7 +128,9 @@ fn check_parts(text: &str, response: &Value) -> Result<(), String> {
 /// missing one.
 fn check_visits(processes: &Processes, input: &Value, response: &Value) -> Result<(), String> {
     let names = |field| strings(response, field).collect::<BTreeSet<_>>();
-    let (visits, missing, detours) = (names("visits"), names("missing"), names("detours"));
+    let visits = names("visits");
+    let missing = names("missing");
+    let detours = names("detours");
     check_complete(response, missing.is_empty())?;
     let root = response["visits"][0].as_str().ok_or("no process took part")?;
     let expected = expected(processes, root, input["team"].as_str().unwrap_or_default());
@@ -254,11 +258,12 @@ mod tests {
     }
 
     fn process(at_ms: u64, has_c: bool) -> Operation {
-        let response = match has_c {
-            true => json!({ "result": "A|B|C-processed;B-processed", "complete": true,
-                "visits": ["A", "B", "C"] }),
-            false => json!({ "result": "A|B|B-processed", "complete": false, "visits": ["A", "B"],
-                "missing": ["C"], "reasons": ["unreachable"] }),
+        let response = if has_c {
+            json!({ "result": "A|B|C-processed;B-processed", "complete": true,
+                "visits": ["A", "B", "C"] })
+        } else {
+            json!({ "result": "A|B|B-processed", "complete": false, "visits": ["A", "B"],
+                "missing": ["C"], "reasons": ["unreachable"] })
         };
         request("process", at_ms, Outcome::Succeeded(response))
     }
@@ -314,7 +319,8 @@ mod tests {
 
     #[test]
     fn parts_cover_the_payload_and_agree_with_the_result() {
-        let (reported, correct) = ("overlay/missing-reported", "overlay/correct-result");
+        let reported = "overlay/missing-reported";
+        let correct = "overlay/correct-result";
         for (result, complete, parts, missing_parts, expected) in [
             ("11 100 290", true, json!([[0, 20], [20, 270]]), json!([]), ""),
             ("1 10 20", false, json!([[0, 20]]), json!([[20, 270]]), ""),

@@ -64,9 +64,11 @@ async fn invalid_requests_name_the_field() {
         assert_eq!(details.field_violations[0].field, field);
     }
     // The largest payload is split and merged.
-    let (payload, operation) = (vec![7; 8 << 20], pb::Operation::Digest.into());
+    let payload = vec![7; 8 << 20];
+    let operation = pb::Operation::Digest.into();
     let digest = overlay::work::digest_text(&payload);
-    let (payload, timeout_ms) = (payload.into(), Some(60_000));
+    let payload = payload.into();
+    let timeout_ms = Some(60_000);
     let largest = pb::ForwardRequest { payload, operation, timeout_ms, ..valid() };
     assert_eq!(client.forward(largest).await.unwrap().into_inner().result, digest);
     let past = pb::ForwardRequest { timeout_ms: Some(0), ..valid() };

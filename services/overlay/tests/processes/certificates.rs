@@ -117,7 +117,8 @@ async fn unusable_certificates_are_named() {
     let directory = tempfile::tempdir().unwrap();
     let text = |result: anyhow::Result<Tls>| format!("{:#}", result.unwrap_err());
     assert!(text(Tls::read(directory.path())).contains("tls.crt"));
-    let (one, other) = (directory.path().join("1"), directory.path().join("2"));
+    let one = directory.path().join("1");
+    let other = directory.path().join("2");
     Authority::new().write(&one);
     Authority::new().write(&other);
     fs::copy(other.join("tls.key"), one.join("tls.key")).unwrap();

@@ -120,7 +120,8 @@ impl Cluster {
         let started = Instant::now();
         let mut last = String::from("no connection");
         while started.elapsed() < TIMEOUT {
-            let (connector, second) = (self.connector(), Duration::from_secs(1));
+            let connector = self.connector();
+            let second = Duration::from_secs(1);
             if let Ok(client) = Client::connect(&connector, self.address('A'), second).await {
                 match process(&client, b"hello", Duration::from_secs(2)).await {
                     Ok(response) if condition(&response) => return response,

@@ -69,7 +69,8 @@ async fn full_queue_rejects_requests_with_a_retry_delay() {
     })
     .await;
     faults.heal(HealRequest {}).await.unwrap();
-    let (mut completed, mut rejected) = (0, 0);
+    let mut completed = 0;
+    let mut rejected = 0;
     for outcome in pending {
         match outcome.await.unwrap() {
             Ok(_) => completed += 1,

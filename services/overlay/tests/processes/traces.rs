@@ -74,7 +74,8 @@ async fn failed_call_records_its_error_and_health_checks_create_no_spans() {
 
 #[tokio::test]
 async fn missing_collector_is_logged_once() {
-    let (address, collector) = (free_address(), free_address());
+    let address = free_address();
+    let collector = free_address();
     let variables = [
         ("OVERLAY_ADDRESSES", format!("C={address}")),
         (TRACES, format!("http://{collector}")),
@@ -83,7 +84,8 @@ async fn missing_collector_is_logged_once() {
         ("OTEL_BSP_SCHEDULE_DELAY", "50".to_owned()),
     ];
     let mut worker = start('C', &variables);
-    let (connector, second) = (Connector::new(None), Duration::from_secs(1));
+    let connector = Connector::new(None);
+    let second = Duration::from_secs(1);
     let channel = until(&worker, async || connector.connect(&address, second).await.ok()).await;
     let send = async || {
         let mut client = OverlayServiceClient::new(channel.clone());

@@ -121,9 +121,10 @@ fn check_no_loss(history: &History, reports: &Reports) -> CheckResult {
     });
     let title = "Every number that a master takes is reported once";
     let result = CheckResult::new("pipeline/no-loss", title, given.len(), violation);
-    match given.is_empty() {
-        true => result.inconclusive("no master has reached the test's source on 127.0.0.1"),
-        false => result,
+    if given.is_empty() {
+        result.inconclusive("no master has reached the test's source on 127.0.0.1")
+    } else {
+        result
     }
 }
 
@@ -163,7 +164,8 @@ fn check_results(history: &History, reports: &Reports) -> CheckResult {
     });
     let mut pairs = reports.iter().zip(reports.iter().skip(1));
     let disorder = pairs.find_map(|((index, one), (next_index, next))| {
-        let (epoch, masters) = (one.epoch(), [one, next].map(|it| &it.square["master"]));
+        let epoch = one.epoch();
+        let masters = [one, next].map(|it| &it.square["master"]);
         let reason = if *next_index != index + 1 {
             format!("result {next_index} follows result {index}")
         } else if next.epoch() < epoch {
@@ -187,7 +189,8 @@ fn check_progress(history: &History, reports: &Reports) -> CheckResult {
     };
     let mut pairs = reports.values().zip(reports.values().skip(1));
     let violation = pairs.find_map(|(one, next)| {
-        let (mut from, mut pause_us) = (one.seen_us, 0);
+        let mut from = one.seen_us;
+        let mut pause_us = 0;
         for fault in history.faults.iter().filter(stops_pipeline) {
             if overlaps(fault, &(from..=next.seen_us)) {
                 pause_us = pause_us.max(fault.began_us.saturating_sub(from));
@@ -231,8 +234,12 @@ mod tests {
     }
 
     fn kill(node: &str, from: u64, to: u64) -> Vec<Fault> {
-        let (kind, nodes, description) = (FaultKind::Kill, vec![node.into()], node.into());
-        let (began_us, ended_us, recovered_us) = (from * SECOND_US, to * SECOND_US, to * SECOND_US);
+        let kind = FaultKind::Kill;
+        let nodes = vec![node.into()];
+        let description = node.into();
+        let began_us = from * SECOND_US;
+        let ended_us = to * SECOND_US;
+        let recovered_us = to * SECOND_US;
         vec![Fault { kind, nodes, description, began_us, ended_us, recovered_us, problem: None }]
     }
 

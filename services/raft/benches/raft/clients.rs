@@ -63,7 +63,8 @@ impl Clients {
     pub(super) async fn fill(&self, keys: u64, value: Bytes) -> anyhow::Result<()> {
         let mut running = JoinSet::new();
         for (client, connection) in self.0.iter().cycle().take(FILL_CLIENTS).enumerate() {
-            let (mut connection, value) = (connection.clone(), value.clone());
+            let mut connection = connection.clone();
+            let value = value.clone();
             running.spawn(async move {
                 let mut tally = Tally::default();
                 for first in (0..keys).step_by(FILL_BATCH).skip(client).step_by(FILL_CLIENTS) {

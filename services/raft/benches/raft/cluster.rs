@@ -101,7 +101,8 @@ impl<'a> Cluster<'a> {
         kind: Kind,
         size: usize,
     ) -> anyhow::Result<(Self, Duration)> {
-        let (addresses, peers) = (free_address_list(size), free_address_list(size));
+        let addresses = free_address_list(size);
+        let peers = free_address_list(size);
         let directory = tempfile::tempdir_in(setup.data.path()).context("creating a directory")?;
         let connections = addresses.iter().copied().map(Connection::lazy).collect();
         let processes = Vec::new();
@@ -153,7 +154,8 @@ impl<'a> Cluster<'a> {
     }
 
     fn etcd(&self, index: usize, directory: &Path, command: &mut Command) {
-        let (clients, peers) = (self.addresses[index], self.peers[index]);
+        let clients = self.addresses[index];
+        let peers = self.peers[index];
         let members = join(&self.peers, |number, peer| format!("n{number}=http://{peer}"));
         command.arg("--data-dir").arg(directory);
         command.arg("--name").arg(format!("n{}", index + 1));
@@ -194,7 +196,8 @@ impl<'a> Cluster<'a> {
                     ticks.reset_after(ATTEMPT_INTERVAL.max(started.elapsed() / 30));
                     let &node = turns.next().context("no node to put to")?;
                     self.processes[node].ensure_running()?;
-                    let (mut connection, key) = (self.connections[node].clone(), key.clone());
+                    let mut connection = self.connections[node].clone();
+                    let key = key.clone();
                     attempts.spawn(async move { connection.put(key).await });
                 }
             }

@@ -90,7 +90,9 @@ async fn fill_and_restart(
     schedule: Schedule,
 ) -> anyhow::Result<Results> {
     eprintln!("  {}: writing the keys …", cluster.kind.name());
-    let (keys, term, started) = (schedule.large_keys, cluster.term().await?, Instant::now());
+    let keys = schedule.large_keys;
+    let term = cluster.term().await?;
+    let started = Instant::now();
     cluster.clients(&ALL_NODES).fill(keys, value(VALUE_BYTES)).await?;
     let fill_seconds = started.elapsed().as_secs_f64();
     tokio::time::sleep(schedule.idle).await;
@@ -125,7 +127,8 @@ async fn wait_for_key(
     address: SocketAddr,
     number: u64,
 ) -> anyhow::Result<()> {
-    let (mut connection, started) = (Connection::lazy(address), Instant::now());
+    let mut connection = Connection::lazy(address);
+    let started = Instant::now();
     loop {
         let request = RangeRequest { key: key(number), serializable: true, ..Default::default() };
         let outcome = tokio::time::timeout(READ_DEADLINE, connection.get(request)).await;

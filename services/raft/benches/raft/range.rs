@@ -73,7 +73,8 @@ async fn read_beside_writer(
     cluster.clients(&ALL_NODES).fill(schedule.keys, value(value_bytes)).await?;
     tokio::time::sleep(schedule.warm_up).await;
     let leader = cluster.agreed_leader().await?;
-    let (address, term) = (cluster.addresses[leader], cluster.term().await?);
+    let address = cluster.addresses[leader];
+    let term = cluster.term().await?;
     let duration = schedule.round * schedule.rounds as u32;
     // The reader has its own thread, because decoding a response would delay the writer.
     let reader = tokio::task::spawn_blocking(move || {
@@ -86,7 +87,8 @@ async fn read_beside_writer(
 }
 
 async fn read(address: SocketAddr, keys: u64, duration: Duration) -> anyhow::Result<Tally> {
-    let (mut connection, started) = (Connection::lazy(address), Instant::now());
+    let mut connection = Connection::lazy(address);
+    let started = Instant::now();
     let mut tally = Tally::default();
     while started.elapsed() < duration {
         let request = RangeRequest { key: key(0), range_end: key(keys), ..Default::default() };
@@ -106,7 +108,8 @@ async fn read(address: SocketAddr, keys: u64, duration: Duration) -> anyhow::Res
 }
 
 async fn write(address: SocketAddr, duration: Duration) -> anyhow::Result<Tally> {
-    let (connection, started) = (Connection::lazy(address), Instant::now());
+    let connection = Connection::lazy(address);
+    let started = Instant::now();
     let mut ticks = tokio::time::interval(WRITE_INTERVAL);
     let mut puts = JoinSet::new();
     while started.elapsed() < duration {

@@ -71,7 +71,8 @@ pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result
                     Target::All | Target::InTurn => cluster.clients(&ALL_NODES),
                     Target::Leader => cluster.clients(&[*leader]),
                 };
-                let (kind, rounds) = (cluster.kind, Rounds::new(&cluster.processes));
+                let kind = cluster.kind;
+                let rounds = Rounds::new(&cluster.processes);
                 sides.push(Side { kind, target, clients, rounds });
             }
         }
@@ -115,7 +116,8 @@ fn section(title: String, sides: &[Side], (goal, stretch_goal): (f64, f64)) -> S
         compare(&mut section, name, pair, goals);
     }
     let best = ours().map(|side| &side.rounds).max_by(|a, b| a.rate().total_cmp(&b.rate()));
-    let (best, peer) = (best.expect("there are several"), rounds(Kind::Etcd, Target::Leader));
+    let best = best.expect("there are several");
+    let peer = rounds(Kind::Etcd, Target::Leader);
     let figure = best.compare_with(peer, "our better rate over that of its leader");
     section.add(figure.stretch_goal(BEST_STRETCH_GOAL));
     for Side { kind, target, rounds, .. } in sides {

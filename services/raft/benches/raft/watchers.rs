@@ -127,7 +127,8 @@ impl Load {
         let end = Instant::now() + duration;
         let mut running = JoinSet::new();
         for index in 0..self.writers.len() {
-            let (writers, scope) = (self.writers.clone(), self.scope);
+            let writers = self.writers.clone();
+            let scope = self.scope;
             let connections = self.connections.clone();
             running.spawn(async move { writers[index].run(connections, scope, end).await });
         }

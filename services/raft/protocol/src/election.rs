@@ -66,7 +66,8 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         self.role = Role::PreCandidate(BTreeSet::from([self.config.me]));
-        let (term, last_log) = (Term(self.current_term.0 + 1), self.log.last());
+        let term = Term(self.current_term.0 + 1);
+        let last_log = self.log.last();
         self.request_votes(RequestVote { term, last_log, pre_vote: true, transfer: false }, out);
         self.count_votes(out);
     }
@@ -79,7 +80,8 @@ impl<S: StateMachine> Raft<S> {
         out.persist(Record::HardState(self.current_term, self.voted_for));
         out.notify(Notification::Event(ServerEvent::BecameCandidate(self.current_term)));
         self.reset_election_timeout(out);
-        let (term, last_log) = (self.current_term, self.log.last());
+        let term = self.current_term;
+        let last_log = self.log.last();
         self.request_votes(RequestVote { term, last_log, pre_vote: false, transfer }, out);
         self.count_votes(out);
     }

@@ -153,13 +153,17 @@ fn is_consecutive<S: StateMachine>(
     entries: &[Arc<Entry<S>>],
     term: Term,
 ) -> bool {
-    let (mut index, mut prev_term, mut time) = (prev_log.index, prev_log.term, crate::Time(0));
+    let mut index = prev_log.index;
+    let mut prev_term = prev_log.term;
+    let mut time = crate::Time(0);
     entries.iter().all(|entry| {
         let follows = entry.index.0.checked_sub(1) == Some(index.0)
             && prev_term <= entry.term
             && entry.term <= term
             && time <= entry.time;
-        (index, prev_term, time) = (entry.index, entry.term, entry.time);
+        index = entry.index;
+        prev_term = entry.term;
+        time = entry.time;
         follows
     })
 }

@@ -277,7 +277,8 @@ impl<S: StateMachine> Raft<S> {
     fn replay(&mut self, record: Record<S>) {
         match record {
             Record::HardState(term, vote) => {
-                (self.current_term, self.voted_for) = (term, vote);
+                self.current_term = term;
+                self.voted_for = vote;
                 // A server that has voted has not lost its disk, even if it has no entry yet.
                 self.config.bootstraps |= vote.is_some();
             }

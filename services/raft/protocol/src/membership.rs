@@ -70,7 +70,8 @@ impl<S: StateMachine> Raft<S> {
     }
 
     pub(crate) fn is_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let (mut voters, mut agreeing) = (0, 0);
+        let mut voters = 0;
+        let mut agreeing = 0;
         for voter in self.voters() {
             voters += 1;
             agreeing += usize::from(nodes.contains(&voter));
@@ -101,7 +102,9 @@ impl<S: StateMachine> Raft<S> {
 
     /// Tracks the progress of every member. Removed members stay until they learn of their removal.
     pub(crate) fn track_members(&mut self) {
-        let (now, last, me) = (self.now, self.log.last().index, self.config.me);
+        let now = self.now;
+        let last = self.log.last().index;
+        let me = self.config.me;
         let members = self.configuration().members.keys().copied().collect::<BTreeSet<_>>();
         let Some(leader) = self.as_leader() else { return };
         for (peer, progress) in &mut leader.progress {
@@ -298,7 +301,8 @@ impl<S: StateMachine> Raft<S> {
             && (transfer.target, transfer.requested) == (from, false)
             && leader.progress.get(&from).is_some_and(|progress| progress.match_index == last)
         {
-            (transfer.requested, leader.lease_revoked) = (true, true);
+            transfer.requested = true;
+            leader.lease_revoked = true;
             out.send(from, Message::TimeoutNow { term: self.current_term });
         }
     }

@@ -58,7 +58,8 @@ impl<S: StateMachine> Progress<S> {
 
     pub(crate) fn on_matched(&mut self, match_index: Index, round: u64) {
         if self.match_index < match_index {
-            (self.match_index, self.match_round) = (match_index, round);
+            self.match_index = match_index;
+            self.match_round = round;
         }
         self.next_index = self.next_index.max(self.match_index.next());
         match &mut self.mode {

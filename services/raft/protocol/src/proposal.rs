@@ -99,7 +99,9 @@ impl<S: StateMachine> Raft<S> {
         }
         match self.forward_target(route, self.proposals.len()) {
             Ok(leader) => {
-                let (caller, term, id) = (request_id, self.current_term, self.next_request_id());
+                let caller = request_id;
+                let term = self.current_term;
+                let id = self.next_request_id();
                 out.send(leader, Message::Propose(term, id, command.clone()));
                 self.proposals.insert(id, Proposal { caller, term, command, sent_at: self.now });
             }

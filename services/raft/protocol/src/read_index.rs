@@ -28,7 +28,8 @@ pub(crate) struct ForwardedReads<S: StateMachine> {
 
 impl<S: StateMachine> Default for ForwardedReads<S> {
     fn default() -> Self {
-        let (requested, waiting_for_index) = (BTreeMap::new(), BTreeMap::new());
+        let requested = BTreeMap::new();
+        let waiting_for_index = BTreeMap::new();
         Self { unsent: Vec::new(), requested, waiting_for_index, count: 0 }
     }
 }
@@ -115,7 +116,8 @@ impl<S: StateMachine> Raft<S> {
             && round <= confirmed
         {
             leader.rounds.pop_front();
-            (leader.confirmed_round, leader.lease_start) = (round, Some(started_at));
+            leader.confirmed_round = round;
+            leader.lease_start = Some(started_at);
         }
         self.serve_confirmed_reads(out);
     }
@@ -127,7 +129,8 @@ impl<S: StateMachine> Raft<S> {
             && self.is_quorum(&[self.config.me].into())
             && let Some(leader) = self.as_leader()
         {
-            (leader.confirmed_round, leader.lease_start) = (leader.round, Some(now));
+            leader.confirmed_round = leader.round;
+            leader.lease_start = Some(now);
             leader.rounds.clear();
         }
         let mut informed = None;
@@ -179,7 +182,8 @@ impl<S: StateMachine> Raft<S> {
 
     /// Lets a read wait until a round of heartbeats confirms that this server leads.
     fn wait_for_round(&mut self, origin: ReadOrigin<S>, out: &mut Outbox<Self>) {
-        let (hint, limit) = (self.leader, self.config.pending_limit);
+        let hint = self.leader;
+        let limit = self.config.pending_limit;
         let error = match self.as_leader() {
             Some(leader) if leader.pending_reads.len() < limit => {
                 leader.pending_reads.push_back(PendingRead { origin, round: None });
@@ -215,7 +219,8 @@ impl<S: StateMachine> Raft<S> {
 
     /// Retries the oldest request without a response, because a message may have been lost.
     pub(crate) fn retry_read_index(&mut self, out: &mut Outbox<Self>) {
-        let (election_timeout, leader) = (*self.config.election_timeout.end(), self.leader);
+        let election_timeout = *self.config.election_timeout.end();
+        let leader = self.leader;
         let Some(mut oldest) = self.reads.requested.first_entry() else { return };
         let since = &mut oldest.get_mut().0;
         if self.now.saturating_sub(*since) > election_timeout

@@ -57,7 +57,8 @@ impl<S: StateMachine> Raft<S> {
         origin: Option<Origin>,
         out: &mut Outbox<Self>,
     ) {
-        let (index, term) = (self.log.last().index.next(), self.current_term);
+        let index = self.log.last().index.next();
+        let term = self.current_term;
         let time = self.time();
         let leader = self.as_leader().expect("only the leader appends entries");
         let forwarded_by = origin.and_then(Origin::forwarded_by);
@@ -73,8 +74,8 @@ impl<S: StateMachine> Raft<S> {
     /// Sends heartbeats, or steps down if a majority has been silent for an election timeout
     /// (check quorum).
     pub(crate) fn send_heartbeats(&mut self, out: &mut Outbox<Self>) {
-        let (now, election_timeout) =
-            (self.now, *self.config.election_timeout.end() * self.backoff_factor());
+        let now = self.now;
+        let election_timeout = *self.config.election_timeout.end() * self.backoff_factor();
         let Some(leader) = self.as_leader() else { return };
         let flushed = leader.flushed;
         // After a slow sync or a pause, the responses may still be waiting in the queue.
@@ -122,11 +123,13 @@ impl<S: StateMachine> Raft<S> {
 
     /// Sends missing entries up to `last`, within the limits. Returns whether anything was sent.
     fn replicate(&mut self, peer: NodeId, last: Index, out: &mut Outbox<Self>) -> bool {
-        let (in_flight_bytes, message_bytes) =
-            (self.config.in_flight_bytes, self.config.message_bytes);
-        let (term, leader_commit, base) =
-            (self.current_term, self.commit_index, self.log.first().previous());
-        let (mut sent, time) = (false, self.time());
+        let in_flight_bytes = self.config.in_flight_bytes;
+        let message_bytes = self.config.message_bytes;
+        let term = self.current_term;
+        let leader_commit = self.commit_index;
+        let base = self.log.first().previous();
+        let mut sent = false;
+        let time = self.time();
         loop {
             let Role::Leader(leader) = &mut self.role else { return sent };
             let round = leader.round;
@@ -161,7 +164,9 @@ impl<S: StateMachine> Raft<S> {
 
     /// Sends a member a message without entries, as a heartbeat and to update its commit index.
     fn send_empty_append(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
-        let (term, leader_commit, time) = (self.current_term, self.commit_index, self.time());
+        let term = self.current_term;
+        let leader_commit = self.commit_index;
+        let time = self.time();
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.round;
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
@@ -285,7 +290,8 @@ impl<S: StateMachine> Raft<S> {
     }
 
     fn arm_expiry_timer(&mut self, out: &mut Outbox<Self>) {
-        let (now, deadline) = (self.now, self.state.next_deadline());
+        let now = self.now;
+        let deadline = self.state.next_deadline();
         let Some(leader) = self.as_leader() else { return };
         match deadline {
             Some(deadline) => out.arm(Timer::Expiry, deadline.since(leader.clock.read(now))),
@@ -295,7 +301,8 @@ impl<S: StateMachine> Raft<S> {
 
     /// Appends an entry that advances the time, so that all members expire the same leases.
     pub(crate) fn on_expiry(&mut self, out: &mut Outbox<Self>) {
-        let (now, deadline) = (self.now, self.state.next_deadline());
+        let now = self.now;
+        let deadline = self.state.next_deadline();
         let Some(leader) = self.as_leader() else { return };
         if deadline.is_some_and(|deadline| deadline <= leader.clock.read(now)) {
             self.append(Payload::Noop, None, out);

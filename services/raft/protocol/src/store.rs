@@ -340,7 +340,8 @@ impl StateMachine for Store {
     fn apply(&mut self, index: Index, time: Time, command: Option<&Command>) -> Applied<Self> {
         if self.head.is_legacy && command.is_some_and(|command| !command.is_legacy) {
             // Their stored responses have no revisions, and their clients cannot connect any more.
-            (self.head.is_legacy, self.sessions) = (false, Sessions::default());
+            self.head.is_legacy = false;
+            self.sessions = Sessions::default();
         }
         let before = (self.head.revision, self.head.compacted);
         let mut batch = Batch { index, events: Vec::new() };

@@ -258,7 +258,9 @@ mod tests {
     }
 
     fn receive_heartbeat(raft: &mut Raft, now: Duration) {
-        let (term, previous, commit) = (Term(1), EntryId::default(), Index(0));
+        let term = Term(1);
+        let previous = EntryId::default();
+        let commit = Index(0);
         let heartbeat = Message::AppendEntries(AppendEntries {
             term,
             prev_log: previous,
@@ -274,7 +276,8 @@ mod tests {
     fn view_changes_only_while_heartbeats_are_missing() {
         let member = Member { address: "host:1".into(), role: MemberRole::Voter };
         let members = [1, 2, 3].map(|id| (NodeId(id), member.clone())).into();
-        let (config, random) = (Config::new(NodeId(1)), StdRng::seed_from_u64(7));
+        let config = Config::new(NodeId(1));
+        let random = StdRng::seed_from_u64(7);
         let mut raft = Raft::new(config, Configuration { members }, Vec::new(), random);
         raft.step(ms(0), Input::Start, &mut Outbox::default());
         receive_heartbeat(&mut raft, ms(10));

@@ -52,7 +52,8 @@ impl Terms {
     ) {
         let Some(term) = self.entry(term) else { return };
         if let Some(known) = term.leaders.iter_mut().find(|known| known.leader == leader) {
-            (known.at, known.started) = (at, started);
+            known.at = at;
+            known.started = started;
             if known.by != by {
                 by.clone_into(&mut known.by);
             }
@@ -64,7 +65,8 @@ impl Terms {
     pub(super) fn record_commit(&mut self, term: u64, commit: u64, at: u64) {
         let Some(term) = self.entry(term) else { return };
         if term.commit_index <= commit {
-            (term.commit_index, term.commit_seen_at) = (commit, at);
+            term.commit_index = commit;
+            term.commit_seen_at = at;
         }
     }
 

@@ -58,9 +58,10 @@ fn run_elections(harness: &mut CheckHarness) {
                 let lag = 3 * (id - 1);
                 let indexes: [u64; 2] = [last - lag - 3, last - lag];
                 let matched = indexes[1].saturating_sub(6);
-                let node = match id == leader_id {
-                    true => with_match_index(leader(id, term, indexes), 1 + id % 3, matched),
-                    false => follower(id, term, leader_id, indexes),
+                let node = if id == leader_id {
+                    with_match_index(leader(id, term, indexes), 1 + id % 3, matched)
+                } else {
+                    follower(id, term, leader_id, indexes)
                 };
                 harness.observe(&node);
                 harness.advance(300);

@@ -155,7 +155,8 @@ impl Nodes {
             state.leader = Some(target.node);
         }
         let node = &mut state.nodes[target.node];
-        (node.failures, node.backoff_until) = (0, None);
+        node.failures = 0;
+        node.backoff_until = None;
         node.backoff.reset();
     }
 
@@ -262,7 +263,8 @@ impl State {
 
 impl Node {
     fn new(address: Arc<str>, configured: bool) -> Self {
-        let (channel, reason) = (Arc::default(), String::new());
+        let channel = Arc::default();
+        let reason = String::new();
         let max_backoff = if configured { MAX_BACKOFF } else { MAX_HINTED_BACKOFF };
         let backoff = Backoff::new(MIN_BACKOFF, max_backoff);
         Self { address, configured, channel, failures: 0, backoff, backoff_until: None, reason }

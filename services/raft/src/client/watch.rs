@@ -183,7 +183,8 @@ impl Stream {
         let mut responses = service.watch(ReceiverStream::new(receiver)).await?.into_inner();
         let created = responses.message().await?;
         let created = created.ok_or_else(|| Status::unavailable("the watch ended at once"))?;
-        let (target, next_progress_request) = (target.clone(), Instant::now() + PROGRESS_INTERVAL);
+        let target = target.clone();
+        let next_progress_request = Instant::now() + PROGRESS_INTERVAL;
         Ok((Self { target, requests, responses, next_progress_request, unanswered: 0 }, created))
     }
 

@@ -114,9 +114,10 @@ async fn backup(
         let chunks = client.send_to_any(pb::BackupRequest { stale }).await.map_err(|error| {
             let may_lack_majority = !stale && matches!(error, Error::Unavailable(_));
             let failure = failure("backup")(error);
-            match may_lack_majority {
-                true => failure.remedy("retry, or use --stale if a majority is lost"),
-                false => failure,
+            if may_lack_majority {
+                failure.remedy("retry, or use --stale if a majority is lost")
+            } else {
+                failure
             }
         })?;
         let received = receive(session, chunks, &mut writer).await.map_err(file_failure(path))?;
@@ -142,7 +143,8 @@ async fn receive(
     mut chunks: client::BackupStream,
     writer: &mut Writer,
 ) -> anyhow::Result<Result<(), String>> {
-    let (mut progress, mut total) = (Progress::new(session), None);
+    let mut progress = Progress::new(session);
+    let mut total = None;
     loop {
         let response = match timeout(session.deadline(), chunks.message()).await {
             Ok(Ok(Some(response))) => response,

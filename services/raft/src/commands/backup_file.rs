@@ -137,7 +137,8 @@ impl Reader {
     /// Goes back to the first chunk.
     pub(super) fn rewind(&mut self) -> Result<()> {
         self.file.seek(io::SeekFrom::Start(HEADER_BYTES as u64))?;
-        (self.crc, self.summary) = (0, Summary::default());
+        self.crc = 0;
+        self.summary = Summary::default();
         Ok(())
     }
 
@@ -146,7 +147,8 @@ impl Reader {
         let offset = self.file.stream_position()?;
         let damaged = || format!("the file is damaged after byte {offset}; {REMEDY}");
         let head = self.read(5)?;
-        let (kind, length) = (head[0], (&head[1..]).get_u32_le() as usize);
+        let kind = head[0];
+        let length = (&head[1..]).get_u32_le() as usize;
         ensure!(length <= PAYLOAD_LIMIT, damaged());
         let mut payload = self.read(length)?;
         self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, &head), &payload);

@@ -34,7 +34,8 @@ pub(super) fn to_json(item: &KeyValue) -> Value {
 }
 
 pub(super) async fn print_event(session: &Session, event: Event) {
-    let (kind, item) = (event.r#type(), event.kv.unwrap_or_default());
+    let kind = event.r#type();
+    let item = event.kv.unwrap_or_default();
     let (name, colour, value, mut json) = match kind {
         EventType::Put => {
             ("set", Colour::Green, format!(" {}", shortened(&item.value)), to_json(&item))

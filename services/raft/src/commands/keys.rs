@@ -185,7 +185,8 @@ impl Keys {
                     session.data(Value::Null).await;
                     return Err(Failure::no_such_key(&key));
                 };
-                let (text, json) = (table(std::slice::from_ref(&item)), to_json(&item));
+                let text = table(std::slice::from_ref(&item));
+                let json = to_json(&item);
                 session.value(item.value, text, json).await;
                 Ok(())
             }
@@ -194,7 +195,8 @@ impl Keys {
                 if let Some(after) = after {
                     key = key.max(successor(&session.bytes(&after)?));
                 }
-                let (revision, serializable) = (revision.unwrap_or(0), stale);
+                let revision = revision.unwrap_or(0);
+                let serializable = stale;
                 let request =
                     RangeRequest { key, range_end, revision, serializable, ..<_>::default() };
                 list(session, client, request, limit.unwrap_or(usize::MAX)).await
@@ -238,7 +240,9 @@ async fn put(
             "the key and the value have more than 1.5 MiB, which is the limit",
         ));
     }
-    let (bytes, value, lease) = (session.bytes(key)?.into(), value.into(), lease.unwrap_or(0));
+    let bytes = session.bytes(key)?.into();
+    let value = value.into();
+    let lease = lease.unwrap_or(0);
     let request = etcd::PutRequest { key: bytes, value, lease, ..<_>::default() };
     let written = write_if(session, client, key, flags, Operation::RequestPut(request)).await?;
     print_write(session, key, "set", written).await;
@@ -266,7 +270,8 @@ async fn delete_prefix(session: &Session, client: &Client, prefix: &str) -> Resu
     let (key, range_end) = prefix_range(session.bytes(prefix)?);
     let request = etcd::DeleteRangeRequest { key, range_end, prev_kv: false };
     let response = send_in_session(client, request).await.map_err(failure("delete"))?;
-    let (deleted, revision) = (response.deleted, revision_of(response.header));
+    let deleted = response.deleted;
+    let revision = revision_of(response.header);
     let text = format!("keys deleted: {deleted}; the store is at revision {revision}");
     session.respond(text, json!({ "done": true, "revision": revision, "deleted": deleted })).await;
     Ok(())
@@ -339,7 +344,9 @@ async fn list(
     mut request: RangeRequest,
     mut remaining: usize,
 ) -> Result<(), Failure> {
-    let (mut items, mut bytes, mut page_keys) = (Vec::<KeyValue>::new(), 0, FIRST_PAGE_KEYS);
+    let mut items = Vec::<KeyValue>::new();
+    let mut bytes = 0;
+    let mut page_keys = FIRST_PAGE_KEYS;
     loop {
         // To the store, 0 means no limit.
         request.limit = page_keys.min(remaining).max(1) as i64;
@@ -358,7 +365,8 @@ async fn list(
         items.append(&mut page.kvs);
         if next.is_none() || bytes >= PAGE_BYTES {
             session.respond(table(&items), items.iter().map(to_json).collect::<Value>()).await;
-            (items, bytes) = (Vec::new(), 0);
+            items = Vec::new();
+            bytes = 0;
         }
         let Some(next) = next else { return Ok(()) };
         request.key = next;

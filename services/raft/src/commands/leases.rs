@@ -82,14 +82,17 @@ impl Leases {
             Self::Show { id } => {
                 let request = etcd::LeaseTimeToLiveRequest { id, keys: true };
                 let lease = client.send(request).await.map_err(failure("show"))?;
-                let (left, ttl, keys) = (lease.ttl, lease.granted_ttl, lease.keys.len());
+                let left = lease.ttl;
+                let ttl = lease.granted_ttl;
+                let keys = lease.keys.len();
                 let text = format!("lease {id}: {left} of {ttl} s left; keys: {keys}");
                 let json = json!({ "ttl_ms": ttl * 1000, "left_ms": left * 1000, "keys": keys });
                 session.respond(text, json).await;
             }
             Self::List => {
                 let list = client.send(etcd::LeaseLeasesRequest {}).await;
-                let (mut table, mut json) = (Table::new(["LEASE", "HEX"]), Vec::new());
+                let mut table = Table::new(["LEASE", "HEX"]);
+                let mut json = Vec::new();
                 for etcd::LeaseStatus { id } in list.map_err(failure("list"))?.leases {
                     table.row([id.into(), format!("{id:#x}").into()]);
                     json.push(json!({ "id": id }));

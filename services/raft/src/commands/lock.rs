@@ -141,7 +141,8 @@ impl Lock {
         let mut renewed = contender.renewed.clone();
         let kill_at = kill_time(*renewed.borrow_and_update());
         let mut program = session.start_program(&self.command, &variables, kill_at)?;
-        let (mut lost, mut lost_reason) = (pin!(contender.lost(fencing_token)), None);
+        let mut lost = pin!(contender.lost(fencing_token));
+        let mut lost_reason = None;
         let exit = loop {
             tokio::select! {
                 exit = program.ended() => break exit?,
@@ -175,7 +176,8 @@ impl Contender {
         let request = etcd::LeaseGrantRequest { ttl: ttl.into(), id: 0 };
         let lease = send_in_session(client, request).await.map_err(failure("lock"))?.id;
         let ttl = Duration::from_secs(ttl.into());
-        let (mut renewals, renewer) = (JoinSet::new(), client.clone());
+        let mut renewals = JoinSet::new();
+        let renewer = client.clone();
         renewals.spawn(async move {
             keep_alive(&renewer, lease, ttl, |sent| _ = sender.send_replace(sent)).await;
         });
@@ -186,7 +188,8 @@ impl Contender {
 
     /// Waits for the lock and returns its fencing token, or `None` if the own key was deleted.
     async fn acquire(&self, session: &Session) -> Result<Option<i64>, Error> {
-        let (key, lease) = (self.key.clone(), self.lease);
+        let key = self.key.clone();
+        let lease = self.lease;
         let put = etcd::PutRequest { key: key.clone(), lease, ..<_>::default() };
         let create = etcd::TxnRequest {
             compare: vec![compare(key, CompareResult::Equal, TargetUnion::CreateRevision(0))],
@@ -275,7 +278,8 @@ impl Contender {
     /// Waits until a key is deleted after a revision. Returns false if the watch has ended first,
     /// so that the caller has to read the key again.
     async fn wait_for_deletion(&self, key: Bytes, after: i64) -> Result<bool, Error> {
-        let (start_revision, filters) = (after + 1, vec![FilterType::Noput.into()]);
+        let start_revision = after + 1;
+        let filters = vec![FilterType::Noput.into()];
         let request = etcd::WatchCreateRequest { key, start_revision, filters, ..<_>::default() };
         match async { self.client.watch(request).await?.next().await }.await {
             Ok(_) => Ok(true),

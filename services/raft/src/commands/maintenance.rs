@@ -68,7 +68,8 @@ impl Maintenance {
 
 /// Returns whether the response lists the alarm NOSPACE, which is the only one.
 async fn alarm(client: &Client, action: AlarmAction) -> Result<bool, Failure> {
-    let (action, alarm) = (action.into(), AlarmType::Nospace.into());
+    let action = action.into();
+    let alarm = AlarmType::Nospace.into();
     let response = client.send(AlarmRequest { action, member_id: 0, alarm }).await;
     Ok(!response.map_err(failure("alarm"))?.alarms.is_empty())
 }

@@ -86,9 +86,10 @@ async fn list(session: &Session, client: &Client) -> Result<(), Failure> {
     let mut table = Table::new(["NODE", "ADDRESS", "ROLE", "MATCH", "SILENT"]);
     let members = members_of(status);
     for Member { id, address, role, match_index, silent_ms, snapshot } in &members {
-        let progress = match snapshot {
-            true => "receives a snapshot".into(),
-            false => match_index.map_or_else(|| "-".into(), |index| index.to_string()),
+        let progress = if *snapshot {
+            "receives a snapshot".into()
+        } else {
+            match_index.map_or_else(|| "-".into(), |index| index.to_string())
         };
         let silent = silent_ms.map_or_else(|| "-".into(), |silent| format!("{silent} ms"));
         let role = (*role).into();

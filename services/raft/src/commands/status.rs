@@ -68,11 +68,12 @@ fn incomplete(session: &Session, rows: &[Row]) -> Failure {
     let silent = rows.iter().filter(|row| row.status.is_none()).map(|row| row.address.as_str());
     let silent: Vec<_> = silent.collect();
     let failure = Failure::new(format!("no response from {}", silent.join(", ")));
-    match session.nodes("raft").len() < rows.len() {
-        true => failure.remedy(
+    if session.nodes("raft").len() < rows.len() {
+        failure.remedy(
             "from outside their network, forward a port to each node, and list all in --endpoints",
-        ),
-        false => failure,
+        )
+    } else {
+        failure
     }
 }
 

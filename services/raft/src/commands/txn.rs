@@ -49,7 +49,8 @@ impl Txn {
         let parse = |texts: &[String]| {
             texts.iter().map(|text| parse_operation(session, text)).collect::<Result<Vec<_>, _>>()
         };
-        let (then, otherwise) = (parse(&self.then)?, parse(&self.otherwise)?);
+        let then = parse(&self.then)?;
+        let otherwise = parse(&self.otherwise)?;
         let compare = self.comparisons.iter().map(|text| parse_comparison(session, text));
         let request = etcd::TxnRequest {
             compare: compare.collect::<Result<_, _>>()?,
@@ -83,7 +84,8 @@ pub(super) fn compare(key: Bytes, relation: CompareResult, operand: TargetUnion)
         TargetUnion::Value(_) => CompareTarget::Value,
         TargetUnion::Lease(_) => CompareTarget::Lease,
     };
-    let (result, target) = (relation.into(), target.into());
+    let result = relation.into();
+    let target = target.into();
     Compare { result, target, key, range_end: Bytes::new(), target_union: Some(operand) }
 }
 

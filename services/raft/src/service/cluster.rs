@@ -43,9 +43,10 @@ impl Service {
             revision: view.store.revision,
             compacted: view.store.compacted,
             is_full: view.store.is_full,
-            problem: match view.store.is_restoring {
-                true => "a restore is running or was interrupted; if so, run it again".to_owned(),
-                false => self.problem(),
+            problem: if view.store.is_restoring {
+                "a restore is running or was interrupted; if so, run it again".to_owned()
+            } else {
+                self.problem()
             },
         }
     }
@@ -111,7 +112,8 @@ impl ClusterService for Service {
         &self,
         request: tonic::Request<pb::AddMemberRequest>,
     ) -> Result<Response<pb::AddMemberResponse>, Status> {
-        let (routing, request) = (Routing::of(request.metadata())?, request.into_inner());
+        let routing = Routing::of(request.metadata())?;
+        let request = request.into_inner();
         let address = wire::entry::address(&request.address)?;
         if !is_address(&address) {
             let problem = format!("{address}: not a host and port, such as 127.0.0.1:50076");
@@ -127,7 +129,8 @@ impl ClusterService for Service {
         &self,
         request: tonic::Request<pb::PromoteMemberRequest>,
     ) -> Result<Response<pb::PromoteMemberResponse>, Status> {
-        let (routing, request) = (Routing::of(request.metadata())?, request.get_ref());
+        let routing = Routing::of(request.metadata())?;
+        let request = request.get_ref();
         self.change_cluster(ConfChange::Promote(NodeId(request.id)), routing).await?;
         Ok(Response::new(pb::PromoteMemberResponse {}))
     }
@@ -136,7 +139,8 @@ impl ClusterService for Service {
         &self,
         request: tonic::Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
-        let (routing, request) = (Routing::of(request.metadata())?, request.get_ref());
+        let routing = Routing::of(request.metadata())?;
+        let request = request.get_ref();
         self.change_cluster(ConfChange::Remove(NodeId(request.id)), routing).await?;
         Ok(Response::new(pb::RemoveMemberResponse {}))
     }
@@ -145,7 +149,8 @@ impl ClusterService for Service {
         &self,
         request: tonic::Request<pb::TransferLeadershipRequest>,
     ) -> Result<Response<pb::TransferLeadershipResponse>, Status> {
-        let (routing, request) = (Routing::of(request.metadata())?, request.get_ref());
+        let routing = Routing::of(request.metadata())?;
+        let request = request.get_ref();
         let successor = request.to.map(NodeId);
         self.change_cluster(ConfChange::Transfer(successor), routing).await?;
         let leader = successor.or(self.view().await?.leader);

@@ -77,7 +77,9 @@ impl PeerService for Service {
         let Message::RequestVoteResponse(vote) = response else {
             return Err(unexpected_response());
         };
-        let (term, vote_granted, pre_vote) = (vote.term.0, vote.vote_granted, vote.pre_vote);
+        let term = vote.term.0;
+        let vote_granted = vote.vote_granted;
+        let pre_vote = vote.pre_vote;
         Ok(Response::new(pb::RequestVoteResponse { term, vote_granted, pre_vote }))
     }
 

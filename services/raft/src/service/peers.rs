@@ -107,8 +107,8 @@ impl Membership {
         chassis: &Chassis,
         inbox: Inbox<Raft>,
     ) -> Peers<Raft> {
-        let (cluster, me) =
-            (self.node.owner.cluster.clone(), peer(self.node.id, &self.node.address));
+        let cluster = self.node.owner.cluster.clone();
+        let me = peer(self.node.id, &self.node.address);
         let identity = Identity { system: "raft", version: VERSION, cluster, me, seeds: None };
         Peers::with_hooks(chassis, identity, inbox, LinkChecks(self.clone()))
     }
@@ -260,7 +260,8 @@ struct LinkChecks(Arc<Membership>);
 #[tonic::async_trait]
 impl Hooks for LinkChecks {
     fn details(&self, to: NodeId) -> Bytes {
-        let (node, state) = (&self.0.node, lock(&self.0.state));
+        let node = &self.0.node;
+        let state = lock(&self.0.state);
         let details = Details {
             initial_members: node.owner.initial_members.clone(),
             identity: node.storage.identity(),
@@ -271,7 +272,8 @@ impl Hooks for LinkChecks {
     }
 
     async fn check_details(&self, peer: &Peer, details: &[u8]) -> Result<(), Status> {
-        let (membership, node) = (&self.0, &self.0.node);
+        let membership = &self.0;
+        let node = &self.0.node;
         let failed = |error: anyhow::Error| Status::internal(format!("{error:#}"));
         let malformed = |_| rejection("MALFORMED", "the handshake lacks Raft's details".to_owned());
         let theirs: Details = serde_json::from_slice(details).map_err(malformed)?;
@@ -316,7 +318,8 @@ impl Service {
     /// Sets the addresses of the members. The link to a removed member closes when it is idle.
     pub(super) fn update_members(&self, configuration: Arc<Configuration>) {
         let mut state = lock(&self.0.membership.state);
-        let (mut peers, is_first) = (Vec::new(), state.configuration.members.is_empty());
+        let mut peers = Vec::new();
+        let is_first = state.configuration.members.is_empty();
         for (id, member) in &configuration.members {
             let before = state.configuration.members.get(id).map(|it| &it.address);
             if before == Some(&member.address) {
@@ -333,7 +336,8 @@ impl Service {
     /// Keeps a link to every member, so that each knows the identity and the address of each.
     /// Lets a blank node vote once its cluster is known to be new.
     pub(super) async fn maintain_links(self, bootstrap: Bootstrap) {
-        let (membership, mut has_told_protocol) = (&self.0.membership, false);
+        let membership = &self.0.membership;
+        let mut has_told_protocol = false;
         let is_initial = !self.0.node.owner.initial_members.is_empty();
         // Counts rounds, because a process that is still starting or is stalled accepts no call.
         let mut waited = Duration::ZERO;

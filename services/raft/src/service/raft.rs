@@ -74,7 +74,8 @@ impl RaftService for Service {
         };
         let (value, _) =
             self.execute(decode(Wire::RequestRange(get))?, false, OPTIONS, text).await?;
-        let (success, value) = (value.is_some(), value.unwrap_or_default());
+        let success = value.is_some();
+        let value = value.unwrap_or_default();
         Ok(Response::new(pb::GetValResponse { success, value }))
     }
 }

@@ -142,7 +142,8 @@ impl Service {
         CallOptions { routing, session_sequence }: CallOptions,
     ) -> Result<StoreResponse, Status> {
         self.check_running()?;
-        let (quota_bytes, trace) = (self.0.node.quota_bytes, Span::current().trace());
+        let quota_bytes = self.0.node.quota_bytes;
+        let trace = Span::current().trace();
         let command = Command { session_sequence, quota_bytes, trace, ..action.into() };
         let request = |id, route| Request::Propose(id, command.clone(), route);
         self.submit(routing, request).await?.ok_or_else(unexpected_response)

@@ -90,7 +90,8 @@ impl Invariants {
     }
 
     fn check_leader(&mut self, step: &Step, raft: &Raft, view: &View) -> Result<(), Violation> {
-        let (node, term) = (step.node, view.term.0);
+        let node = step.node;
+        let term = view.term.0;
         let first = self.leaders.entry(view.term).or_insert_with(|| seen(step, view.last));
         if first.node != node {
             let reason = format!("{} and {node} both lead in term {term}", first.node);
@@ -107,7 +108,8 @@ impl Invariants {
         for (index, committed) in self.committed.range(view.first..) {
             let (entry, commit_term) = &committed.fact;
             if *commit_term < view.term && raft.entry(*index) != Some(entry) {
-                let (entry, by) = (describe(entry), committed.node);
+                let entry = describe(entry);
+                let by = committed.node;
                 let reason = format!(
                     "{node} leads in term {term} without {entry}, which {by} has committed"
                 );
@@ -124,7 +126,9 @@ impl Invariants {
             let first = self.entries.entry((entry.index, entry.term));
             let first = first.or_insert_with(|| seen(step, (entry.clone(), before)));
             if first.fact.0 != *entry || first.fact.1.zip(before).is_some_and(|(a, b)| a != b) {
-                let (index, term, other) = (entry.index.0, entry.term.0, first.node);
+                let index = entry.index.0;
+                let term = entry.term.0;
+                let other = first.node;
                 let reason = format!(
                     "the logs of {other} and {node} differ up to entry {index} of term {term}"
                 );
@@ -134,7 +138,8 @@ impl Invariants {
                 let first = self.committed.entry(entry.index);
                 let first = first.or_insert_with(|| seen(step, (entry.clone(), view.term)));
                 if first.fact.0 != *entry {
-                    let (own, other) = (describe(entry), describe(&first.fact.0));
+                    let own = describe(entry);
+                    let other = describe(&first.fact.0);
                     let reason =
                         format!("{node} commits {own}, but {} has committed {other}", first.node);
                     return violation(STATE_MACHINE_SAFETY, reason, first);

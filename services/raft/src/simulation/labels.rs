@@ -46,9 +46,10 @@ pub(super) fn label(message: &Message) -> Label {
                 ("lastLogIndex", last_log.index.0),
                 ("lastLogTerm", last_log.term.0),
             ]);
-            match pre_vote {
-                true => request("PreVote", 4, "pre-vote?", fields),
-                false => request("RequestVote", 3, "vote?", fields),
+            if *pre_vote {
+                request("PreVote", 4, "pre-vote?", fields)
+            } else {
+                request("RequestVote", 3, "vote?", fields)
             }
         }
         Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }) => {
@@ -75,7 +76,8 @@ pub(super) fn label(message: &Message) -> Label {
             done,
             ..
         }) => {
-            let (index, last_term) = (last_included.index.0, last_included.term.0);
+            let index = last_included.index.0;
+            let last_term = last_included.term.0;
             let mut fields = numbers([
                 ("term", term.0),
                 ("lastIncludedIndex", index),

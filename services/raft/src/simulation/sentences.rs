@@ -22,12 +22,14 @@ const READ_INDEX: &str =
 const SNAPSHOT: &str = "A snapshot replaces the entries that it contains (§7)";
 
 pub(super) fn explain(step: &Step) -> Sentence {
-    let (me, view) = (step.node, step.after);
+    let me = step.node;
+    let view = step.after;
     let mut sentence = match step.trigger {
         Trigger::Start => Sentence::new(format!("{me} starts as a follower with an empty log"), ""),
         Trigger::Restart => {
             let vote = view.vote.map_or("no vote".to_owned(), |it| format!("its vote for {it}"));
-            let (term, last) = (view.term.0, view.last.0);
+            let term = view.term.0;
+            let last = view.last.0;
             let log = if last == 0 {
                 "an empty log".to_owned()
             } else {
@@ -57,9 +59,10 @@ pub(super) fn explain(step: &Step) -> Sentence {
         }
         sentence.is_routine = false;
     }
-    match step.before.term < view.term {
-        true => sentence.with_tag(format!("t{}", view.term.0)),
-        false => sentence,
+    if step.before.term < view.term {
+        sentence.with_tag(format!("t{}", view.term.0))
+    } else {
+        sentence
     }
 }
 
@@ -152,7 +155,8 @@ fn on_message(step: &Step, from: NodeId, message: &Message) -> Sentence {
 }
 
 fn on_request(step: &Step, request: &str, sender: &str) -> Sentence {
-    let (me, view) = (step.node, step.after);
+    let me = step.node;
+    let view = step.after;
     let has_snapshot = |it: &_| matches!(it, protocol::Effect::Persist(Record::Compact(_)));
     if step.effects.iter().any(has_snapshot) {
         let content = entries(1, view.snapshot.0);
@@ -162,12 +166,11 @@ fn on_request(step: &Step, request: &str, sender: &str) -> Sentence {
         );
     }
     if step.before.last < view.last {
-        let rule = match view.change_pending && !step.before.change_pending {
-            true => {
-                "Members change one at a time, and a change applies once it is in the log \
+        let rule = if view.change_pending && !step.before.change_pending {
+            "Members change one at a time, and a change applies once it is in the log \
                  (dissertation §4.1)"
-            }
-            false => "Only the leader creates entries (§5.3)",
+        } else {
+            "Only the leader creates entries (§5.3)"
         };
         return Sentence::new(
             format!(
@@ -184,12 +187,13 @@ fn on_request(step: &Step, request: &str, sender: &str) -> Sentence {
             "Only the leader creates entries (§5.3)",
         );
     }
-    match request.starts_with("get ") && step.notifications().next().is_none() {
-        true => Sentence::new(
+    if request.starts_with("get ") && step.notifications().next().is_none() {
+        Sentence::new(
             format!("{me} holds “{request}” back until it knows that its copy is current"),
             READ_INDEX,
-        ),
-        false => Sentence::new(format!("{me} receives “{request}” from {sender}"), ""),
+        )
+    } else {
+        Sentence::new(format!("{me} receives “{request}” from {sender}"), "")
     }
 }
 
@@ -234,7 +238,8 @@ fn describe_error(error: &Error) -> String {
 
 /// The sentence of a step in which a response has shown a later term.
 fn on_later_term(step: &Step, from: NodeId) -> Sentence {
-    let (me, term) = (step.node, step.after.term.0);
+    let me = step.node;
+    let term = step.after.term.0;
     let change = if step.before.role == "follower" { "adopts it" } else { "becomes a follower" };
     Sentence::new(
         format!("{me} sees the later term {term} in the response of {from}, and {change}"),

@@ -106,7 +106,8 @@ fn each_bug_violates_an_invariant_that_the_correct_algorithm_keeps() {
 fn invariants_hold_in_runs_with_many_faults() {
     for seed in 0..20 {
         let round = |at: u64| {
-            let (one, other) = ((seed + at) % 5 + 1, (seed + 3 * at) % 5 + 1);
+            let one = (seed + at) % 5 + 1;
+            let other = (seed + 3 * at) % 5 + 1;
             format!(
                 "request n{one} put x {at};partition n{one} n{other};run 40ms;restart \
                  n{other};run 350ms;request n{other} get x;request n{one} snapshot;heal;run 90ms"
@@ -120,8 +121,8 @@ fn invariants_hold_in_runs_with_many_faults() {
 
 #[test]
 fn invalid_script_names_the_command_and_the_remedy() {
-    let (long, many) =
-        (format!("setup;request n1 put x {}", "y".repeat(300)), "setup;".repeat(3_000));
+    let long = format!("setup;request n1 put x {}", "y".repeat(300));
+    let many = "setup;".repeat(3_000);
     let flood = format!("setup;until times out;{}", "duplicate n2 to n1;".repeat(40));
     for (script, error) in [
         (flood.as_str(), "more than 2000 messages are on their way"),

@@ -91,7 +91,8 @@ impl Header {
     /// `bytes` start at the offset.
     fn frame_header(&self, bytes: &[u8], offset: usize) -> Option<(u64, Range<usize>)> {
         let frame_header = bytes.get(..FRAME_HEADER)?;
-        let (number, length) = (u64_at(frame_header, 0), u32_at(frame_header, 8) as usize);
+        let number = u64_at(frame_header, 0);
+        let length = u32_at(frame_header, 8) as usize;
         let is_valid = number > 0
             && length > 0
             && crc32c_append(self.seed(offset as u64), &frame_header[..16])

@@ -63,7 +63,8 @@ fn write<'a>(
 
 /// Applies all entries, writes a key, expires all leases and sessions, and takes a snapshot.
 fn apply(records: Vec<Record>) {
-    let (config, random) = (Config::new(NodeId(ORIGIN.node)), StdRng::seed_from_u64(0));
+    let config = Config::new(NodeId(ORIGIN.node));
+    let random = StdRng::seed_from_u64(0);
     let raft: Raft = Raft::new(config, Configuration::default(), records, random);
     let mut snapshot = raft.into_snapshot_of_log();
     let index = snapshot.last.index.next();

@@ -72,7 +72,9 @@ impl Meta {
         let text = text.map_err(|_| directory.damage_error(NAME, "it is not UTF-8"))?;
         let mut lines = text.splitn(3, '\n');
         let mut line = || lines.next().unwrap_or_default().trim_end_matches('\n');
-        let (kind, checksum, content) = (line(), line(), line());
+        let kind = line();
+        let checksum = line();
+        let content = line();
         let format = kind.strip_prefix(KIND).and_then(|rest| rest.trim().parse::<u32>().ok());
         match format {
             None => {

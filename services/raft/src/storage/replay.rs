@@ -67,14 +67,15 @@ impl LogState {
         }
         self.frame_number = frame.number;
         let mut payload = frame.payload.clone();
-        let last = match first {
-            true if payload.len() < LAST_BYTES => return Err("it is too short".into()),
-            true => {
-                let last = payload.split_to(LAST_BYTES);
-                let index = wire::index("index", u64_at(&last, 0)).map_err(|it| it.to_string())?;
-                Some(EntryId { index, term: Term(u64_at(&last, 8)) })
+        let last = if first {
+            if payload.len() < LAST_BYTES {
+                return Err("it is too short".into());
             }
-            false => None,
+            let last = payload.split_to(LAST_BYTES);
+            let index = wire::index("index", u64_at(&last, 0)).map_err(|it| it.to_string())?;
+            Some(EntryId { index, term: Term(u64_at(&last, 8)) })
+        } else {
+            None
         };
         let records = pb::Records::decode(payload).map_err(|error| error.to_string())?.records;
         if let Some(last) = last
@@ -95,10 +96,12 @@ impl LogState {
                 if last_included(name) == last)
         });
         if self.segments.len() > 1 && !installed {
-            let (expected, read) = (last.index, self.last().index);
+            let expected = last.index;
+            let read = self.last().index;
             return Err(format!("the log should end at entry {expected}, and ends at {read}"));
         }
-        (self.base, self.entries) = (last, VecDeque::new());
+        self.base = last;
+        self.entries = VecDeque::new();
         for segment in &mut self.segments {
             segment.last_index = Index(0);
         }
@@ -132,14 +135,15 @@ impl LogState {
 
     fn append(&mut self, entries: Vec<Arc<Entry>>) -> Result<(), String> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
-        let (from, end) = (first.index, self.last().index);
+        let from = first.index;
+        let end = self.last().index;
         if end.next() < from {
             return Err(format!("entry {from} follows entry {end}"));
         }
         if from <= self.base.index {
             // The entries that these replace were in segments that were removed.
-            (self.base, self.entries) =
-                (EntryId { index: from.previous(), term: Term(0) }, VecDeque::new());
+            self.base = EntryId { index: from.previous(), term: Term(0) };
+            self.entries = VecDeque::new();
         }
         let kept = from.0 - self.base.index.next().0;
         self.entries.truncate(usize::try_from(kept).expect("there are no more in memory"));
@@ -153,7 +157,8 @@ impl LogState {
     fn apply_snapshot(&mut self) -> Result<(), String> {
         let index = self.snapshot.index;
         if index < self.base.index {
-            let (first, last) = (index.next(), self.base.index);
+            let first = index.next();
+            let last = self.base.index;
             return Err(format!("entries {first} to {last} are missing: earlier files are gone"));
         }
         let contained =
@@ -317,7 +322,8 @@ mod tests {
             if number == 1 {
                 frame.extend_from_slice(&encode_last(<_>::default()));
             } else {
-                let (index, term) = (Index(number - 1), Term(1));
+                let index = Index(number - 1);
+                let term = Term(1);
                 // The length of the time varies, so that some frames need padding.
                 let time = Time(1 << (3 * number));
                 let entry = Entry { index, term, time, forwarded_by: None, payload: Payload::Noop };

@@ -36,7 +36,9 @@ pub(super) fn write(directory: &Directory, origin: Origin, snapshot: &Snapshot) 
     directory.create(&name(snapshot.last), |file| {
         let header = header(origin, snapshot.last);
         file.write_all(&header.encode())?;
-        let (mut offset, mut count, mut unsynced) = (Header::LENGTH as u64, 0_u64, 0);
+        let mut offset = Header::LENGTH as u64;
+        let mut count = 0_u64;
+        let mut unsynced = 0;
         let mut frame = vec![0; FRAME_HEADER];
         for chunk in encode_chunks(snapshot) {
             count += 1;
@@ -80,7 +82,9 @@ pub(super) fn read(
     if found != header(origin, last) {
         return Err(damage("it belongs to another snapshot or node".into()));
     }
-    let (mut decoder, mut offset, mut count) = (SnapshotDecoder::default(), Header::LENGTH, 0_u64);
+    let mut decoder = SnapshotDecoder::default();
+    let mut offset = Header::LENGTH;
+    let mut count = 0_u64;
     while (offset as u64) < length {
         let error_at = |reason: &str| damage(format!("the frame at offset {offset}: {reason}"));
         let Some(frame) = found.read_frame(&mut file, offset).map_err(failed)? else {

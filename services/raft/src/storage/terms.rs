@@ -60,7 +60,8 @@ mod tests {
 
     fn entries(first: u64, terms: &[u64]) -> Vec<Arc<Entry>> {
         let entry = |(index, &term)| {
-            let (index, term) = (Index(index), Term(term));
+            let index = Index(index);
+            let term = Term(term);
             Arc::new(Entry {
                 index,
                 term,

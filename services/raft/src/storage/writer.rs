@@ -250,7 +250,8 @@ impl Writer {
 
     /// Returns a function that creates a segment of twice the current size.
     fn segment_creator(&self, sequence: u64) -> impl FnOnce() -> io::Result<Segment> + use<> {
-        let (directory, origin) = (self.directory.clone(), self.origin);
+        let directory = self.directory.clone();
+        let origin = self.origin;
         let size = (2 * self.current.size).clamp(segment::MIN_BYTES, MAX_BYTES);
         move || Segment::create(&directory, origin, sequence, size, &[])
     }
@@ -274,7 +275,8 @@ impl Writer {
         }
         // The storage was dropped without being closed.
         let Some(jobs) = self.jobs.upgrade() else { return Ok(()) };
-        let (directory, origin) = (self.directory.clone(), self.origin);
+        let directory = self.directory.clone();
+        let origin = self.origin;
         let write = move || {
             let outcome = snapshot::write(&directory, origin, &snapshot);
             drop(directory);

@@ -32,7 +32,9 @@ fn encode_entry(entry: &Entry) -> pb::Entry {
     };
     let forwarded_by = (entry.forwarded_by)
         .map(|(node, request_id)| pb::ForwardedBy { node: node.0, request_id: request_id.0 });
-    let (index, term, time_ms) = (entry.index.0, entry.term.0, entry.time.0);
+    let index = entry.index.0;
+    let term = entry.term.0;
+    let time_ms = entry.time.0;
     pb::Entry { index, term, time_ms, forwarded_by, payload }
 }
 
@@ -57,7 +59,9 @@ pub(super) fn check_position(id: EntryId, at: Time) -> Parsed<()> {
 
 fn decode_entry(entry: pb::Entry) -> Parsed<Entry> {
     use pb::entry::Payload as Wire;
-    let (index, term, time) = (Index(entry.index), Term(entry.term), Time(entry.time_ms));
+    let index = Index(entry.index);
+    let term = Term(entry.term);
+    let time = Time(entry.time_ms);
     check_position(EntryId { index, term }, time)?;
     let payload = match entry.payload {
         None => Payload::Noop,

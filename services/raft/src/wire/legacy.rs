@@ -23,7 +23,8 @@ pub(super) fn decode_command(command: pb::LegacyCommand, index: Index) -> Parsed
     use pb::legacy_command::Action as Wire;
     let action = match command.action.ok_or_else(|| field_error("action", "missing"))? {
         Wire::Put(pb::Put { key, value, lease, condition }) => {
-            let (key, value) = (Key::from(&*key), (*value).into());
+            let key = Key::from(&*key);
+            let value = (*value).into();
             let lease = lease.map(lease_id).transpose()?;
             let put = Put { key: key.clone(), value, lease, ..Put::default() };
             conditional(Operation::Put(put), &key, condition)?.into()
@@ -84,7 +85,8 @@ pub(super) fn decode_history(history: &pb::History, time: Time) -> Parsed<StoreC
 
 /// `last_change` is 0 if there was none.
 fn head(time: Time, last_change: Revision) -> StoreChunk {
-    let (revision, compacted) = (last_change.max(1), last_change);
+    let revision = last_change.max(1);
+    let compacted = last_change;
     StoreChunk::Head(Head { time, revision, compacted, is_legacy: true, ..Head::default() })
 }
 

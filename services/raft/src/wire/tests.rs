@@ -19,7 +19,9 @@ use super::snapshot::{SnapshotDecoder, encode_chunks};
 use super::*;
 
 fn entry(index: u64, payload: Payload) -> Arc<Entry> {
-    let (index, term, time) = (Index(index), Term(3), Time(7));
+    let index = Index(index);
+    let term = Term(3);
+    let time = Time(7);
     Arc::new(Entry { index, term, time, forwarded_by: None, payload })
 }
 
@@ -51,7 +53,8 @@ fn in_session(session: u64, sequence: u64, action: impl Into<Action>) -> Command
 /// A transaction of this many levels, with the deepest fields in the innermost one.
 fn nested(levels: usize) -> Operation {
     let keys = KeyRange::single("k");
-    let (relation, operand) = (Relation::Less, Operand::Version(9));
+    let relation = Relation::Less;
+    let operand = Operand::Version(9);
     let comparisons = vec![Comparison { keys: keys.clone(), relation, operand }];
     let sort = Sort { is_descending: Some(true), ..Sort::default() };
     let read = Operation::Range(Box::new(Range { keys, sort, ..Range::default() }));
@@ -113,7 +116,8 @@ fn entry_that_a_restart_could_not_read_is_rejected_on_arrival() {
     ] {
         let entries = vec![Arc::new(entry)];
         assert_eq!(decode_entries(encode_entries(&entries)).is_ok(), is_valid, "{entries:?}");
-        let (prev_log, leader_commit) = (EntryId::default(), Index(0));
+        let prev_log = EntryId::default();
+        let leader_commit = Index(0);
         let append = AppendEntries {
             term: Term(3),
             prev_log,
@@ -147,7 +151,8 @@ fn log_has_the_forwarding_node_but_not_the_trace() {
 
 #[test]
 fn requests_of_the_course_become_messages() {
-    let (term, last_log) = (Term(5), EntryId { index: Index(4), term: Term(3) });
+    let last_log = EntryId { index: Index(4), term: Term(3) };
+    let term = Term(5);
     for (pre_vote, transfer) in [(true, false), (false, true)] {
         let request = pb::RequestVoteRequest {
             term: 5,
@@ -170,7 +175,9 @@ fn requests_of_the_course_become_messages() {
         leader_commit: 2,
         round: 8,
     };
-    let (prev_log, leader_commit, time) = (last_log, Index(2), Time(0));
+    let prev_log = last_log;
+    let leader_commit = Index(2);
+    let time = Time(0);
     let expected = AppendEntries { term, prev_log, entries, leader_commit, round: 8, time };
     assert_eq!(decode_append_entries(request).unwrap(), Message::AppendEntries(expected));
 }
@@ -183,9 +190,12 @@ fn response_of_the_course_has_the_match_or_the_conflict() {
     let common = pb::AppendEntriesResponse { term: 5, round: 8, ..<_>::default() };
     let matched = pb::AppendEntriesResponse { success: true, match_index: 4, ..common };
     assert_eq!(encode(Ok(Index(4))), matched);
-    let (prev_log_index, conflict_index) = (Index(4), Index(1));
+    let prev_log_index = Index(4);
+    let conflict_index = Index(1);
     let mismatch = Mismatch { prev_log_index, conflict_term: Some(Term(2)), conflict_index };
-    let (prev_log_index, conflict_term, conflict_index) = (4, Some(2), 1);
+    let prev_log_index = 4;
+    let conflict_term = Some(2);
+    let conflict_index = 1;
     let conflict =
         pb::AppendEntriesResponse { prev_log_index, conflict_term, conflict_index, ..common };
     assert_eq!(encode(Err(mismatch)), conflict);

@@ -139,14 +139,16 @@ fn claim_longest_log(_: &Raft, mut input: Input<Raft>) -> Option<Input<Raft>> {
 }
 
 fn describe_wrong_vote(node: NodeId, raft: &Raft, effects: &[Effect<Raft>]) -> Option<String> {
-    let (theirs, own) = (CANDIDATE_LOG.take()?, raft.entry(raft.stats().last)?.id());
+    let theirs = CANDIDATE_LOG.take()?;
+    let own = raft.entry(raft.stats().last)?.id();
     let (candidate, term) = effects.iter().find_map(|effect| {
         let Effect::Send(to, message) = effect else { return None };
         Some((to, granted_vote(message)?.0))
     })?;
     let end = |last: EntryId| format!("entry {} of term {}", last.index, last.term.0);
     ((theirs.term, theirs.index) < (own.term, own.index)).then(|| {
-        let (theirs, own) = (end(theirs), end(own));
+        let theirs = end(theirs);
+        let own = end(own);
         format!(
             "{node} has {own}, but votes in term {term} for {candidate}, which ends at {theirs}"
         )
@@ -169,7 +171,8 @@ fn read_locally(_: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
 
 fn describe_local_read(node: NodeId, _: &Raft, effects: &[Effect<Raft>]) -> Option<String> {
     let [Effect::Notify(Notification::Response(_, response, _))] = effects else { return None };
-    let (is_read, version) = (matches!(response.outcome, Ok(Output::Range(_))), response.revision);
+    let is_read = matches!(response.outcome, Ok(Output::Range(_)));
+    let version = response.revision;
     is_read.then(|| format!("{node} serves a read alone, from its copy up to version {version}"))
 }
 
@@ -202,11 +205,12 @@ impl<const CLOSE_ELECTIONS: bool> Cluster<CLOSE_ELECTIONS> {
         let revision = event.revision;
         let (first, expected) =
             self.applied.entry(revision).or_insert_with(|| (node, change.clone()));
-        match *expected == change {
-            true => Ok(()),
-            false => Err(format!(
+        if *expected == change {
+            Ok(())
+        } else {
+            Err(format!(
                 "{node} applies {change} as version {revision}, where {first} applied {expected}"
-            )),
+            ))
         }
     }
 }
@@ -217,9 +221,10 @@ impl<const CLOSE_ELECTIONS: bool> Model for Cluster<CLOSE_ELECTIONS> {
     fn fault_profile(default: FaultProfile) -> FaultProfile {
         let ms = Duration::from_millis;
         let crashes = Some(FaultRate { interval: ms(60), duration: ms(3) });
-        match CLOSE_ELECTIONS {
-            true => FaultProfile { latency: ms(1)..=ms(60), crashes, ..default },
-            false => default,
+        if CLOSE_ELECTIONS {
+            FaultProfile { latency: ms(1)..=ms(60), crashes, ..default }
+        } else {
+            default
         }
     }
 
@@ -249,7 +254,8 @@ impl<const CLOSE_ELECTIONS: bool> Model for Cluster<CLOSE_ELECTIONS> {
         }
         self.last_value += 1;
         let text = self.last_value.to_string();
-        let (key, value) = (key.into(), text.as_str().into());
+        let key = key.into();
+        let value = text.as_str().into();
         let put = Operation::Put(Put { key, value, with_previous: true, ..Put::default() });
         let request = Request::Propose(request_id, put.into(), Route::Forward);
         ("put", json!({ "key": name, "value": text }), request)
@@ -273,9 +279,10 @@ impl<const CLOSE_ELECTIONS: bool> Model for Cluster<CLOSE_ELECTIONS> {
             return Ok(());
         };
         let leader = *self.leaders.entry(*term).or_insert(node);
-        match leader == node {
-            true => Ok(()),
-            false => Err(format!("{leader} and {node} both lead in term {}", term.0)),
+        if leader == node {
+            Ok(())
+        } else {
+            Err(format!("{leader} and {node} both lead in term {}", term.0))
         }
     }
 

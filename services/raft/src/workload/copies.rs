@@ -20,7 +20,8 @@ const PAGE_KEYS: i64 = 1_000;
 
 /// Records the copy of each of these nodes, and whether it has the lease of the write-once keys.
 pub(super) async fn read(client: &Client, nodes: &[String], lease: i64) -> Result<(), Failure> {
-    let (store, retries) = (connect_with_long_deadline(client)?, Retries::new());
+    let store = connect_with_long_deadline(client)?;
+    let retries = Retries::new();
     let prefix = format!("{}/", client.run());
     for address in nodes {
         let read = async {
@@ -108,8 +109,10 @@ fn writes(history: &History) -> BTreeMap<&str, Writes<'_>> {
 /// Returns a key whose item is neither its last acknowledged write nor a later, unknown one.
 fn wrong_item(node: &str, copy: &Value, keys: &BTreeMap<&str, Writes>) -> Option<Violation> {
     keys.iter().find_map(|(key, Writes { last, unknown })| {
-        let ((version, index, value), item) = ((*last)?, &copy["items"][key]);
-        let (found_value, found_version) = (&item["value"], number(item, "version"));
+        let (version, index, value) = (*last)?;
+        let item = &copy["items"][key];
+        let found_value = &item["value"];
+        let found_version = number(item, "version");
         let is_last = found_value == value && (item.is_null() || found_version == version);
         let is_later =
             unknown.contains(&found_value) && (item.is_null() || version < found_version);
@@ -139,9 +142,10 @@ pub(super) fn check(history: &History) -> CheckResult {
     let title =
         "Every node has every acknowledged write in the end, after crashes and snapshots too";
     let result = CheckResult::new("raft/durability", title, checked, found);
-    match has_forced_snapshot(history) {
-        true => result,
-        false => result.inconclusive("no node had to install a snapshot"),
+    if has_forced_snapshot(history) {
+        result
+    } else {
+        result.inconclusive("no node had to install a snapshot")
     }
 }
 
@@ -172,7 +176,8 @@ mod tests {
 
     #[test]
     fn copy_needs_the_last_write_of_each_key() {
-        let (once, new) = (("once", "a", 2), ("k1", "new", 4));
+        let once = ("once", "a", 2);
+        let new = ("k1", "new", 4);
         for (items, expected) in [
             (&[once, new][..], "passed"),
             (&[once, ("k1", "maybe", 6)], "passed"),

@@ -66,7 +66,8 @@ pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
 
 /// Waits for the end of the last lease, and holds more until one has expired and one was revoked.
 pub(super) async fn finish(client: &Client) -> Result<(), Failure> {
-    let (store, retries) = (connect_with_long_deadline(client)?, Retries::new());
+    let store = connect_with_long_deadline(client)?;
+    let retries = Retries::new();
     let mut last = client.history().succeeded("grant").last().and_then(|it| it.2["lease"].as_i64());
     // On a busy machine, each attempt needs a longer lease.
     for attempt in 1.. {
@@ -115,7 +116,8 @@ impl<'a> Holder<'a> {
     }
 
     async fn attach(&self, name: &str) {
-        let (key, lease) = (format!("{}{name}", self.prefix()).into(), self.lease);
+        let key = format!("{}{name}", self.prefix()).into();
+        let lease = self.lease;
         let put = self.store.send(etcd::PutRequest { key, lease, ..<_>::default() });
         record(self.client, "attach", json!({ "lease": lease, "key": name }), put, |_| json!({}))
             .await;
@@ -133,7 +135,8 @@ impl<'a> Holder<'a> {
             let keys = found.kvs.iter().map(|item| text(&item.key).replacen(&prefix, "", 1));
             json!({ "keys": keys.collect::<Vec<_>>() })
         };
-        let (input, read) = (json!({ "lease": self.lease }), self.store.send_to_any(range));
+        let input = json!({ "lease": self.lease });
+        let read = self.store.send_to_any(range);
         let found = record(self.client, "read_lease", input, read, to_json).await;
         found.is_some_and(|found| found.kvs.is_empty())
     }
@@ -213,8 +216,8 @@ impl Lease<'_> {
 
     fn partial_end(&self, id: u64) -> Option<Violation> {
         self.reads.iter().find_map(|(index, _, found)| {
-            let (kept, missing) =
-                (found.first()?, self.keys.iter().find(|it| !found.contains(it))?);
+            let kept = found.first()?;
+            let missing = self.keys.iter().find(|it| !found.contains(it))?;
             Some(violation(format!("lease {id} lost key {missing}, but kept key {kept}"), [*index]))
         })
     }
@@ -233,7 +236,8 @@ impl Lease<'_> {
         let (renewal, renew) = self.renewals.last()?;
         let mut late = reads_after(renew.ended_us + self.ttl_ms * 1_000);
         let seconds: BTreeSet<_> = late.clone().map(|it| it.1.began_us / SECOND_US).collect();
-        let ((index, ..), count) = (late.next_back()?, seconds.len());
+        let (index, ..) = late.next_back()?;
+        let count = seconds.len();
         let reason = format!("lease {id} still had keys {count} s after its time to live");
         (count > EXPIRY_LIMIT).then(|| violation(reason, [*renewal, *index]))
     }

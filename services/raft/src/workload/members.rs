@@ -99,7 +99,8 @@ pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
 /// needs a snapshot.
 pub(super) async fn restore(client: &Client, mut needs_snapshot: bool) -> Result<(), Failure> {
     let mut operator = Operator::new(client, connect_with_long_deadline(client)?);
-    let (removals, mut retries) = (Retries::new(), Retries::new());
+    let removals = Retries::new();
+    let mut retries = Retries::new();
     loop {
         if let Some(listing) = operator.list(client).await
             && operator.repair(client, &listing).await
@@ -122,7 +123,8 @@ pub(super) async fn restore(client: &Client, mut needs_snapshot: bool) -> Result
 /// Records what each member lists in the end, and returns the addresses of the members.
 pub(super) async fn list_at_each_node(client: &Client) -> Result<Vec<String>, Failure> {
     let operator = Operator::new(client, connect_with_long_deadline(client)?);
-    let (retries, mut addresses) = (Retries::new(), Vec::new());
+    let retries = Retries::new();
+    let mut addresses = Vec::new();
     let history = client.history();
     let first = history.succeeded("list_members").next().map(|(_, _, it)| roles(it));
     for address in &operator.nodes {
@@ -167,9 +169,10 @@ impl Operator {
     async fn list_at(&self, address: &str) -> Result<Listing, Error> {
         let revision = catch_up(&self.store, address).await?;
         let status = self.store.send_to(address, pb::GetStatusRequest {}).await?;
-        match status.change_pending || status.revision < revision {
-            true => Err(Error::Unavailable("the members are not committed yet".to_owned())),
-            false => Ok(Listing { status, address: address.to_owned() }),
+        if status.change_pending || status.revision < revision {
+            Err(Error::Unavailable("the members are not committed yet".to_owned()))
+        } else {
+            Ok(Listing { status, address: address.to_owned() })
         }
     }
 
@@ -253,14 +256,16 @@ pub(super) fn check_listings(history: &History) -> CheckResult {
     // The role of each node and the operation that shows it, from the first listing on.
     let mut expected = BTreeMap::new();
     // A change with an unknown outcome may take effect once, at any later time.
-    let (mut unknown, mut changes) = (Vec::new(), 0);
+    let mut unknown = Vec::new();
+    let mut changes = 0;
     let found = history.operations.iter().enumerate().find_map(|(index, call)| {
         let role = match call.name {
             "remove_member" => ABSENT,
             "add_member" => LEARNER,
             "promote_member" => VOTER,
             "list_members" => {
-                let (node, listed) = (number(call.response()?, "id"), roles(call.response()?));
+                let node = number(call.response()?, "id");
+                let listed = roles(call.response()?);
                 let is_first = expected.is_empty();
                 let ids: BTreeSet<_> = listed.keys().chain(expected.keys()).copied().collect();
                 return ids.into_iter().find_map(|id| {
@@ -301,7 +306,8 @@ pub(super) fn check_complete(history: &History) -> CheckResult {
     let first = history.succeeded("list_members").next();
     let last = || history.of("list_members").filter(|(_, call)| call.input["is_final"] == true);
     let found = last().find_map(|(index, call)| {
-        let ((first_index, _, first), node) = (first?, &call.input["node"]);
+        let (first_index, _, first) = first?;
+        let node = &call.input["node"];
         if let Outcome::Failed(_) = call.outcome {
             return Some(violation(format!("the node at {node} is no working member"), [index]));
         }
@@ -365,7 +371,8 @@ mod tests {
     fn incomplete_cluster_fails() {
         let learner = after_removal([change(20, "add_member"), list(100, &[1, 2], &[3])]);
         assert_result(&check_complete(&learner), "not those at the start");
-        let (input, outcome) = (json!({ "is_final": true }), Outcome::Failed(String::new()));
+        let input = json!({ "is_final": true });
+        let outcome = Outcome::Failed(String::new());
         let silent = after_removal([call(100, "list_members", input, outcome)]);
         assert_result(&check_complete(&silent), "no working member");
     }

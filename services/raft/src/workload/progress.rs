@@ -22,7 +22,8 @@ pub(super) fn check(history: &History) -> CheckResult {
     };
     let faults = history.faults.iter().filter(is_severe).cloned().collect();
     let periods = History { operations: Vec::new(), faults }.fault_free_periods();
-    let (mut checked, mut found) = (0, None);
+    let mut checked = 0;
+    let mut found = None;
     for (kind, names, limit) in OUTAGE_LIMITS {
         let calls = history.operations.iter().enumerate();
         let calls: Vec<_> = calls.filter(|(_, call)| names.contains(&call.name)).collect();
@@ -41,7 +42,8 @@ pub(super) fn check(history: &History) -> CheckResult {
 
 fn long_outage(calls: &[(usize, &Operation)], kind: &str, limit: u64) -> Option<Violation> {
     calls.split(|(_, call)| call.response().is_some()).find_map(|failures| {
-        let (&(first, from), &(last, to)) = (failures.first()?, failures.last()?);
+        let &(first, from) = failures.first()?;
+        let &(last, to) = failures.last()?;
         let seconds = (to.began_us - from.began_us) / SECOND_US;
         let reason = format!("every {kind} failed for {seconds} s");
         (seconds >= limit).then(|| violation(reason, [first, last]))
@@ -61,9 +63,12 @@ mod tests {
         for (nodes, outage, expected) in
             [(1, 3, "passed"), (1, 13, "every read and write failed for 12 s"), (2, 13, "passed")]
         {
-            let put = |second: u64| match (2..2 + outage).contains(&second) {
-                true => unknown(second * 1_000, "put", json!({})),
-                false => ok(second * 1_000, "put", json!({}), json!({})),
+            let put = |second: u64| {
+                if (2..2 + outage).contains(&second) {
+                    unknown(second * 1_000, "put", json!({}))
+                } else {
+                    ok(second * 1_000, "put", json!({}), json!({}))
+                }
             };
             let mut history = history((0..20).map(put));
             history.faults.push(Fault {

@@ -54,7 +54,8 @@ pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
 /// Completes the last command, and sends a new one. A node that has lost the session does not
 /// execute it.
 pub(super) async fn finish(client: &mut Client) -> Result<Writer, Failure> {
-    let (store, retries) = (connect_with_long_deadline(client)?, Retries::new());
+    let store = connect_with_long_deadline(client)?;
+    let retries = Retries::new();
     let mut writer = loop {
         match Writer::open(client, &store).await {
             Some(writer) => break writer,
@@ -84,7 +85,8 @@ impl Writer {
             Some(ids) => ids,
             None => record(client, "open_session", json!({}), open, Clone::clone).await?,
         };
-        let (session, lease) = (number(&ids, "session"), ids["lease"].as_i64()?);
+        let session = number(&ids, "session");
+        let lease = ids["lease"].as_i64()?;
         Some(Self { store: store.clone(), session, lease, next })
     }
 
@@ -104,8 +106,10 @@ impl Writer {
     }
 
     async fn send(&self, client: &Client, sequence: u64) -> bool {
-        let (key, value) = (format!("once/{sequence}"), format!("value {sequence}"));
-        let (session, acknowledged) = (self.session, sequence.saturating_sub(WINDOW));
+        let key = format!("once/{sequence}");
+        let value = format!("value {sequence}");
+        let session = self.session;
+        let acknowledged = sequence.saturating_sub(WINDOW);
         let request = etcd::PutRequest {
             key: format!("{}/{key}", client.run()).into(),
             value: value.clone().into(),
@@ -137,7 +141,8 @@ impl Writer {
 
 /// Checks that each command has found its key absent, and that repetitions get the same response.
 pub(super) fn check(history: &History) -> CheckResult {
-    let (mut first_responses, mut repetitions) = (BTreeMap::new(), 0);
+    let mut first_responses = BTreeMap::new();
+    let mut repetitions = 0;
     let found = history.of("write_once").find_map(|(index, call)| {
         let sequence = number(&call.input, "sequence");
         let response = match &call.outcome {

@@ -99,7 +99,8 @@ pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
 
 /// Completes a transfer and an audit of the past, which a short run may lack.
 pub(super) async fn finish(client: &mut Client) -> Result<(), Failure> {
-    let (mut teller, retries) = (Teller::new(connect_with_long_deadline(client)?), Retries::new());
+    let mut teller = Teller::new(connect_with_long_deadline(client)?);
+    let retries = Retries::new();
     while !teller.transfer(client).await && retries.wait().await {}
     while !teller.audit(client, true).await && retries.wait().await {}
     Ok(())
@@ -136,10 +137,8 @@ impl Teller {
         let txn = transfer.to_txn(client.run());
         let in_session = client.random.random_bool(0.5);
         let send = async {
-            let result = match in_session {
-                true => self.session.send(txn).await,
-                false => self.store.send(txn).await,
-            };
+            let result =
+                if in_session { self.session.send(txn).await } else { self.store.send(txn).await };
             if let Err(Error::NoSession(_)) = result {
                 self.session = self.store.session();
             }
@@ -155,7 +154,8 @@ impl Teller {
     async fn audit(&mut self, client: &mut Client, is_old: bool) -> bool {
         let oldest = (self.last.revision - AGE_LIMIT).max(1);
         let at = is_old.then(|| client.random.random_range(oldest..=self.last.revision.max(1)));
-        let (prefix, is_range) = (format!("{}/{PREFIX}", client.run()), client.random.random());
+        let prefix = format!("{}/{PREFIX}", client.run());
+        let is_range = client.random.random();
         let range = etcd::RangeRequest { revision: at.unwrap_or(0), ..<_>::default() };
         let read = async {
             if is_range {

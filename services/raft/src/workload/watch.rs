@@ -199,13 +199,15 @@ async fn receive_replay(
 /// Completes a replay, which a short run may lack. Then writes the marker, and waits until each
 /// long watch has returned it.
 pub(super) async fn finish(client: &mut Client) -> Result<(), Failure> {
-    let (store, retries) = (connect_with_long_deadline(client)?, Retries::new());
+    let store = connect_with_long_deadline(client)?;
+    let retries = Retries::new();
     while !(replay(client, &store).await && check::has_replayed_change(&client.history()))
         && retries.wait().await
     {}
     let key = format!("{}/{MARKER}", client.run()).into();
     let marker = etcd::PutRequest { key, ..<_>::default() };
-    let (retries, mut is_written) = (Retries::new(), false);
+    let retries = Retries::new();
+    let mut is_written = false;
     loop {
         // A watch that opens late needs another marker.
         is_written |= store.send(marker.clone()).await.is_ok();

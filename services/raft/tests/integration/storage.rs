@@ -22,7 +22,8 @@ async fn durable_records_survive_a_restart() {
     for seed in 0..6 {
         let directory = tempfile::tempdir().unwrap();
         let (mut storage, _) = open(directory.path());
-        let (mut model, mut workload) = (Model::default(), Workload::new(seed));
+        let mut model = Model::default();
+        let mut workload = Workload::new(seed);
         for batch in 1..=40 {
             storage.persist(workload.batch(&mut model)).await.unwrap();
             if workload.random_below(12) == 0 || batch == 40 {
@@ -40,7 +41,8 @@ async fn durable_records_survive_a_restart() {
 async fn long_log_spans_segments_until_a_snapshot_replaces_them() {
     let directory = tempfile::tempdir().unwrap();
     let (storage, _) = open(directory.path());
-    let (mut model, value) = (Model::default(), vec![7; 1 << 20]);
+    let mut model = Model::default();
+    let value = vec![7; 1 << 20];
     let hard_state = Record::HardState(Term(1), Some(NodeId(2)));
     model.apply(&hard_state);
     storage.persist(vec![hard_state]).await.unwrap();

@@ -100,7 +100,8 @@ impl Cluster {
     /// Waits until there are no tasks in this state.
     pub(super) async fn until_none(&self, state: pb::State) -> anyhow::Result<()> {
         let filter = Some(pb::Filter { state: state.into(), ..pb::Filter::default() });
-        let (mut client, started) = (self.client.clone(), Instant::now());
+        let mut client = self.client.clone();
+        let started = Instant::now();
         loop {
             let request = pb::ListRequest { filter: filter.clone(), before: 0, limit: 1 };
             if client.list(request).await?.into_inner().tasks.is_empty() {

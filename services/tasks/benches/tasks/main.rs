@@ -61,7 +61,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let Cli { options, python, redis } = Cli::parse();
-    let (quick, peers) = (options.quick, Baselines { python, redis });
+    let quick = options.quick;
+    let peers = Baselines { python, redis };
     bench::run(options.measure(async |part| {
         let section = match part {
             Part::Memory => parts::memory().await?,

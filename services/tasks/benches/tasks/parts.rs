@@ -32,7 +32,8 @@ pub(super) async fn memory() -> anyhow::Result<Section> {
 
 pub(super) async fn latency(quick: bool) -> anyhow::Result<Section> {
     let cluster = Cluster::start(Cluster::directory()?, 1).await?;
-    let (mut client, mut latencies) = (cluster.client.clone(), Vec::new());
+    let mut client = cluster.client.clone();
+    let mut latencies = Vec::new();
     for _ in 0..if quick { 5 } else { 50 } {
         // Lets the system become idle after the previous task.
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -54,7 +55,8 @@ pub(super) async fn latency(quick: bool) -> anyhow::Result<Section> {
 /// Synced appends per second, one at a time.
 fn appends(duration: Duration) -> anyhow::Result<f64> {
     let mut file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let (started, mut count) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut count = 0;
     while started.elapsed() < duration {
         file.write_all(&[b'-'; 256]).and_then(|()| file.sync_data())?;
         count += 1;
@@ -75,7 +77,8 @@ async fn submit(cluster: &Cluster, duration: Duration) -> anyhow::Result<f64> {
 pub(super) async fn submissions(quick: bool) -> anyhow::Result<Section> {
     let duration = Duration::from_millis(if quick { 300 } else { 3_000 });
     let cluster = Cluster::start(Cluster::directory()?, 0).await?;
-    let (mut ours, mut disk) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut disk = Vec::new();
     for _ in 0..3 {
         disk.push(appends(duration / 3)?);
         ours.push(submit(&cluster, duration).await?);
@@ -109,7 +112,9 @@ async fn run_tasks(cluster: &Cluster, count: usize) -> anyhow::Result<f64> {
 
 pub(super) async fn shell(peers: &Baselines, quick: bool) -> anyhow::Result<Section> {
     let (rounds, count) = if quick { (1, 500) } else { (3, 5_000) };
-    let (mut ours, mut celery, mut dask) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut celery = Vec::new();
+    let mut dask = Vec::new();
     for _ in 0..rounds {
         let cluster = Cluster::start(Cluster::directory()?, 2).await?;
         run_tasks(&cluster, CLIENTS).await?;
@@ -125,9 +130,10 @@ pub(super) async fn shell(peers: &Baselines, quick: bool) -> anyhow::Result<Sect
         let ratio = (!peer.is_empty()).then(|| Spread::of_ratios(&ours, peer));
         let figure = Figure::new(format!("two workers, and {name}"), "per second", median(&ours));
         let figure = figure.against(median(peer)).by_rounds(ratio);
-        section.add(match has_goals {
-            true => figure.goal(Goal::RatioAtLeast(3.0)).stretch_goal(Goal::RatioAtLeast(4.0)),
-            false => figure,
+        section.add(if has_goals {
+            figure.goal(Goal::RatioAtLeast(3.0)).stretch_goal(Goal::RatioAtLeast(4.0))
+        } else {
+            figure
         });
     }
     Ok(section)

@@ -17,7 +17,8 @@ impl Baselines {
     /// Tasks per second of Celery, whose queue is on disk.
     pub(super) async fn celery(&self, count: usize) -> anyhow::Result<Option<f64>> {
         let Some(python) = &self.python else { return Ok(None) };
-        let ([address], directory) = (free_addresses::<1>(), Cluster::directory()?);
+        let [address] = free_addresses::<1>();
+        let directory = Cluster::directory()?;
         let mut command = Command::new(&self.redis);
         command.current_dir(directory.path()).args(["--appendonly", "yes"]);
         command.args(["--bind", "127.0.0.1", "--port", &address.port().to_string()]);

@@ -69,7 +69,8 @@ async fn measure_size(
     workers: usize,
 ) -> anyhow::Result<()> {
     let database = Postgres::start(&free_address()).await?;
-    let (mut clusters, mut processes) = (Vec::new(), Vec::new());
+    let mut clusters = Vec::new();
+    let mut processes = Vec::new();
     for _ in 0..masters {
         let mut cluster =
             Cluster::start_on(database.url().as_ref(), Cluster::directory()?, workers / masters)

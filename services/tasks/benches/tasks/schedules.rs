@@ -21,7 +21,8 @@ const TIME_TO_ADD: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_secs(120);
 
 pub(super) async fn measure(quick: bool) -> anyhow::Result<Section> {
-    let (count, mut section) = (if quick { 300 } else { 10_000 }, Section::new("schedules", ""));
+    let count = if quick { 300 } else { 10_000 };
+    let mut section = Section::new("schedules", "");
     let mut add = |name: &str, goal, [all, slowest]: [f64; 2]| {
         let figure = Figure::new(format!("{count} schedules have their task, {name}"), "s", all);
         section.add(figure.goal(Goal::AtMost(goal)));
@@ -55,8 +56,9 @@ async fn burst(count: u32, direct: &OsStr, database: &OsStr) -> anyhow::Result<[
     let cluster = Cluster::start_on(database, Cluster::directory()?, 1).await?;
     let left = Duration::try_from(due.duration_since(Timestamp::now()));
     tokio::time::sleep(left.context("adding the schedules has taken too long")?).await;
-    let (mut client, started, mut slowest) =
-        (cluster.client.clone(), Instant::now(), Duration::ZERO);
+    let mut client = cluster.client.clone();
+    let started = Instant::now();
+    let mut slowest = Duration::ZERO;
     // Ids have no gaps here, so they count the tasks.
     for submitted in 1.. {
         let sent = Instant::now();
@@ -82,9 +84,12 @@ async fn add_schedules(cluster: &Cluster, count: u32, cron: &str) -> anyhow::Res
         if requests.len() == 64 {
             requests.join_next().await.context("the set is not empty")???;
         }
-        let (name, cron, spec) = (number.to_string(), cron.to_owned(), shell_command("true").spec);
+        let name = number.to_string();
+        let cron = cron.to_owned();
+        let spec = shell_command("true").spec;
         let schedule = Some(pb::Schedule { name, cron, spec, ..pb::Schedule::default() });
-        let (mut client, keep_paused) = (cluster.client.clone(), false);
+        let mut client = cluster.client.clone();
+        let keep_paused = false;
         requests.spawn(async move {
             client.put_schedule(pb::PutScheduleRequest { schedule, keep_paused }).await.map(drop)
         });

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn lease_expires_only_while_the_master_checks_regularly() {
-        let (mut detector, mut now) = (FailureDetector::default(), Duration::ZERO);
+        let mut detector = FailureDetector::default();
+        let mut now = Duration::ZERO;
         // Whether the lease expires within this many seconds, with this number of heartbeats.
         let mut expires = |gap: u64, seconds: u64, heartbeats: i64| {
             now += Duration::from_secs(gap);

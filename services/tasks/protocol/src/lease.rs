@@ -91,7 +91,8 @@ impl Lease {
     pub fn renew(&mut self, now: Duration, heartbeat: u64, length: Duration) -> bool {
         let Some(sent) = self.pending.remove(&heartbeat) else { return false };
         self.pending.retain(|&other, _| heartbeat < other);
-        (self.end, self.interval) = (sent + length, heartbeat_interval(length));
+        self.end = sent + length;
+        self.interval = heartbeat_interval(length);
         self.response_timeout = 2 * self.interval.max(now - sent);
         true
     }
@@ -118,7 +119,8 @@ impl Lease {
     /// Begins a new session, after a master has said that the lease has expired. The master may
     /// have a new database, whose ids begin again.
     pub fn start_session(&mut self) {
-        (self.heartbeats, self.end) = (0, Duration::ZERO);
+        self.heartbeats = 0;
+        self.end = Duration::ZERO;
         self.pending.clear();
         self.accepted.clear();
         self.accepted_order.clear();
@@ -155,8 +157,10 @@ mod tests {
 
     #[test]
     fn slow_master_renews_the_lease_after_a_few_connections() {
-        let (mut lease, mut now) = (Lease::default(), Duration::ZERO);
-        let (delay, length) = (Duration::from_secs(9), Duration::from_secs(300));
+        let mut lease = Lease::default();
+        let mut now = Duration::ZERO;
+        let delay = Duration::from_secs(9);
+        let length = Duration::from_secs(300);
         for _ in 0..2 {
             lease.send_heartbeat(now);
             now = lease.failover_time().unwrap();

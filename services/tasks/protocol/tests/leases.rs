@@ -121,7 +121,8 @@ fn prepare(seed: u64, faults: &FaultProfile) -> Simulator<Node> {
     simulator.set_fault_profile(faults.clone());
     for id in 0..TASKS + 3 {
         let random = simulator.random();
-        let (at, duration) = (ms(random.random_range(0..3_000)), ms(random.random_range(1..1_200)));
+        let at = ms(random.random_range(0..3_000));
+        let duration = ms(random.random_range(1..1_200));
         let is_once = random.random_bool(0.4);
         let semantics = if is_once { Semantics::AtMostOnce } else { Semantics::AtLeastOnce };
         let request = match id {
@@ -170,7 +171,9 @@ fn guarantees_hold_with_harsh_faults() {
 fn guarantees_hold_with_long_partitions_and_pauses() {
     let rate =
         |interval, duration| Some(FaultRate { interval: ms(interval), duration: ms(duration) });
-    let (partitions, pauses, crashes) = (rate(900, 1_500), rate(2_000, 1_200), rate(700, 50));
+    let partitions = rate(900, 1_500);
+    let pauses = rate(2_000, 1_200);
+    let crashes = rate(700, 50);
     let mild = FaultProfile { drift_ppm: 10_000, max_latency: ms(2_000), ..FaultProfile::mild() };
     assert_guarantees(&FaultProfile { partitions, pauses, crashes, ..mild });
 }

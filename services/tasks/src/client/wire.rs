@@ -257,15 +257,16 @@ pub(crate) fn read_schedule(schedule: pb::Schedule) -> Parsed<Schedule> {
 
 pub(crate) fn write_run(run: Run) -> pb::Run {
     let Run { number, planned_at, state, task, reason, duration_ms } = run;
-    let (planned_ms, task) = (planned_at.as_millisecond(), task.unwrap_or_default());
+    let planned_ms = planned_at.as_millisecond();
+    let task = task.unwrap_or_default();
     pb::Run { number, planned_ms, state: state as i32, task, reason, duration_ms }
 }
 
 pub(crate) fn read_run(run: pb::Run) -> Parsed<Run> {
     let pb::Run { number, planned_ms, state, task, reason, duration_ms } = run;
     let planned_at = required("planned_ms", timestamp(planned_ms))?;
-    let (state, task) =
-        (required("state", RunState::of(state.into()))?, (task != 0).then_some(task));
+    let state = required("state", RunState::of(state.into()))?;
+    let task = (task != 0).then_some(task);
     Ok(Run { number, planned_at, state, task, reason, duration_ms })
 }
 
@@ -306,7 +307,8 @@ pub(crate) fn write_report(report: Report) -> pb::Report {
     let attempt_id = Some(write_attempt_id(report.attempt_id));
     match report.kind {
         ReportKind::Output(sequence, chunk) => {
-            let (data, error) = (chunk.data.into(), chunk.is_error);
+            let data = chunk.data.into();
+            let error = chunk.is_error;
             pb::Report { attempt_id, sequence, data, error, result: None }
         }
         ReportKind::Finished(result) => {

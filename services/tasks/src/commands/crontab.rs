@@ -143,7 +143,9 @@ impl Crontab {
             word if word.starts_with('@') => 1,
             _ => 5,
         };
-        let (mut rest, mut time, mut target) = (line, Vec::new(), self.target.clone());
+        let mut rest = line;
+        let mut time = Vec::new();
+        let mut target = self.target.clone();
         for _ in 0..fields {
             let (field, after) = first_word(rest);
             time.push(field);
@@ -189,7 +191,9 @@ impl Crontab {
             target: if target.is_empty() { Target::Any } else { Target::Labels(target) },
             ..Spec::default()
         };
-        let (time_zone, missed, spec) = (self.time_zone.clone(), Missed::Skip, Some(spec));
+        let time_zone = self.time_zone.clone();
+        let missed = Missed::Skip;
+        let spec = Some(spec);
         let schedule = Schedule { name, cron, time_zone, missed, spec, ..Schedule::default() };
         schedule.check(now_ms()).map_err(|error| error.to_string())?;
         Ok(schedule)
@@ -277,7 +281,8 @@ fn assignment(line: &str) -> Option<(&str, &str)> {
 /// Splits a job into its command and its input, at the first `%`. In the command, `\%` is a percent
 /// sign and `\\` a backslash.
 fn split_input(job: &str) -> (String, String) {
-    let (mut command, mut characters) = (String::new(), job.chars());
+    let mut command = String::new();
+    let mut characters = job.chars();
     while let Some(character) = characters.next() {
         match character {
             '%' => break,
@@ -348,7 +353,8 @@ CRON_TZ=Asia/Tokyo
         let lines: Vec<_> = crontab.errors.iter().map(|it| it.split(':').next().unwrap()).collect();
         assert_eq!(lines, ["line 7", "line 8", "line 10", "line 11"]);
         assert!(crontab.warnings[0].starts_with("line 3: no mail"));
-        let (first, second) = (spec(&crontab, 0), spec(&crontab, 1));
+        let first = spec(&crontab, 0);
+        let second = spec(&crontab, 1);
         assert_eq!(first.cmd, "A=b $HOME/bin/daily.job  >> out # not a comment");
         assert_eq!(crontab.schedules[0].cron, "5 0 * * *");
         assert_eq!(first.env, [("SHELL".into(), "/bin/sh".into())].into());
@@ -389,7 +395,8 @@ CRON_TZ=Asia/Tokyo
     #[test]
     fn names_do_not_depend_on_other_lines_and_a_user_becomes_a_label() {
         let job = "17 * * * * www /usr/bin/backup.sh all\n";
-        let (one, three) = (read(job, true), read(&format!("@daily www x\n{job}{job}"), true));
+        let one = read(job, true);
+        let three = read(&format!("@daily www x\n{job}{job}"), true);
         let name = &one.schedules[0].name;
         assert!(name.starts_with("cron-backup-"), "{name}");
         assert_eq!(three.schedules[1].name, *name);

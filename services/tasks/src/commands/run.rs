@@ -24,7 +24,8 @@ pub(super) async fn submit(
     spec: Spec,
     session: &Session,
 ) -> Result<Option<i64>, Failure> {
-    let (masters, deadline) = (session.nodes("task-master"), session.deadline());
+    let masters = session.nodes("task-master");
+    let deadline = session.deadline();
     // A legacy master has neither replicas nor TLS, and `ensemble up` never starts one.
     let may_be_legacy = session.connector().tls().is_none() && !session.has_own_processes();
     if masters.len() != 1 || !may_be_legacy {
@@ -87,7 +88,8 @@ pub(super) async fn print(
 ) -> anyhow::Result<Task> {
     let client = if follow { &client.with_deadline(RECONNECT_DEADLINE) } else { client };
     let reading = || format!("reading the output of task {id}");
-    let (mut events, mut last) = (client.follow(id, attempt, !follow), None::<Task>);
+    let mut events = client.follow(id, attempt, !follow);
+    let mut last = None::<Task>;
     let mut next = match timeout(QUEUED_REPORT_DELAY, events.next()).await {
         Ok(first) => first,
         Err(_) => {
@@ -119,7 +121,8 @@ pub(super) async fn print(
                     }
                 } else if has_started && attempt == 0 && (task.attempt > 1 || task.parent.is_some())
                 {
-                    let (attempt, worker) = (task.attempt, &task.worker);
+                    let attempt = task.attempt;
+                    let worker = &task.worker;
                     session.progress(format!("attempt {attempt} of task {id} on {worker}")).await;
                 }
                 last = Some(*task);

@@ -75,7 +75,8 @@ pub(super) async fn apply(
     let text = String::from_utf8(session.read(file).await?);
     let text = text.map_err(|_| Failure::new("the file is not UTF-8 text").code(2))?;
     let ScheduleFile { schedules } = parse("the file", &text)?;
-    let (mut names, mut errors) = (BTreeSet::new(), Vec::new());
+    let mut names = BTreeSet::new();
+    let mut errors = Vec::new();
     for (number, schedule) in (1..).zip(&schedules) {
         let name = &schedule.name;
         if let Err(error) = schedule.check(now_ms()) {
@@ -169,7 +170,8 @@ pub(super) async fn make_all(
     if dry_run || changes.is_empty() {
         return Ok(());
     }
-    let (mut changes, mut in_flight) = (changes.into_iter(), JoinSet::new());
+    let mut changes = changes.into_iter();
+    let mut in_flight = JoinSet::new();
     loop {
         for change in changes.by_ref().take(CHANGES_IN_FLIGHT - in_flight.len()) {
             in_flight.spawn(make(change, client.clone()));

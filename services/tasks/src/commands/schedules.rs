@@ -95,7 +95,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::Add { name, cron, time_zone, overlap, missed, deadline, spec } => {
-            let (spec, deadline_ms) = (Some(spec.read(session).await?), deadline.unwrap_or(0));
+            let spec = Some(spec.read(session).await?);
+            let deadline_ms = deadline.unwrap_or(0);
             let schedule = Schedule { name, cron, time_zone, spec, ..Schedule::default() };
             let schedule = Schedule { overlap, missed, deadline_ms, ..schedule };
             report(client.put_schedule(schedule).await?, session).await;

@@ -111,9 +111,10 @@ pub(super) fn workers(workers: &[Worker]) -> String {
 pub(super) fn schedules(schedules: &[Schedule]) -> String {
     let mut table = Table::new(["SCHEDULE", "WHEN", "ZONE", "NEXT", "LAST RUNS", "COMMAND"]);
     for schedule in schedules {
-        let next = match schedule.paused {
-            true => Cell::painted("paused", Colour::Yellow),
-            false => time(schedule.next_at).into(),
+        let next = if schedule.paused {
+            Cell::painted("paused", Colour::Yellow)
+        } else {
+            time(schedule.next_at).into()
         };
         table.row([
             (&schedule.name).into(),

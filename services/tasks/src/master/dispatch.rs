@@ -132,7 +132,8 @@ impl Sessions {
                 Effect::LeaseRenewed { session, running, is_draining } => {
                     self.may_have_work = true;
                     if let Some(session) = self.connected.get_mut(&**session) {
-                        (session.running, session.is_draining) = (*running, *is_draining);
+                        session.running = *running;
+                        session.is_draining = *is_draining;
                         session.is_silent = false;
                     }
                 }
@@ -212,11 +213,10 @@ impl Sessions {
             for (target, ready) in &mut targets {
                 for (session_id, share) in self.divide(target, *ready, prefetch) {
                     let session = self.connected.get_mut(&session_id).expect("it has a share");
-                    let leased = match session.is_legacy && target.is_empty() {
-                        true => txn.lease_to_legacy(&session_id, &session.worker, share).await?,
-                        false => {
-                            txn.lease(target, &session_id, &session.worker, share, prefetch).await?
-                        }
+                    let leased = if session.is_legacy && target.is_empty() {
+                        txn.lease_to_legacy(&session_id, &session.worker, share).await?
+                    } else {
+                        txn.lease(target, &session_id, &session.worker, share, prefetch).await?
                     };
                     session.running += leased.len();
                     *ready -= leased.len();

@@ -81,7 +81,8 @@ impl Collector for Metrics {
     fn desc(&self) -> Vec<&Desc> {
         // The registry tells collectors apart by this, and another one has none.
         static NAME: LazyLock<Desc> = LazyLock::new(|| {
-            let (name, help) = ("ensemble_tasks".to_owned(), "The job runner.".to_owned());
+            let name = "ensemble_tasks".to_owned();
+            let help = "The job runner.".to_owned();
             Desc::new(name, help, Vec::new(), Default::default()).expect("the name is valid")
         });
         vec![&NAME]
@@ -120,7 +121,8 @@ impl Metrics {
 
     async fn refresh(&self) -> Infallible {
         loop {
-            let (started, reader) = (Instant::now(), self.master.reader());
+            let started = Instant::now();
+            let reader = self.master.reader();
             if let Ok((counts, schedules)) = tokio::try_join!(reader.counts(), reader.statistics())
             {
                 self.master.0.view.lock().expect("no holder panics").queue = counts;

@@ -88,7 +88,8 @@ impl Master {
     ) -> Result<()> {
         let interval = if self.0.is_shared { SHARED_POLL_INTERVAL } else { UNSHARED_POLL_INTERVAL };
         // The attempt and the chunk that were sent last.
-        let (mut current, mut sequence) = (attempt, 0);
+        let mut current = attempt;
+        let mut sequence = 0;
         loop {
             // The output is read after the task, so a finished task's output is complete.
             while current > 0
@@ -110,7 +111,8 @@ impl Master {
                 return Ok(());
             }
             if has_started {
-                (current, sequence) = (task.attempt, 0);
+                current = task.attempt;
+                sequence = 0;
                 continue;
             }
             if is_over || no_wait {

@@ -57,14 +57,14 @@ impl Transaction<'_> {
         heartbeat: &Heartbeat,
         lease: Duration,
     ) -> Result<Option<Reconciliation>> {
-        let (session, lease_ms) = (&*heartbeat.session, lease.as_millis() as i64);
-        let renew = match self.is_shared {
-            true => {
-                "UPDATE workers SET renewals = renewals + 1 WHERE session = $1
+        let session = &*heartbeat.session;
+        let lease_ms = lease.as_millis() as i64;
+        let renew = if self.is_shared {
+            "UPDATE workers SET renewals = renewals + 1 WHERE session = $1
                  RETURNING is_draining, lease_ms"
-            }
+        } else {
             // A single master remembers heartbeats itself, so that leases survive a full disk.
-            false => "SELECT is_draining, lease_ms FROM workers WHERE session = $1",
+            "SELECT is_draining, lease_ms FROM workers WHERE session = $1"
         };
         let mut known = self.fetch_first(sql!(renew, session)).await?;
         let has_ended = heartbeat.ended_sessions.contains(&heartbeat.session);
@@ -73,7 +73,8 @@ impl Transaction<'_> {
             let add = "INSERT INTO workers VALUES
                            ($1, $2, $3, $4, 1, (SELECT count(*) FROM drains WHERE worker = $2), $5)
                        RETURNING is_draining, lease_ms";
-            let (name, slots) = (&*heartbeat.worker, i64::from(heartbeat.slots));
+            let name = &*heartbeat.worker;
+            let slots = i64::from(heartbeat.slots);
             known = self.fetch_first(sql!(add, session, name, labels, slots, lease_ms)).await?;
         }
         // The new session is added first, so that subtasks for this worker keep waiting.
@@ -84,7 +85,8 @@ impl Transaction<'_> {
             self.end_session(session, "its worker stopped").await?;
         }
         let Some(known) = known.filter(|_| !has_ended) else { return Ok(None) };
-        let (is_draining, stored_ms) = (known.get::<i64, _>(0) != 0, known.get::<i64, _>(1));
+        let is_draining = known.get::<i64, _>(0) != 0;
+        let stored_ms = known.get::<i64, _>(1);
         if stored_ms < lease_ms {
             let store = "UPDATE workers SET lease_ms = $2 WHERE session = $1";
             self.execute(sql!(store, session, lease_ms)).await?;
@@ -115,7 +117,8 @@ impl Transaction<'_> {
 
     /// Compares a worker's attempts with the database. Also returns how many it has.
     async fn reconcile(&mut self, heartbeat: &Heartbeat) -> Result<(Reconciliation, usize)> {
-        let (mut reconciliation, mut missing) = (Reconciliation::default(), Vec::new());
+        let mut reconciliation = Reconciliation::default();
+        let mut missing = Vec::new();
         let mut unknown = heartbeat.attempt_ids.clone();
         let select = "SELECT id, attempt, is_cancelled FROM tasks WHERE session = $1 AND state = 2";
         let assigned = self.fetch(sql!(select, &*heartbeat.session)).await?;
@@ -160,7 +163,8 @@ impl Transaction<'_> {
         );
         let mut ids = Vec::new();
         for row in self.fetch(select).await? {
-            let (id, parent): (i64, i64) = (row.get(0), row.get(1));
+            let id: i64 = row.get(0);
+            let parent: i64 = row.get(1);
             self.reopen_run(if parent == 0 { id } else { parent }, false).await?;
             let resume = "UPDATE tasks SET state = 2, session = $2, finished_at = 0, reason = ''
                           WHERE id = $1 AND state = 6";
@@ -206,7 +210,8 @@ impl Transaction<'_> {
     /// The session has ended. Its worker keeps the reports, because it may bring a task that runs
     /// at most once to its next session.
     pub(crate) async fn record(&mut self, session: &str, reports: &[Report]) -> Result<()> {
-        let (mut succeeded, mut stored) = (Vec::new(), 0);
+        let mut succeeded = Vec::new();
+        let mut stored = 0;
         let success = AttemptResult { exit_code: Some(0), ..AttemptResult::default() };
         for Report { attempt_id, kind } in reports {
             stored += match kind {
@@ -242,7 +247,8 @@ impl Transaction<'_> {
                      SELECT id, attempt, $4, $5, $6 FROM tasks
                      WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2
                      ON CONFLICT DO NOTHING";
-        let (attempt, is_error) = (i64::from(attempt_id.attempt), i64::from(chunk.is_error));
+        let attempt = i64::from(attempt_id.attempt);
+        let is_error = i64::from(chunk.is_error);
         let data = chunk.data.clone();
         let write = sql!(write, attempt_id.task, attempt, session, sequence as i64, is_error, data);
         self.effects.push(Effect::TaskChanged(attempt_id.task));
@@ -265,7 +271,8 @@ impl Transaction<'_> {
         if result.dropped_bytes > 0 || !result.reason.is_empty() {
             let update = "UPDATE tasks SET dropped_bytes = $4, reason = $5
                           WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2";
-            let (attempt, reason) = (i64::from(attempt_id.attempt), &*result.reason);
+            let attempt = i64::from(attempt_id.attempt);
+            let reason = &*result.reason;
             let dropped = result.dropped_bytes;
             self.execute(sql!(update, attempt_id.task, attempt, session, dropped, reason)).await?;
         }

@@ -101,7 +101,8 @@ impl Transaction<'_> {
             id
         );
         let Some(row) = self.fetch_first(select).await? else { return Ok(false) };
-        let (parent, after) = (row.get::<i64, _>(2), parse_spec(&row.get::<String, _>(3))?.after);
+        let parent = row.get::<i64, _>(2);
+        let after = parse_spec(&row.get::<String, _>(3))?.after;
         let awaited = match self.lock_dependencies(&after).await {
             Err(Error::Conflict(_)) => return Ok(false),
             awaited => awaited?,
@@ -117,9 +118,10 @@ impl Transaction<'_> {
         if !self.reopen_run(whole, !subtasks.is_empty()).await? {
             return Ok(false);
         }
-        match subtasks.is_empty() {
-            true => self.reset(id, &awaited).await?,
-            false => self.retry_subtasks(whole, &subtasks).await?,
+        if subtasks.is_empty() {
+            self.reset(id, &awaited).await?
+        } else {
+            self.retry_subtasks(whole, &subtasks).await?
         }
         Ok(true)
     }

@@ -93,9 +93,10 @@ impl Selection {
     }
 
     fn query(self, columns: &str, order: &str, limit: usize) -> Query<'static, Any, AnyArguments> {
-        let conditions = match self.conditions.is_empty() {
-            true => String::new(),
-            false => format!("WHERE {}", self.conditions.join(" AND ")),
+        let conditions = if self.conditions.is_empty() {
+            String::new()
+        } else {
+            format!("WHERE {}", self.conditions.join(" AND "))
         };
         let text = format!("SELECT {columns} FROM tasks {conditions} {order} LIMIT {limit}");
         sqlx::query_with(AssertSqlSafe(text), self.values)
@@ -115,7 +116,8 @@ impl Selection {
 
     /// The first ids of selected tasks above `after`.
     pub(super) async fn ids(mut self, txn: &mut Transaction<'_>, after: i64) -> Result<Vec<i64>> {
-        let (id, after) = (if self.is_selective { "+id" } else { "id" }, self.bind(after));
+        let id = if self.is_selective { "+id" } else { "id" };
+        let after = self.bind(after);
         self.conditions.push(format!("{id} > {after}"));
         let query = self.query("id", &format!("ORDER BY {id}"), BULK_LIMIT);
         Ok(query.fetch_all(&mut *txn.connection).await?.iter().map(|row| row.get(0)).collect())

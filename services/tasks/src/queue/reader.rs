@@ -123,10 +123,12 @@ impl Reader {
              FROM tasks WHERE id IN {IDS}",
             list(queued.keys())
         );
-        let (rows, workers) = (self.pool.fetch(select).await?, self.workers().await?);
+        let rows = self.pool.fetch(select).await?;
+        let workers = self.workers().await?;
         for row in rows {
             let task = queued.get_mut(&row.get(0)).expect("it was selected");
-            let (key, limit) = (&task.spec.concurrency_key, task.spec.concurrency.max(1));
+            let key = &task.spec.concurrency_key;
+            let limit = task.spec.concurrency.max(1);
             task.reason = match (row.get::<i64, _>(1), row.get::<i64, _>(3)) {
                 (_, other @ 1..) => format!("it waits for task {other}"),
                 (0, _) => {
@@ -298,10 +300,13 @@ fn missing_worker(target: &Target, workers: &[Worker]) -> String {
     };
     let mut matching = workers.iter().filter(may_run).peekable();
     match target {
-        _ if matching.peek().is_some() => match matching.any(|it| !it.draining && !it.silent) {
-            true => "it waits for a free slot".to_owned(),
-            false => "every worker that may run it is draining or silent".to_owned(),
-        },
+        _ if matching.peek().is_some() => {
+            if matching.any(|it| !it.draining && !it.silent) {
+                "it waits for a free slot".to_owned()
+            } else {
+                "every worker that may run it is draining or silent".to_owned()
+            }
+        }
         Target::Labels(_) => format!("no worker has the label {text}"),
         Target::Any | Target::All => "there is no worker".to_owned(),
     }

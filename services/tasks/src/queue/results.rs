@@ -109,9 +109,10 @@ impl Transaction<'_> {
             return Ok(());
         }
         let result = |task: &&FinishedTask| {
-            let reason = match task.state == State::Succeeded {
-                true => task.reason.clone(),
-                false => format!("task {} {}", task.id, task.outcome()),
+            let reason = if task.state == State::Succeeded {
+                task.reason.clone()
+            } else {
+                format!("task {} {}", task.id, task.outcome())
             };
             (task.schedule.clone(), task.run, task.state as i64, reason)
         };
@@ -129,8 +130,8 @@ impl Transaction<'_> {
             let task = last_tasks[&(row.get(0), row.get(1))];
             if task.state != State::Cancelled {
                 let tally = tallies.entry(row.get(0)).or_default();
-                (tally.is_failing, tally.duration_ms) =
-                    (task.state != State::Succeeded, row.get(2));
+                tally.is_failing = task.state != State::Succeeded;
+                tally.duration_ms = row.get(2);
                 tally.failures += i64::from(tally.is_failing);
                 tally.succeeded = tally.succeeded.or((!tally.is_failing).then_some(task.id));
             }

@@ -10,7 +10,8 @@ impl Transaction<'_> {
     ///
     /// A task that must stay is marked, so that it is not read again until its schedule runs.
     pub(crate) async fn delete_old(&mut self, ended_before: i64) -> Result<usize> {
-        let (locked, later_runs) = (self.skip_locked(), KEPT_RUNS - 1);
+        let locked = self.skip_locked();
+        let later_runs = KEPT_RUNS - 1;
         let select = format_sql!(
             "SELECT id, CASE WHEN schedule = '' THEN 0
                 WHEN NOT EXISTS (SELECT 1 FROM schedules WHERE name = tasks.schedule) THEN 0

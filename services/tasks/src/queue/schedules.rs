@@ -41,7 +41,8 @@ struct LockedSchedule {
 
 impl LockedSchedule {
     fn new(row: &AnyRow) -> Result<Self> {
-        let (next_at, runs) = (row.get(1), row.get(3));
+        let next_at = row.get(1);
+        let runs = row.get(3);
         let unfinished = Some(row.get(4)).filter(|&id| id != 0);
         Ok(Self {
             schedule: schedule(row)?,
@@ -86,13 +87,16 @@ impl LockedSchedule {
     }
 
     fn new_tasks(&self, key: &str) -> Vec<NewTask> {
-        let (mut tasks, count) = (Vec::new(), self.schedule.tasks().count());
+        let mut tasks = Vec::new();
+        let count = self.schedule.tasks().count();
         for (run, (planned_at, skipped)) in (self.runs + 1..).zip(&self.new_runs) {
             for (index, (step, spec)) in
                 self.schedule.tasks().enumerate().filter(|_| skipped.is_none())
             {
-                let (schedule, step) = (self.schedule.name.clone(), step.to_owned());
-                let (planned_at, steps_left) = (*planned_at, count - 1 - index);
+                let schedule = self.schedule.name.clone();
+                let step = step.to_owned();
+                let planned_at = *planned_at;
+                let steps_left = count - 1 - index;
                 let origin = Origin { parent: 0, schedule, run, planned_at, step, steps_left };
                 let key = if tasks.is_empty() { key } else { "" }.to_owned();
                 tasks.push(NewTask::from_validated(Spec { key, ..spec.clone() }, origin));
@@ -191,7 +195,9 @@ impl Transaction<'_> {
              ORDER BY next_at LIMIT {BULK_LIMIT}{locked}",
             self.now
         );
-        let (mut due, mut runs, mut rewound) = (Vec::new(), 0, Vec::new());
+        let mut due = Vec::new();
+        let mut runs = 0;
+        let mut rewound = Vec::new();
         for row in self.fetch(select).await? {
             let mut schedule = LockedSchedule::new(&row)?;
             if schedule.next_at <= row.get(5) {
@@ -254,9 +260,14 @@ impl Transaction<'_> {
         }
         let tasks: Vec<_> = due.iter().flat_map(|it| it.new_tasks(key)).collect();
         let ids = self.insert(&tasks.iter().collect::<Vec<_>>()).await?;
-        let (mut unused, mut runs, mut schedules) = (&ids[..], Vec::new(), Vec::new());
+        let mut unused = &ids[..];
+        let mut runs = Vec::new();
+        let mut schedules = Vec::new();
         for LockedSchedule { schedule, next_at, runs: number, new_runs, late_at, .. } in due {
-            let (name, mut number, mut last, mut skips) = (&schedule.name, *number, 0, 0);
+            let name = &schedule.name;
+            let mut number = *number;
+            let mut last = 0;
+            let mut skips = 0;
             for (planned_at, skipped) in new_runs {
                 number += 1;
                 let (state, task) = if skipped.is_some() {
@@ -315,7 +326,8 @@ impl Transaction<'_> {
         );
         let mut changes = Vec::new();
         for row in self.fetch(select).await? {
-            let (schedule, step_back) = (schedule(&row)?, row.get::<i64, _>(3) - self.now);
+            let schedule = schedule(&row)?;
+            let step_back = row.get::<i64, _>(3) - self.now;
             let timetable = schedule.timetable().ok().filter(|timetable| {
                 !schedule.paused && (CORRECTION_MS <= step_back || !timetable.has_fixed_times())
             });

@@ -250,7 +250,8 @@ impl Transaction<'_> {
 
     /// Lets the oldest unfinished task of each schedule go on, unless another one has.
     async fn admit_scheduled(&mut self) -> Result<()> {
-        let (schedules, new) = (std::mem::take(&mut self.unsettled.schedules), table("name TEXT"));
+        let schedules = std::mem::take(&mut self.unsettled.schedules);
+        let new = table("name TEXT");
         if schedules.is_empty() {
             return Ok(());
         }
@@ -274,7 +275,8 @@ impl Transaction<'_> {
 
     /// Lets tasks go on while their concurrency limit allows: in each round, one of each key.
     async fn admit_limited(&mut self) -> Result<()> {
-        let (mut keys, new) = (std::mem::take(&mut self.unsettled.keys), table("name TEXT"));
+        let mut keys = std::mem::take(&mut self.unsettled.keys);
+        let new = table("name TEXT");
         while !keys.is_empty() {
             let admit = format_sql!(
                 "UPDATE tasks SET state = 1

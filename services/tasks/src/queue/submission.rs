@@ -82,9 +82,11 @@ impl Transaction<'_> {
     }
 
     async fn insert_waiting(&mut self, tasks: &[&NewTask], pending: usize) -> Result<Vec<i64>> {
-        let (now, mut has_more) = (self.now, false);
+        let now = self.now;
+        let mut has_more = false;
         let values = rows(tasks.iter().map(|task| {
-            let (NewTask { spec, json, target, origin }, limited) = (task, task.concurrency_key());
+            let NewTask { spec, json, target, origin } = task;
+            let limited = task.concurrency_key();
             let Origin { parent, schedule, run, planned_at, step, steps_left } = origin;
             let run_at = spec.start_at.map_or(0, Timestamp::as_millisecond).max(now);
             let state = match (pending > 0 || run_at > now, &**schedule, limited) {
@@ -95,7 +97,8 @@ impl Transaction<'_> {
             };
             has_more |= spec.at_most_once || !limited.is_empty() || *run > 0;
             self.unsettled.check_gates(schedule, limited);
-            let (once, limit) = (u8::from(spec.at_most_once), spec.concurrency.max(1));
+            let once = u8::from(spec.at_most_once);
+            let limit = spec.concurrency.max(1);
             let Spec { priority, key, .. } = spec;
             #[rustfmt::skip]
             let row = (state, target, priority, run_at, pending, parent, schedule, key, json,
@@ -103,7 +106,8 @@ impl Transaction<'_> {
             row
         }));
         let columns = COLUMNS[..=usize::from(has_more)].concat();
-        let (new, names) = (table(&columns), columns.replace(" BIGINT", "").replace(" TEXT", ""));
+        let new = table(&columns);
+        let names = columns.replace(" BIGINT", "").replace(" TEXT", "");
         let insert = format_sql!(
             "INSERT INTO tasks ({names}, created_at) SELECT {names}, $2 FROM {new} RETURNING id",
             values,
@@ -130,15 +134,17 @@ impl Transaction<'_> {
             let existing =
                 sql!("SELECT id, spec FROM tasks WHERE key = $1 AND key <> ''", &*task.spec.key);
             if let Some(row) = existing.fetch_optional(&mut *self.connection).await? {
-                let (id, spec): (i64, String) = (row.get(0), row.get(1));
+                let id: i64 = row.get(0);
+                let spec: String = row.get(1);
                 // A relative start such as "in an hour" differs in each submission.
                 let first = Spec { start_at: task.spec.start_at, ..parse_spec(&spec)? };
-                return match first == task.spec {
-                    true => Ok(id),
-                    false => Err(Error::Conflict(format!(
+                return if first == task.spec {
+                    Ok(id)
+                } else {
+                    Err(Error::Conflict(format!(
                         "key: task {id} has the key `{}` with another specification; use a new key",
                         task.spec.key
-                    ))),
+                    )))
                 };
             }
         }
@@ -195,7 +201,9 @@ impl Transaction<'_> {
             let (AttemptId { task: parent, .. }, spec) = assignment(&row)?;
             let subtask = |worker: String| {
                 let target = Target::Labels(Labels::from([(WORKER_LABEL.into(), worker)]));
-                let (key, after, labels) = (String::new(), Vec::new(), Labels::new());
+                let key = String::new();
+                let after = Vec::new();
+                let labels = Labels::new();
                 let spec = Spec { target, key, after, labels, ..spec.clone() };
                 NewTask::from_validated(spec, Origin { parent, ..Origin::default() })
             };

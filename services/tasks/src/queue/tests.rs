@@ -64,7 +64,8 @@ impl Queue {
     async fn open(location: &str) -> Self {
         let database = Database::open(location).await.unwrap();
         let connection = database.connect().await.unwrap();
-        let (reader, is_shared) = (Reader::new(&database), database.is_shared);
+        let reader = Reader::new(&database);
+        let is_shared = database.is_shared;
         Self { reader, connection, is_shared, now: now_ms() }
     }
 
@@ -124,7 +125,8 @@ impl Queue {
         number: u64,
         attempt_ids: [AttemptId; N],
     ) -> Option<Reconciliation> {
-        let (session, worker) = (worker.to_owned(), worker.to_owned());
+        let session = worker.to_owned();
+        let worker = worker.to_owned();
         let attempt_ids = BTreeSet::from(attempt_ids);
         let heartbeat = Heartbeat { session, worker, number, attempt_ids, ..Heartbeat::default() };
         self.change(async |txn| txn.renew(&heartbeat, LEASE).await).await.unwrap()
@@ -406,7 +408,8 @@ async fn filters_select_by_all_properties() {
 #[tokio::test]
 async fn tasks_of_different_targets_run_by_priority_and_age() {
     with_queue(async |mut queue| {
-        let (any, some) = (r#""any""#, r#"{"labels":{"a":"b"}}"#);
+        let any = r#""any""#;
+        let some = r#"{"labels":{"a":"b"}}"#;
         for (target, priority) in [(some, 0), (any, 0), (some, 1), (any, 2)] {
             let json = format!(r#"{{"cmd":"x","target":{target},"priority":{priority}}}"#);
             queue.submit(&json).await.unwrap();

@@ -41,7 +41,8 @@ fn has(property: &str, rule: &Value) -> Value {
 
 fn spec() -> Value {
     let text = json!({ "pattern": WITHOUT_NUL });
-    let (positive, repeats) = (json!({ "minimum": 1 }), has("attempts", &json!({ "minimum": 2 })));
+    let positive = json!({ "minimum": 1 });
+    let repeats = has("attempts", &json!({ "minimum": 2 }));
     json!({
         "properties": {
             "cmd": text,
@@ -96,7 +97,8 @@ fn schedule() -> Value {
 
 /// An empty filter is rejected, because it selects everything.
 fn filter() -> Value {
-    let (text, state) = (json!({ "maxLength": 0 }), json!({ "type": "null" }));
+    let text = json!({ "maxLength": 0 });
+    let state = json!({ "type": "null" });
     json!({
         "properties": { "ids": { "maxItems": IDS_LIMIT } },
         "not": {

@@ -78,10 +78,7 @@ fn parse_id(text: &str) -> Result<i64, Problem> {
 
 /// The response for a new task, or for the task that has used the key before.
 pub(super) async fn accepted(api: &Api, id: i64, has_key: bool) -> HandlerResult {
-    let state = match has_key {
-        true => api.master.reader().task(id).await?.state,
-        false => TaskState::Queued,
-    };
+    let state = if has_key { api.master.reader().task(id).await?.state } else { TaskState::Queued };
     let location = [(header::LOCATION, format!("/tasks/{id}"))];
     let accepted = json_response(&Accepted { status: "ok", id, state });
     Ok((StatusCode::ACCEPTED, location, accepted).into_response())
@@ -152,7 +149,8 @@ pub(super) async fn output(
     Query(follow): Query<Follow>,
     headers: HeaderMap,
 ) -> HandlerResult {
-    let (id, attempt) = (parse_id(&task)?, follow.attempt);
+    let id = parse_id(&task)?;
+    let attempt = follow.attempt;
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_live = accepted.is_some_and(|accept| accept.contains("text/event-stream"));
     let events = api.master.events(id, attempt, !is_live, api.shutdown.clone()).await?;
@@ -299,7 +297,8 @@ pub(super) async fn resume(State(api): State<Api>, Path(name): Path<String>) -> 
 mod tests {
     #[test]
     fn character_split_across_chunks_arrives_whole() {
-        let (mut tail, chunks) = (Vec::new(), [&b"a\xe2"[..], b"\x82", b"\xac\xff"]);
+        let mut tail = Vec::new();
+        let chunks = [&b"a\xe2"[..], b"\x82", b"\xac\xff"];
         assert_eq!(chunks.map(|chunk| super::decode(&mut tail, chunk)), ["a", "", "€\u{fffd}"]);
     }
 }

@@ -34,7 +34,8 @@ impl Problem {
 
 /// Converts the plain text with which axum rejects a request, such as one that is too large.
 pub(super) async fn from_rejection(response: Response) -> Response {
-    let (status, content_type) = (response.status(), response.headers().get(header::CONTENT_TYPE));
+    let status = response.status();
+    let content_type = response.headers().get(header::CONTENT_TYPE);
     if !status.is_client_error() || content_type.is_some_and(|it| it == CONTENT_TYPE) {
         return response;
     }

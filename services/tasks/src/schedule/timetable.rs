@@ -34,7 +34,8 @@ impl Timetable {
             if !zone.is_empty() && zone != own {
                 return Err(invalid(&format!("it contradicts the time zone {zone}")));
             }
-            (zone, words) = (own, words.split_off(1));
+            zone = own;
+            words = words.split_off(1);
         }
         let unknown = |_| {
             field_error("time_zone", format!("there is no {zone}; give one such as Europe/Berlin"))
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn fixed_times_run_once_when_summer_time_begins_or_ends_and_others_follow_the_clock() {
-        let (spring, autumn) = ("2026-03-28T23:50:00Z", "2026-10-24T23:50:00Z");
+        let spring = "2026-03-28T23:50:00Z";
+        let autumn = "2026-10-24T23:50:00Z";
         for (expression, after, expected) in [
             ("30 2 * * *", spring, "29T01:00 30T00:30 31T00:30"),
             ("30 2,14 * * *", spring, "29T01:00 29T12:30 30T00:30"),

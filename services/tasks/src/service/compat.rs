@@ -105,7 +105,8 @@ impl NodeService for Service {
 
     async fn assign_task(&self, _: Request<compat::Request>) -> RpcResult<Self::AssignTaskStream> {
         let (commands, responses) = mpsc::channel(COMMAND_LIMIT);
-        let (service, mut shutdown) = (self.clone(), self.shutdown.clone());
+        let service = self.clone();
+        let mut shutdown = self.shutdown.clone();
         tokio::spawn(async move {
             let session = chassis::secret();
             let result = tokio::select! {

@@ -39,7 +39,8 @@ where
 
     fn call(&mut self, request: R) -> Self::Future {
         // The handler does nothing until its future is polled.
-        let (network, handle) = (self.network.clone(), self.service.call(request));
+        let network = self.network.clone();
+        let handle = self.service.call(request);
         Box::pin(async move { serve(&network, handle).await })
     }
 }

@@ -116,7 +116,8 @@ impl WorkerService for Service {
     ) -> RpcResult<Self::WorkStream> {
         let (outbox, outgoing) = mpsc::channel(OUTBOX_LIMIT);
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-        let (service, messages) = (self.clone(), request.into_inner());
+        let service = self.clone();
+        let messages = request.into_inner();
         tokio::spawn(async move {
             let sender = outbox.clone();
             let mut connection = Connection { service, number, outbox, session: None };

@@ -70,11 +70,10 @@ fn recovered(view: &MasterView) -> Sentence {
     let waits = view.sessions.iter().map(|session| {
         format!("{} ms for {}", session.expires_ms.unwrap_or_default(), name(session.worker))
     });
-    match view.sessions.is_empty() {
-        true => Sentence::new("reads its database, which has no session", RECOVER),
-        false => {
-            Sentence::new(format!("reads its database, and will wait {}", list(waits)), RECOVER)
-        }
+    if view.sessions.is_empty() {
+        Sentence::new("reads its database, which has no session", RECOVER)
+    } else {
+        Sentence::new(format!("reads its database, and will wait {}", list(waits)), RECOVER)
     }
 }
 
@@ -110,7 +109,8 @@ fn changed(step: &Step<'_>, before: &MasterView, change: &Change) -> Sentence {
                 let Message::Renewal(_, _, length) = message else { return None };
                 Some(length.as_millis())
             });
-            let (worker, ms) = (name(session.worker), length.unwrap_or_default());
+            let worker = name(session.worker);
+            let ms = length.unwrap_or_default();
             Sentence::new(format!("grants {worker} a lease of {ms} ms"), RECOVER)
         }
         Change::Ended(session) if matches!(step.trigger, Trigger::Timeout(_)) => {
@@ -125,7 +125,8 @@ fn changed(step: &Step<'_>, before: &MasterView, change: &Change) -> Sentence {
 }
 
 fn task_changed(before: &MasterView, row: &Row) -> Sentence {
-    let (task, attempt) = (row.attempt.task, describe_attempt(row.attempt));
+    let task = row.attempt.task;
+    let attempt = describe_attempt(row.attempt);
     let Some(worker) = row.session.map(|session| name(session.worker)) else {
         return Sentence::new(format!("stores task {task}"), STORE);
     };

@@ -45,7 +45,8 @@ fn invariants_hold_in_runs_with_many_faults() {
     let nodes = ["m1", "w1", "w2", "w3"];
     for seed in 0..20 {
         let round = |at: usize| {
-            let (one, other) = (nodes[(seed + at) % 4], nodes[(seed + 3 * at + 1) % 4]);
+            let one = nodes[(seed + at) % 4];
+            let other = nodes[(seed + 3 * at + 1) % 4];
             format!(
                 "request m1 submit 15s;request m1 submit 9s at-most-once;request m1 lease {}s;\
                  run 1s;partition {other};pause {one};run {}s;resume {one};run 2s;\

@@ -89,7 +89,9 @@ impl Runner {
         mut output: mpsc::Receiver<Output>,
     ) -> usize {
         let mut masks = [(); 2].map(|()| Mask::new(secrets));
-        let (mut kept, mut offset, mut number) = (HeadAndTail::new(self.limits.output), 0, 0);
+        let mut kept = HeadAndTail::new(self.limits.output);
+        let mut offset = 0;
+        let mut number = 0;
         let mut ends = [false, true].map(|is_error| Output { data: vec![], is_error }).into_iter();
         while let Some(Output { data, is_error }) = output.recv().await.or_else(|| ends.next()) {
             let data = masks[usize::from(is_error)].apply(data);
@@ -120,12 +122,14 @@ impl Runner {
         variables: Vec<(&str, String)>,
     ) -> Result<(Launch, Vec<String>), String> {
         let limits = &self.limits;
-        let arguments = match spec.argv.is_empty() {
-            true => vec![limits.shell.clone(), "-c".into(), spec.cmd],
-            false => spec.argv,
+        let arguments = if spec.argv.is_empty() {
+            vec![limits.shell.clone(), "-c".into(), spec.cmd]
+        } else {
+            spec.argv
         };
         if !limits.programs.is_empty() && !limits.programs.contains(&arguments[0]) {
-            let (program, allowed) = (&arguments[0], limits.programs.join(", "));
+            let program = &arguments[0];
+            let allowed = limits.programs.join(", ");
             return Err(format!("this worker does not run {program}, only {allowed}"));
         }
         // An allowlist, because too many variables can load other code: PATH, LD_PRELOAD, BASH_ENV.
@@ -186,7 +190,8 @@ impl Runner {
         let time_limit_ms = launch.time_limit_ms.unwrap_or_default();
         let interrupted =
             |reason: String| AttemptResult { reason, requeue: true, ..AttemptResult::default() };
-        let (lease, mut stop_requests) = ((self.lease_end.clone(), semantics), stop_mode.clone());
+        let lease = (self.lease_end.clone(), semantics);
+        let mut stop_requests = stop_mode.clone();
         match self.shims.run(launch, lease, stop_mode.clone(), chunks).await {
             Ok(exit) => attempt_result(exit, time_limit_ms, *stop_mode.borrow()),
             Err(error) => {

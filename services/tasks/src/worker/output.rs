@@ -37,7 +37,8 @@ impl Mask {
         if self.secrets.is_empty() {
             return chunk;
         }
-        let (input, mut output) = ([&self.held_back[..], &chunk].concat(), Vec::new());
+        let input = [&self.held_back[..], &chunk].concat();
+        let mut output = Vec::new();
         let mut rest = &input[..];
         let may_begin =
             |rest: &[u8], secret: &Vec<u8>| rest.len() < secret.len() && secret.starts_with(rest);
@@ -99,7 +100,8 @@ impl HeadAndTail {
             (self.tail_bytes.saturating_sub(self.tail_limit), self.tail.front_mut())
         {
             let count = first.data.drain(..excess.min(first.data.len())).len();
-            (self.tail_bytes, self.dropped) = (self.tail_bytes - count, self.dropped + count);
+            self.tail_bytes -= count;
+            self.dropped += count;
             self.tail.pop_front_if(|first| first.data.is_empty());
         }
         (!chunk.data.is_empty()).then_some(chunk)

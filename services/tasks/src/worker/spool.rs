@@ -41,7 +41,8 @@ pub(super) struct Spool {
 
 async fn write_changes(path: PathBuf, mut content: watch::Receiver<pb::WorkRequest>) {
     while content.changed().await.is_ok() {
-        let (bytes, file) = (content.borrow_and_update().encode_to_vec(), path.clone());
+        let bytes = content.borrow_and_update().encode_to_vec();
+        let file = path.clone();
         if let Ok(Err(error)) = spawn_blocking(move || write_durably(&file, bytes)).await {
             warn!(file = %path.display(), %error, "cannot keep results for a master");
         }

@@ -127,7 +127,8 @@ impl Model for Cluster {
 
     fn fault_profile(default: FaultProfile) -> FaultProfile {
         // A partition outlasts the short leases.
-        let (interval, duration) = (Duration::from_millis(600), Duration::from_millis(600));
+        let interval = Duration::from_millis(600);
+        let duration = Duration::from_millis(600);
         // With a slow disk, more crashes come between a message and its record.
         let sync = Duration::ZERO..=Duration::from_millis(20);
         FaultProfile { partitions: Some(FaultRate { interval, duration }), sync, ..default }
@@ -152,9 +153,10 @@ impl Model for Cluster {
 
     fn outcome(notification: &Notification) -> Option<(RequestId, Outcome)> {
         let Notification::Response(id, is_accepted) = *notification else { return None };
-        Some(match is_accepted {
-            true => (id, Outcome::Succeeded(Value::Null)),
-            false => (id, Outcome::Failed("the node is a worker".to_owned())),
+        Some(if is_accepted {
+            (id, Outcome::Succeeded(Value::Null))
+        } else {
+            (id, Outcome::Failed("the node is a worker".to_owned()))
         })
     }
 
@@ -162,7 +164,8 @@ impl Model for Cluster {
         let Notification::Attempt(AttemptId { task, .. }, event) = *notification else {
             return Ok(());
         };
-        let (this, other) = (name(node), self.starts.get(&task).copied());
+        let this = name(node);
+        let other = self.starts.get(&task).copied();
         match (event, other) {
             (Event::Started(Semantics::AtMostOnce), Some(other)) => Err(format!(
                 "{this} starts task {task}, which runs at most once, after {} has started it",

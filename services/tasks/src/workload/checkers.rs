@@ -61,7 +61,8 @@ fn hits(fault: &Fault, worker: &str) -> bool {
 /// Returns how much of `window` is in at least one of these periods.
 fn covered_us(mut periods: Vec<Range<u64>>, window: Range<u64>) -> u64 {
     periods.sort_by_key(|period| period.start);
-    let (mut covered_us, mut from) = (0, window.start);
+    let mut covered_us = 0;
+    let mut from = window.start;
     for period in periods {
         let end = period.end.min(window.end);
         covered_us += end.saturating_sub(from.max(period.start));
@@ -141,7 +142,8 @@ impl Tasks<'_> {
             (!exists).then(|| Violation { reason, operations: vec![*index] })
         });
         let (_, unfinished) = self.check_each("read", |task| {
-            let (state, reason) = (task["state"].as_str()?, &task["reason"]);
+            let state = task["state"].as_str()?;
+            let reason = &task["reason"];
             match (last[name(task)].len(), state) {
                 (2.., _) => Some("was submitted once, and exists twice".to_owned()),
                 (_, "succeeded") => None,
@@ -173,7 +175,8 @@ impl Tasks<'_> {
             (!wrote("end")).then(|| format!("has succeeded, but attempt {attempt} {defect}"))
         });
         let (waited, not_printed) = self.check_each("wait", |task| {
-            let (attempt, output) = (succeeded(task)?, task["output"].as_str()?);
+            let attempt = succeeded(task)?;
+            let output = task["output"].as_str()?;
             let has_printed = output.lines().any(|line| line == format!("attempt {attempt}"));
             (!has_printed).then(|| format!("has succeeded without the output of attempt {attempt}"))
         });
@@ -217,7 +220,8 @@ impl Tasks<'_> {
         let Some(submission) = self.submission(task) else { return false };
         // The attempt has ended between these two times.
         let after_us = 1_000 * attempt["after_ms"].as_u64().unwrap_or(0);
-        let (earliest, latest) = (submission.began_us + after_us, submission.ended_us + after_us);
+        let earliest = submission.began_us + after_us;
+        let latest = submission.ended_us + after_us;
         // A master waits for one and a half leases.
         let recently = earliest.saturating_sub(2 * self.lease_us)..latest;
         let from = recently.start.max(submission.began_us);
@@ -264,9 +268,10 @@ impl Tasks<'_> {
 
     /// A check of the journal is inconclusive without one.
     fn with_journal(&self, result: CheckResult) -> CheckResult {
-        match self.has_journal() {
-            true => result,
-            false => result.inconclusive("no command wrote the journal, as in containers"),
+        if self.has_journal() {
+            result
+        } else {
+            result.inconclusive("no command wrote the journal, as in containers")
         }
     }
 }
@@ -381,7 +386,8 @@ mod tests {
 
     #[test]
     fn lost_worker_needs_a_recent_kill_or_a_disturbance_of_half_a_lease() {
-        let (kill, freeze) = (FaultKind::Kill, FaultKind::Freeze);
+        let kill = FaultKind::Kill;
+        let freeze = FaultKind::Freeze;
         for (kind, node, seconds, slow, is_explained) in [
             (kill, "tasks-worker-1", 38..39, "", true),
             (kill, "tasks-worker-1", 8..9, "", false),
@@ -398,7 +404,8 @@ mod tests {
             let mut history = history(&json!({ "earlier": [lost] }));
             history.operations[3].outcome = Outcome::Succeeded(json!({ "lease_ms": 10_000 }));
             let fault = &mut history.faults[0];
-            (fault.kind, fault.nodes) = (kind, vec![node.to_owned()]);
+            fault.kind = kind;
+            fault.nodes = vec![node.to_owned()];
             fault.began_us = seconds.start * 1_000_000;
             fault.recovered_us = seconds.end * 1_000_000;
             history.operations.extend((!slow.is_empty()).then(|| Operation {
@@ -421,7 +428,9 @@ mod tests {
             task[field] = value;
             check(&history).iter().map(CheckResult::verdict).collect::<Vec<_>>()
         };
-        let (passed, failed, open) = (Verdict::Passed, Verdict::Failed, Verdict::Inconclusive);
+        let passed = Verdict::Passed;
+        let failed = Verdict::Failed;
+        let open = Verdict::Inconclusive;
         assert_eq!(set(4, "journal", Value::Null), [passed, passed, passed, open, open]);
         assert_eq!(set(2, "output", json!("")), [passed, failed, passed, open, open]);
         assert_eq!(

@@ -29,11 +29,13 @@ fn duration() -> Duration {
 }
 
 async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Postgres>) {
-    let (masters, workers) = (cluster.masters.len(), cluster.workers.len());
+    let masters = cluster.masters.len();
+    let workers = cluster.workers.len();
     let nodes = frontend(&cluster.addresses, DEADLINE);
     let load = Load::start(&WORKLOAD, nodes, 1, CLIENTS, Duration::from_millis(1));
     tokio::time::timeout(DEADLINE, load.progress(1)).await.unwrap();
-    let (end, victims) = (Instant::now() + duration(), masters + workers + 1);
+    let end = Instant::now() + duration();
+    let victims = masters + workers + 1;
     for (kills, victim) in (0..victims).cycle().enumerate() {
         // Each process is killed twice, however busy the machine is.
         if end <= Instant::now() && kills >= 2 * victims {
@@ -73,11 +75,13 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
     for result in (WORKLOAD.check)(&history) {
         assert_eq!(result.verdict(), fault_test::Verdict::Passed, "{result:?}");
     }
-    let (client, shell) = (cluster.client(), cluster.shell());
+    let client = cluster.client();
+    let shell = cluster.shell();
     let mut checks = JoinSet::new();
     for (_, _, task) in history.succeeded("read") {
         let id = task["id"].as_i64().unwrap();
-        let (client, shell) = (client.clone(), shell.clone());
+        let client = client.clone();
+        let shell = shell.clone();
         if checks.len() == CONCURRENT_CHECKS {
             checks.join_next().await.unwrap().unwrap();
         }

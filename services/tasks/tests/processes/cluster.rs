@@ -125,7 +125,8 @@ impl Cluster {
 
     /// Waits until the task with this id satisfies a condition.
     pub(crate) async fn until(&self, id: i64, condition: impl Fn(&Task) -> bool) -> Task {
-        let (client, started) = (self.client(), Instant::now());
+        let client = self.client();
+        let started = Instant::now();
         let filter = Filter { ids: vec![id], ..Filter::default() };
         loop {
             let tasks = client.list(filter.clone(), 0, 0).await.unwrap();

@@ -37,7 +37,8 @@ async fn binary_and_large_output_arrives_as_it_was_written() {
     let read = async |command: &str, input: &str| {
         let spec = Spec { input: input.into(), ..shell_command(command) };
         let id = client.submit(spec).await.unwrap();
-        let (mut output, mut error) = (Vec::new(), Vec::new());
+        let mut output = Vec::new();
+        let mut error = Vec::new();
         let mut events = client.follow(id, 0, false);
         while let Some(event) = events.next().await.unwrap() {
             if let Event::Output(chunk) = event {
@@ -80,7 +81,8 @@ async fn worker_limits_programs_and_their_memory() {
 #[tokio::test]
 async fn task_runs_on_its_target_or_on_the_worker_with_most_free_slots() {
     let cluster = Cluster::start(2, &[("TASKS_SLOTS", "2")]);
-    let (shell, client) = (cluster.shell(), cluster.client());
+    let shell = cluster.shell();
+    let client = cluster.client();
     // Both are connected.
     for worker in ["worker-1", "worker-2"] {
         let line = format!("run --on worker={worker} -- printenv TASK_WORKER");

@@ -276,11 +276,14 @@ async fn task_keeps_running_while_either_of_two_masters_is_frozen() {
 #[tokio::test]
 async fn worker_that_cannot_start_a_shim_backs_off_between_attempts() {
     let cluster = Cluster::start(1, &[LONG_LEASE]);
-    let (client, worker) = (cluster.client(), cluster.workers[0].as_ref().unwrap());
+    let client = cluster.client();
+    let worker = cluster.workers[0].as_ref().unwrap();
     wait::until(worker, async || client.workers().await.unwrap().pop()).await;
-    let (pid, limit) = (Some(Pid::from_child(&worker.child)), getrlimit(Resource::Nofile));
+    let pid = Some(Pid::from_child(&worker.child));
+    let limit = getrlimit(Resource::Nofile);
     prlimit(pid, Resource::Nofile, Rlimit { current: Some(0), ..limit }).unwrap();
-    let (started, id) = (Instant::now(), client.submit(shell_command("true")).await.unwrap());
+    let started = Instant::now();
+    let id = client.submit(shell_command("true")).await.unwrap();
     cluster.until(id, |task| task.attempt > 1).await;
     assert!(started.elapsed() >= Duration::from_secs(1));
 }
@@ -342,7 +345,8 @@ async fn full_disk_rejects_new_tasks_while_running_ones_continue() {
     let channel = Connector::new(None).connect(&cluster.addresses[0], DEADLINE).await.unwrap();
     // Returns the lease that a heartbeat of another worker gets.
     let renew = async |number| {
-        let (session, name) = ("other".to_owned(), "other".to_owned());
+        let session = "other".to_owned();
+        let name = "other".to_owned();
         let heartbeat = Some(pb::Heartbeat { session, name, number, ..pb::Heartbeat::default() });
         let messages = tokio_stream::once(pb::WorkRequest { heartbeat, ..Default::default() });
         let responses = WorkerServiceClient::new(channel.clone()).work(messages).await.unwrap();

@@ -33,7 +33,8 @@ use crate::proxy;
 /// Responds to the next HTTP request with this status, and returns its headers and its body.
 async fn receive(listener: &TcpListener, status: &str) -> (BTreeMap<String, String>, String) {
     let (stream, _) = timeout(DEADLINE, listener.accept()).await.unwrap().unwrap();
-    let (mut lines, mut headers) = (BufReader::new(stream).lines(), BTreeMap::new());
+    let mut lines = BufReader::new(stream).lines();
+    let mut headers = BTreeMap::new();
     assert_eq!(lines.next_line().await.unwrap().unwrap(), "POST /hook HTTP/1.1");
     while let Some((name, value)) = lines.next_line().await.unwrap().unwrap().split_once(": ") {
         headers.insert(name.to_lowercase(), value.to_owned());
@@ -76,7 +77,8 @@ async fn failure_and_recovery_of_a_schedule_reach_a_command_the_log_and_the_metr
     let file = directory.path().join("notifications");
     let command = format!("cat >> {}", file.display());
     let cluster = Cluster::start(1, &[("TASKS_NOTIFY_COMMAND", &command)]);
-    let (shell, master) = (cluster.shell(), cluster.masters[0].as_ref().unwrap());
+    let shell = cluster.shell();
+    let master = cluster.masters[0].as_ref().unwrap();
     for (program, event) in [("false", "task.failed"), ("true", "schedule.recovered")] {
         shell.succeed(&format!("schedule add backup @yearly -- {program}")).await;
         shell.succeed("schedule run backup").await;
@@ -96,9 +98,11 @@ async fn secret_reaches_the_command_but_neither_the_output_nor_the_database() {
     let directory = ("TASKS_SECRETS_DIRECTORY", secrets.path().to_str().unwrap());
     let variables = [("TASKS_VARIABLES", "LISTED"), ("LISTED", "yes"), ("UNLISTED", "no")];
     let cluster = Cluster::start(1, &[&variables[..], &[directory]].concat());
-    let (shell, client) = (cluster.shell(), cluster.client());
+    let shell = cluster.shell();
+    let client = cluster.client();
     let line = "echo $PASSWORD ${#PASSWORD} $LISTED $UNLISTED $OWN";
-    let (secrets, env) = (vec!["PASSWORD".into()], [("OWN".into(), "own".into())].into());
+    let secrets = vec!["PASSWORD".into()];
+    let env = [("OWN".into(), "own".into())].into();
     client.submit(Spec { secrets, env, ..shell_command(line) }).await.unwrap();
     assert_eq!(shell.succeed("output 1 --follow").await.text, "*** 13 yes own\n");
     assert_eq!(client.show(1).await.unwrap().task.spec.env["OWN"], "***");
@@ -169,7 +173,8 @@ async fn serve_with_failovers(
 ) -> std::io::Result<()> {
     let mut connections = JoinSet::new();
     loop {
-        let (mut near, mut far) = (listener.accept().await?.0, TcpStream::connect(&server).await?);
+        let mut near = listener.accept().await?.0;
+        let mut far = TcpStream::connect(&server).await?;
         let failover = failover.clone();
         connections.spawn(async move {
             tokio::select! {
@@ -190,7 +195,8 @@ async fn schedules_run_again_after_all_connections_have_fallen_silent() {
     let failover = Arc::new(Notify::new());
     tokio::spawn(serve_with_failovers(listener, address, failover.clone()));
     let cluster = Cluster::start(1, &[("TASKS_DATABASE", &url)]);
-    let (client, ticks) = (cluster.client(), cluster.directory.path().join("ticks"));
+    let client = cluster.client();
+    let ticks = cluster.directory.path().join("ticks");
     let spec = Some(shell_command(&format!("echo >>{}", ticks.display())));
     let schedule =
         Schedule { name: "tick".into(), cron: "@every 1s".into(), spec, ..Schedule::default() };
@@ -200,7 +206,8 @@ async fn schedules_run_again_after_all_connections_have_fallen_silent() {
     JoinSet::from_iter(vec![client.clone(); 40].into_iter().map(read)).join_all().await;
     failover.notify_waiters();
     let count = || fs::read(&ticks).map_or(0, |lines| lines.len());
-    let (before, master) = (count(), cluster.masters[0].as_ref().unwrap());
+    let before = count();
+    let master = cluster.masters[0].as_ref().unwrap();
     wait::until(master, async || (before + 3 <= count()).then_some(())).await;
     client.workers().await.unwrap();
 }
@@ -208,14 +215,16 @@ async fn schedules_run_again_after_all_connections_have_fallen_silent() {
 #[tokio::test]
 async fn schedules_beyond_one_transaction_run_while_clients_keep_submitting() {
     let cluster = Cluster::start(0, &[]);
-    let (client, mut requests) = (cluster.client(), JoinSet::new());
+    let client = cluster.client();
+    let mut requests = JoinSet::new();
     let mut submitters = JoinSet::new();
     for client in vec![client.clone(); 64] {
         submitters
             .spawn(async move { while client.submit(shell_command("true")).await.is_ok() {} });
     }
     for number in 0..501 {
-        let (name, spec) = (number.to_string(), Some(shell_command("true")));
+        let name = number.to_string();
+        let spec = Some(shell_command("true"));
         let schedule = Schedule { name, cron: "@every 2s".into(), spec, ..Schedule::default() };
         let client = client.clone();
         requests.spawn(async move { client.put_schedule(schedule).await.unwrap() });

@@ -16,14 +16,16 @@ pub(crate) async fn serve(
     delay: Duration,
     is_last: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
 ) -> io::Result<()> {
-    let (is_last, mut connections) = (Arc::new(is_last), JoinSet::<io::Result<()>>::new());
+    let is_last = Arc::new(is_last);
+    let mut connections = JoinSet::<io::Result<()>>::new();
     loop {
-        let (mut near, mut far) = (listener.accept().await?.0, TcpStream::connect(&server).await?);
+        let mut near = listener.accept().await?.0;
+        let mut far = TcpStream::connect(&server).await?;
         near.set_nodelay(true).and(far.set_nodelay(true))?;
         let is_last = is_last.clone();
         connections.spawn(async move {
-            let ((mut requests, mut client), (mut responses, mut server)) =
-                (near.split(), far.split());
+            let (mut requests, mut client) = near.split();
+            let (mut responses, mut server) = far.split();
             let forward = async {
                 let mut request = Vec::with_capacity(1 << 20);
                 while requests.read_buf(&mut request).await? > 0 {

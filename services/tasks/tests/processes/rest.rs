@@ -130,7 +130,8 @@ async fn requests_without_the_token_are_rejected() {
     assert_eq!(send(&cluster, "GET /tasks", token, "").await.status, 200);
     let rejected = cluster.shell().fail("list", 1).await;
     assert!(rejected.contains("Authorization: Bearer TOKEN"), "{rejected}");
-    let (address, master) = (free_address(), cluster.addresses[0].clone());
+    let address = free_address();
+    let master = cluster.addresses[0].clone();
     let variables = [("TASKS_ADDRESS", address), ("TASKS_MASTERS", master)];
     let worker = Process::start(env!("CARGO_BIN_EXE_task-worker"), variables);
     until_logged(&worker, "this master requires the header").await;

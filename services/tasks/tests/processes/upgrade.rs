@@ -30,7 +30,8 @@ async fn stored_databases_keep_their_results_and_run_their_queued_tasks() {
         // Without it, the master would delete the old results.
         let retention = ("TASKS_RETENTION_HOURS", "1000000");
         let cluster = Cluster::start(1, &[("TASKS_DATABASE", &database), retention]);
-        let (client, shell) = (cluster.client(), cluster.shell());
+        let client = cluster.client();
+        let shell = cluster.shell();
 
         cluster.until(4, |task| task.state == State::Succeeded).await;
         for (id, output) in [(1, "hello"), (3, "kept"), (4, "after")] {

@@ -140,7 +140,8 @@ async fn contend(
     for client in 0..clients {
         let mut lock_client = kind.connect(servers, client).await?;
         running.spawn(async move {
-            let (started, mut tally) = (Instant::now(), Tally::default());
+            let started = Instant::now();
+            let mut tally = Tally::default();
             while started.elapsed() < duration {
                 let began = Instant::now();
                 match timeout(DEADLINE, lock_client.lock_and_unlock()).await {
@@ -188,7 +189,8 @@ async fn fail_holder(cli: &Cli, schedule: Schedule, failure: Failure) -> anyhow:
     let mut ring = Servers::start(cli, Kind::Ring(NODES)).await?;
     let mut times_ms = Vec::new();
     for failover in 0..schedule.failovers {
-        let (victim, next) = (failover % NODES, (failover + 2) % NODES);
+        let victim = failover % NODES;
+        let next = (failover + 2) % NODES;
         Ring::connect(ring.addresses[victim]).await?.lock().await?;
         let mut waiting = Ring::connect(ring.addresses[next]).await?;
         let waiting = tokio::spawn(async move {

@@ -60,7 +60,8 @@ impl Servers {
         let directory =
             directory.with_context(|| format!("creating a directory in {}", cli.data.display()))?;
         let size = if let Kind::Ring(size) = kind { size } else { 1 };
-        let (processes, addresses) = (Vec::new(), free_address_list(size));
+        let processes = Vec::new();
+        let addresses = free_address_list(size);
         let mut servers = Self { kind, processes, addresses, directory };
         match kind {
             Kind::Ring(_) => {

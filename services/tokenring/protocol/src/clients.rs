@@ -76,7 +76,8 @@ impl TokenRing {
 
     /// Extends the client's lease as far as the node's own allows, and responds.
     fn extend_lock(&mut self, request_id: RequestId, waited: Duration, out: &mut Outbox<Self>) {
-        let (now, lease_left) = (self.now, self.lease_left());
+        let now = self.now;
+        let lease_left = self.lease_left();
         let Some(held) = self.held_lock() else { return };
         held.until = held.until.max(now + held.lock.lease.min(lease_left));
         let left = held.until - now;
@@ -93,9 +94,10 @@ impl TokenRing {
         out: &mut Outbox<Self>,
     ) {
         let is_held = self.held_lock().is_some_and(|held| held.fencing_token == fencing_token);
-        match is_held && !self.is_leaving {
-            true => self.extend_lock(request_id, Duration::ZERO, out),
-            false => out.notify(Notification::Response(request_id, Err(Error::NotHeld))),
+        if is_held && !self.is_leaving {
+            self.extend_lock(request_id, Duration::ZERO, out)
+        } else {
+            out.notify(Notification::Response(request_id, Err(Error::NotHeld)))
         }
     }
 
@@ -161,15 +163,17 @@ impl TokenRing {
 
     pub(crate) fn start(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
         self.recovery.is_start_requested = true;
-        match self.readiness == Readiness::Ready {
-            true => self.respond_with_highest(request_id, out),
-            false => out.notify(Notification::Response(request_id, Err(Error::NoMajority))),
+        if self.readiness == Readiness::Ready {
+            self.respond_with_highest(request_id, out)
+        } else {
+            out.notify(Notification::Response(request_id, Err(Error::NoMajority)))
         }
     }
 
     /// Asks the client to release the lock, and passes the token on when it has or its lease ends.
     pub(crate) fn leave(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
-        (self.is_leaving, self.leave_request) = (true, Some(request_id));
+        self.is_leaving = true;
+        self.leave_request = Some(request_id);
         self.reject_waiters(Error::Stopping, |_| true, out);
         if let Some(held) = self.held_lock() {
             out.notify(Notification::Revoked(held.fencing_token, RevokeReason::Stopping));

@@ -83,16 +83,18 @@ impl TokenRing {
         let timeout = self.config.token_timeout;
         self.promise = Promise { round: Some(round), until: self.now + timeout };
         if self.token.is_none() {
-            (self.election, self.attempts) = (None, 0);
+            self.election = None;
+            self.attempts = 0;
         }
         self.arm_token_timeout(timeout, out);
     }
 
     /// Returns how much longer this node's promise for a round lasts.
     fn promise_left(&self, round: u64) -> Duration {
-        match self.round == Some(round) && self.promise.round == Some(round) {
-            true => self.promise.until.saturating_sub(self.now),
-            false => Duration::ZERO,
+        if self.round == Some(round) && self.promise.round == Some(round) {
+            self.promise.until.saturating_sub(self.now)
+        } else {
+            Duration::ZERO
         }
     }
 
@@ -110,9 +112,10 @@ impl TokenRing {
 
     /// Asks for the promises if clients need a fresh lease, or if the node would not stay ready.
     pub(crate) fn refresh_lease(&mut self, out: &mut Outbox<Self>) {
-        let is_needed = match self.waiters.is_empty() {
-            true => self.lease_left() < self.config.token_timeout / 3,
-            false => !self.has_fresh_lease(),
+        let is_needed = if self.waiters.is_empty() {
+            self.lease_left() < self.config.token_timeout / 3
+        } else {
+            !self.has_fresh_lease()
         };
         if is_needed && self.lease.next_request_at <= self.now {
             self.request_lease(out);

@@ -192,7 +192,8 @@ impl TokenRing {
 
     /// The other nodes in the order of the ring, beginning after `node`.
     fn successors(&self, node: NodeId) -> impl Iterator<Item = NodeId> + '_ {
-        let (before, after) = (self.ring.range(..node), self.ring.range(node..));
+        let before = self.ring.range(..node);
+        let after = self.ring.range(node..);
         after.chain(before).map(|(id, _)| *id).filter(move |id| *id != node)
     }
 

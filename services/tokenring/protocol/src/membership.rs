@@ -89,12 +89,14 @@ impl TokenRing {
     /// Asks all members to add or remove this node, because any of them may get the token next.
     pub(crate) fn request_change(&mut self, out: &mut Outbox<Self>) {
         let Some(member) = &self.config.joins_as else { return };
-        let (heartbeat, timeout) = (self.config.heartbeat, self.config.token_timeout);
+        let heartbeat = self.config.heartbeat;
+        let timeout = self.config.token_timeout;
         out.arm(Timer::Membership, heartbeat);
         // A node that hears no announcements may have been removed.
         let hears_token = self.now + timeout < self.promise.until + 2 * heartbeat;
         let has_joined = hears_token && self.ring.get(&self.me()) == Some(member);
-        let (version, stamp) = (self.membership.version, self.stamp());
+        let version = self.membership.version;
+        let stamp = self.stamp();
         let (change, version) = match () {
             () if self.round.is_none() => return,
             () if self.is_leaving => {

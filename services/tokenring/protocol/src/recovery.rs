@@ -113,9 +113,10 @@ impl TokenRing {
         let empty = self.recovery.empty_disks.iter().filter(|(id, _)| self.ring.contains_key(id));
         let empty = empty.filter(|(_, disk)| (disk.since..=disk.until).contains(&at));
         let others: BTreeMap<_, _> = empty.map(|(id, disk)| (*id, disk.incarnation)).collect();
-        let needed = match self.recovery.is_start_requested || self.has_waited(at) {
-            true => majority(&self.ring),
-            false => self.ring.len(),
+        let needed = if self.recovery.is_start_requested || self.has_waited(at) {
+            majority(&self.ring)
+        } else {
+            self.ring.len()
         };
         if needed <= others.len() + 1 {
             self.become_initial_voter(out);

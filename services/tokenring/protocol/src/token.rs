@@ -35,7 +35,9 @@ pub(crate) struct TokenState {
 
 impl TokenState {
     pub(crate) fn new(now: Duration, grants_left: usize) -> Self {
-        let (received_at, announced_at, requesters) = (now, now, BTreeMap::new());
+        let received_at = now;
+        let announced_at = now;
+        let requesters = BTreeMap::new();
         Self {
             received_at,
             announced_at,
@@ -55,7 +57,9 @@ impl TokenRing {
             self.lease.clear();
         }
         self.newest_round = self.newest_round.max(fencing_token.round());
-        (self.highest, self.holder, self.passed) = (fencing_token, Some(holder), None);
+        self.highest = fencing_token;
+        self.holder = Some(holder);
+        self.passed = None;
     }
 
     /// Accepts the token, unless it is a duplicate or superseded.
@@ -92,7 +96,8 @@ impl TokenRing {
     /// Announces to all nodes that this one holds the token, which extends the lease of the round.
     pub(crate) fn announce(&mut self, out: &mut Outbox<Self>) {
         let Some(state) = &mut self.token else { return };
-        (state.announced_at, state.has_announced) = (self.now, true);
+        state.announced_at = self.now;
+        state.has_announced = true;
         let membership = self.membership.clone();
         let announce = Announce { fencing_token: self.highest, membership, stamp: self.stamp() };
         self.send_to_others(&Message::Announce(announce), out);

@@ -61,7 +61,8 @@ fn input(step: &Step<'_>) -> Option<Sentence> {
     let Step { before, after, .. } = step;
     Some(match step.trigger {
         Trigger::Restart if after.is_voter => {
-            let (round, ms) = (after.round, after.token_timeout_ms);
+            let round = after.round;
+            let ms = after.token_timeout_ms;
             let text = format!(
                 "reads round {round} from its disk, and will not vote for {ms} ms, because it may \
                  have forgotten a promise"
@@ -137,15 +138,18 @@ fn received(step: &Step<'_>, from: NodeId, message: &Message) -> Sentence {
 }
 
 fn announced(step: &Step<'_>, from: NodeId, announce: &Announce) -> Sentence {
-    let (Step { before, after, .. }, token) = (step, announce.fencing_token);
+    let Step { before, after, .. } = step;
+    let token = announce.fencing_token;
     if before.has_token && !after.has_token {
         let own = before.fencing_token;
         return Sentence::new(format!("drops {own:?}, because {from} has {token:?}"), DUPLICATE);
     }
-    let promise = match after.is_voter && after.round == token.round() {
-        true => format!("so it promises not to vote for {} ms", after.token_timeout_ms),
-        false if after.is_voter => format!("but promises nothing in round {}", after.round),
-        false => "but promises nothing with an empty disk".to_owned(),
+    let promise = if !after.is_voter {
+        "but promises nothing with an empty disk".to_owned()
+    } else if after.round == token.round() {
+        format!("so it promises not to vote for {} ms", after.token_timeout_ms)
+    } else {
+        format!("but promises nothing in round {}", after.round)
     };
     Sentence::routine(format!("hears that {from} has {token:?}, {promise}"), LEASE)
 }
@@ -255,7 +259,8 @@ fn responded(
     let reason = match result {
         Ok(Grant { fencing_token, left, .. }) => {
             let held = step.before.lock.as_ref().filter(|it| it.fencing_token == fencing_token);
-            let (name, ms) = (held.map_or(name, |lock| client(&lock.label)), left.as_millis());
+            let name = held.map_or(name, |lock| client(&lock.label));
+            let ms = left.as_millis();
             let (text, tag) = match held {
                 None => (format!("grants {name} the lock {fencing_token:?} for {ms} ms"), "lock"),
                 Some(_) if left.is_zero() => (format!("releases the lock of {name}"), "unlock"),

@@ -43,7 +43,8 @@ fn each_bug_violates_an_invariant_that_the_correct_algorithm_keeps() {
 fn invariants_hold_in_runs_with_many_faults() {
     for seed in 0..20 {
         let round = |at: u64| {
-            let (one, other) = ((seed + at) % 5 + 1, (seed + 3 * at) % 5 + 1);
+            let one = (seed + at) % 5 + 1;
+            let other = (seed + 3 * at) % 5 + 1;
             format!(
                 "request n{one} lock A{at};run 300ms;partition n{one} n{other};pause n{one};\
                  request n{other} lock B{at};run {}s;restart n{other};run 1ms;\

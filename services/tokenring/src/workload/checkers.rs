@@ -99,7 +99,8 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
 
 /// Returns the locks in the order in which their clients received them.
 fn locks(history: &History) -> Vec<Lock<'_>> {
-    let (mut locks, mut latest) = (Vec::<Lock<'_>>::new(), BTreeMap::new());
+    let mut locks = Vec::<Lock<'_>>::new();
+    let mut latest = BTreeMap::new();
     let valid_us = |value: &Value| (value["valid_ms"].as_f64().unwrap_or(0.0) * 1e3) as u64;
     for (index, operation) in history.operations.iter().enumerate() {
         if let Some(lock) = latest.remove(&operation.client) {
@@ -130,7 +131,8 @@ fn seconds(time_us: u64) -> String {
 }
 
 fn find_overlap(locks: &[Lock<'_>]) -> Option<Violation> {
-    let (mut last_to_end, mut overlaps) = (None::<&Lock<'_>>, Vec::new());
+    let mut last_to_end = None::<&Lock<'_>>;
+    let mut overlaps = Vec::new();
     for lock in locks.iter().filter(|lock| lock.was_held()) {
         overlaps.extend(last_to_end.filter(|it| lock.from_us < it.until_us).map(|it| (it, lock)));
         last_to_end = last_to_end.filter(|it| lock.until_us < it.until_us).or(Some(lock));
@@ -173,12 +175,14 @@ fn find_surviving_command(locks: &[Lock<'_>]) -> Option<Violation> {
 /// only those that were received before its request.
 fn find_wrong_order(locks: &[Lock<'_>]) -> Option<Violation> {
     // The lock with the highest fencing token up to each position.
-    let (mut highest, mut wrong) = (Vec::<&Lock<'_>>::new(), Vec::new());
+    let mut highest = Vec::<&Lock<'_>>::new();
+    let mut wrong = Vec::new();
     let mut used = BTreeMap::new();
     for lock in locks {
-        let earlier = match lock.was_held() {
-            true => highest.len(),
-            false => locks.partition_point(|other| other.from_us < lock.request.began_us),
+        let earlier = if lock.was_held() {
+            highest.len()
+        } else {
+            locks.partition_point(|other| other.from_us < lock.request.began_us)
         };
         let before = highest[..earlier].last().copied();
         let before = before.filter(|other| lock.fencing_token <= other.fencing_token);
@@ -219,7 +223,8 @@ fn find_minority_lock(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation>
                 && from_us < lock.request.began_us
                 && lock.from_us + NEMESIS_MARGIN_US < fault.ended_us;
             is_cut_off.then(|| {
-                let (after, groups) = (seconds(lock.from_us - fault.began_us), &fault.description);
+                let after = seconds(lock.from_us - fault.began_us);
+                let groups = &fault.description;
                 let reason = format!("{node} granted a lock {after} into the partition {groups}");
                 Violation { reason, operations: lock.operations.clone() }
             })
@@ -234,14 +239,16 @@ fn find_outage(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation> {
         kinds.contains(&fault.kind) && !overlaps_another(fault, faults)
     };
     locks.iter().zip(locks.iter().skip(1)).find_map(|(lock, next)| {
-        let (from_us, until_us) = (lock.free_at_us(), next.from_us);
+        let from_us = lock.free_at_us();
+        let until_us = next.from_us;
         let unused_us = until_us.saturating_sub(from_us);
         let is_during = |fault: &&Fault| fault.began_us < until_us && from_us < fault.recovered_us;
         let is_outage = MIN_OUTAGE_US.max(lock.token_timeout_us()? + PROGRESS_MARGIN_US)
             < unused_us
             && faults.iter().filter(is_during).all(spares_majority);
         is_outage.then(|| {
-            let (time, from) = (seconds(unused_us), seconds(from_us));
+            let time = seconds(unused_us);
+            let from = seconds(from_us);
             lock.violation(next, format!("no client got the lock for {time}, from {from} on"))
         })
     })
@@ -255,12 +262,14 @@ fn find_starvation(history: &History) -> Option<Violation> {
         let first = *waiting.get_or_insert(index);
         let waited_us = operation.ended_us - history.operations[first].began_us;
         if STARVATION_US < waited_us {
-            let (client, time) = (operation.client, seconds(waited_us));
+            let client = operation.client;
+            let time = seconds(waited_us);
             let reason = format!("client {client} asked for the lock in vain for {time}");
             return Some(Violation { reason, operations: vec![first, index] });
         }
         if operation.response().is_some() {
-            (*waiting, *has_locked) = (None, true);
+            *waiting = None;
+            *has_locked = true;
         }
     }
     let (client, (first, _)) = clients.into_iter().find(|(_, (_, has_locked))| !has_locked)?;
@@ -291,7 +300,8 @@ mod tests {
 
     /// An unlock without a response, of a lock that was requested at time 0.
     fn unlock(client: u64, at_ms: u64) -> Operation {
-        let (input, outcome) = (json!({ "valid_ms": at_ms }), Outcome::Unknown(String::new()));
+        let input = json!({ "valid_ms": at_ms });
+        let outcome = Outcome::Unknown(String::new());
         Operation { name: "unlock", input, outcome, ..lock(client, at_ms, 0) }
     }
 
@@ -301,8 +311,11 @@ mod tests {
 
     /// A fault from 1 s to 20 s.
     fn fault(kind: FaultKind, node: &str) -> Vec<Fault> {
-        let (nodes, description) = (vec![node.to_owned()], String::new());
-        let (began_us, ended_us, recovered_us) = (1_000_000, 20_000_000, 21_000_000);
+        let nodes = vec![node.to_owned()];
+        let description = String::new();
+        let began_us = 1_000_000;
+        let ended_us = 20_000_000;
+        let recovered_us = 21_000_000;
         vec![Fault { kind, nodes, description, began_us, ended_us, recovered_us, problem: None }]
     }
 

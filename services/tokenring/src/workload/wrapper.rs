@@ -22,9 +22,10 @@ use super::{ROLE, WAIT, token_timeout};
 /// Whether the shell is not that of Windows, which also has no signals.
 const IS_POSIX: bool = matches!(SHELL.as_bytes(), b"/bin/sh");
 /// The shell that responds is a child of the command, and both ignore SIGTERM.
-const COMMAND: &[&str] = match IS_POSIX {
-    true => &[SHELL, "-c", "trap '' TERM; SHIM=$PPID $0; exit", SHELL],
-    false => &[SHELL, "/D", "/Q", "/K"],
+const COMMAND: &[&str] = if IS_POSIX {
+    &[SHELL, "-c", "trap '' TERM; SHIM=$PPID $0; exit", SHELL]
+} else {
+    &[SHELL, "/D", "/Q", "/K"]
 };
 const QUESTION: &str =
     if IS_POSIX { "echo $ENSEMBLE_FENCE $SHIM\n" } else { "echo %ENSEMBLE_FENCE% 0\n" };
@@ -56,7 +57,8 @@ fn process_fault(count: usize) -> Option<ProcessFault> {
 
 /// Runs one command after the other, with pauses in which the other clients get the lock.
 pub(super) async fn run_commands(mut client: Client) -> Result<(), Failure> {
-    let (token_timeout, nodes) = (token_timeout(&client), client.nodes(ROLE));
+    let token_timeout = token_timeout(&client);
+    let nodes = client.nodes(ROLE);
     let mut count = 0;
     while client.next().await || count == 0 {
         let node = nodes.choose(&mut client.random).expect("the ring has nodes");
@@ -85,9 +87,10 @@ pub(super) async fn run_commands(mut client: Client) -> Result<(), Failure> {
         let valid_ms = (ran_at - began).as_micros() as f64 / 1e3;
         let input = json!({ "fencing_token": fencing_token, "valid_ms": valid_ms });
         let operation = client.begin("unlock", input);
-        match fault.is_none() && timeout(WAIT, wrapper.finish()).await.is_ok() {
-            true => operation.succeeded(json!("exited")),
-            false => operation.unknown("the wrapper was killed"),
+        if fault.is_none() && timeout(WAIT, wrapper.finish()).await.is_ok() {
+            operation.succeeded(json!("exited"))
+        } else {
+            operation.unknown("the wrapper was killed")
         }
         drop(wrapper);
         let pause = token_timeout.mul_f64(client.random.random_range(3.0..5.0));
@@ -105,7 +108,8 @@ struct Wrapper {
 
 impl Wrapper {
     fn start(client: &Client, address: &str) -> Result<Self, Failure> {
-        let (mut command, wait) = (client.ensemble()?, WAIT.as_secs().to_string());
+        let mut command = client.ensemble()?;
+        let wait = WAIT.as_secs().to_string();
         command.args(["tokenring", "--endpoints", address, "--timeout", &wait, "lock", "--"]);
         command.args(COMMAND).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         detach_from_terminal(&mut command);

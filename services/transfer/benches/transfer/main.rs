@@ -89,7 +89,9 @@ impl Task {
 /// Sends a file with the native client, and prints the duration and the progress over time.
 fn send(server: SocketAddr, file: &PathBuf, name: &str, key: Option<String>) -> anyhow::Result<()> {
     let client = Client { key, ..Client::new(server, Duration::from_secs(10)) };
-    let (file, started, mut progress) = (File::open(file)?, Instant::now(), Vec::new());
+    let file = File::open(file)?;
+    let started = Instant::now();
+    let mut progress = Vec::new();
     client.put(file, name, false, &mut |view| {
         progress.push((started.elapsed().as_secs_f64(), view.done));
         true
@@ -120,7 +122,8 @@ impl Testbed {
         quinn::make_identity(directory.path())?;
         let host = network.as_ref().map_or("127.0.0.1", |_| network::SERVER_ADDRESS);
         let address = |port| format!("{host}:{port}").parse();
-        let (server, quinn) = (address(21_300)?, address(21_301)?);
+        let server = address(21_300)?;
+        let quinn = address(21_301)?;
         let mut testbed =
             Self { directory, network, size, rounds, server, quinn, _processes: Vec::new() };
         for (side, key) in [(21_302, None), (21_303, Some(KEY))] {
@@ -196,7 +199,8 @@ impl Testbed {
             // Cubic would need minutes on the slow link.
             let is_slow = self.network.is_none();
             for congestion in if is_slow { &["bbr"][..] } else { &["cubic", "bbr"] } {
-                let (server, size) = (quinn.to_string(), self.size.to_string());
+                let server = quinn.to_string();
+                let size = self.size.to_string();
                 let arguments = [server, self.identity(), size, (*congestion).to_owned()];
                 measured.push(self.client("quinn-client", &arguments).await?);
             }
@@ -222,7 +226,8 @@ async fn send_files(up: &Up, duration: Duration) -> anyhow::Result<Tally> {
     let client = Client::new(up.address("TRANSFER_PORT"), Duration::from_secs(10));
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(&file, vec![1; 8 << 20])?;
-    let (started, mut tally) = (Instant::now(), Tally::default());
+    let started = Instant::now();
+    let mut tally = Tally::default();
     while started.elapsed() < duration {
         let sent = Instant::now();
         client.put(file.reopen()?, "file", false, &mut |_| true)?;
@@ -256,7 +261,8 @@ async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
         Part::Clean | Part::Lossy | Part::Two | Part::Up => 64,
     };
     let mut testbed = Testbed::new(network, mib, rounds)?;
-    let (server, quinn) = (testbed.server, testbed.quinn);
+    let server = testbed.server;
+    let quinn = testbed.quinn;
     match (part, &testbed.network) {
         (Part::Clean, _) => {
             let figures = testbed.compare(server, quinn, "no loss").await?;

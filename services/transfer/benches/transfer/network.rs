@@ -31,7 +31,8 @@ impl Network {
 
     /// Drops this percentage of the packets that arrive at the server.
     pub(crate) fn lose(&self, percent: u32) -> anyhow::Result<()> {
-        let (client, server) = (self.name(CLIENT), self.name(SERVER));
+        let client = self.name(CLIENT);
+        let server = self.name(SERVER);
         // By default a whole batch crosses the veth pair as one packet, and would be lost as one.
         run(&format!("ip -n {client} link set eth0 gso_max_segs 1"))?;
         run(&format!("ip netns exec {server} iptables --flush INPUT"))?;

@@ -24,9 +24,11 @@ type Delayed = (Instant, Vec<u8>, Arc<UdpSocket>, SocketAddr);
 
 pub(crate) async fn run(address: SocketAddr, server: SocketAddr) -> anyhow::Result<()> {
     let clients = Arc::new(UdpSocket::bind(address).await?);
-    let (up, down) = (deliver(), deliver());
+    let up = deliver();
+    let down = deliver();
     let mut links = HashMap::<SocketAddr, Arc<UdpSocket>>::new();
-    let (mut idle_at, mut buffer) = (Instant::now(), vec![0; 1 << 16]);
+    let mut idle_at = Instant::now();
+    let mut buffer = vec![0; 1 << 16];
     loop {
         let (length, client) = clients.recv_from(&mut buffer).await?;
         let link = match links.get(&client) {

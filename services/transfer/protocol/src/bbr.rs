@@ -131,7 +131,8 @@ impl Bbr {
     /// Returns the delivery state of a packet that is sent now, with `in_flight` bytes in flight.
     pub(crate) fn on_packet_sent(&mut self, now: Duration, in_flight: u64) -> DeliveryState {
         if in_flight == 0 {
-            (self.first_sent_at, self.delivered_at) = (now, now);
+            self.first_sent_at = now;
+            self.delivered_at = now;
         }
         let Self { delivered, delivered_at, first_sent_at, .. } = *self;
         DeliveryState { sent_at: now, delivered, delivered_at, first_sent_at }
@@ -149,7 +150,8 @@ impl Bbr {
         is_app_limited: bool,
     ) {
         self.delivered += bytes;
-        (self.delivered_at, self.first_sent_at) = (now, newest.sent_at);
+        self.delivered_at = now;
+        self.first_sent_at = newest.sent_at;
         let is_round_start = newest.delivered >= self.next_round_delivered;
         if is_round_start {
             self.round += 1;
@@ -168,7 +170,8 @@ impl Bbr {
         let rtt = now - newest.sent_at;
         let is_rt_prop_expired = self.rt_prop_stamp + RT_PROP_FILTER_LENGTH < now;
         if rtt <= self.rt_prop || is_rt_prop_expired {
-            (self.rt_prop, self.rt_prop_stamp) = (rtt, now);
+            self.rt_prop = rtt;
+            self.rt_prop_stamp = now;
         }
         if is_rt_prop_expired && matches!(self.state, State::ProbeBw(..)) {
             self.state = State::ProbeRtt(now + PROBE_RTT_DURATION.max(rtt));
@@ -177,15 +180,13 @@ impl Bbr {
 
     fn update_ack_aggregation(&mut self, now: Duration, bytes: f64) {
         let expected = self.bandwidth() * (now - self.aggregation_start).as_secs_f64();
-        let extra_acked = match self.aggregation_bytes <= expected {
-            true => {
-                (self.aggregation_start, self.aggregation_bytes) = (now, bytes);
-                bytes
-            }
-            false => {
-                self.aggregation_bytes += bytes;
-                self.aggregation_bytes - expected
-            }
+        let extra_acked = if self.aggregation_bytes <= expected {
+            self.aggregation_start = now;
+            self.aggregation_bytes = bytes;
+            bytes
+        } else {
+            self.aggregation_bytes += bytes;
+            self.aggregation_bytes - expected
         };
         self.extra_acked_filter.update(self.round, extra_acked.min(MAX_EXTRA_ACKED));
         self.extra_acked_filter.expire(self.round);
@@ -196,7 +197,8 @@ impl Bbr {
         match self.state {
             State::Startup if is_round_start => {
                 if self.bandwidth() >= 1.25 * self.full_bw {
-                    (self.full_bw, self.full_bw_count) = (self.bandwidth(), 0);
+                    self.full_bw = self.bandwidth();
+                    self.full_bw_count = 0;
                 } else {
                     self.full_bw_count += 1;
                 }

@@ -106,7 +106,8 @@ impl Message {
                 let (seqno, rest) = delimiter.split(rest)?;
                 let (name, size) =
                     std::str::from_utf8(rest).ok()?.rsplit_once(delimiter.as_str())?;
-                let (name, size) = (name.trim().to_owned(), parse_number(size.as_bytes())?);
+                let name = name.trim().to_owned();
+                let size = parse_number(size.as_bytes())?;
                 Some(Self::Start { seqno: parse_number(seqno)?, name, size, delimiter })
             }
             b"d" => {
@@ -217,7 +218,8 @@ impl Sender {
         if next != self.seqno + 1 {
             return;
         }
-        (self.seqno, self.retries) = (next, 0);
+        self.seqno = next;
+        self.retries = 0;
         self.buffer = buffer.unwrap_or(self.buffer).min(self.pacer.max_datagram_size());
         if let Message::Data { chunk, .. } = self.message {
             self.done += chunk.length;
@@ -276,7 +278,8 @@ impl Receiver {
         delimiter: Delimiter,
         rate_limit: Option<u64>,
     ) -> Self {
-        let (first, pacer) = (seqno + 1, Pacer { rate_limit, next_send_at: Duration::ZERO });
+        let first = seqno + 1;
+        let pacer = Pacer { rate_limit, next_send_at: Duration::ZERO };
         Self { first, next: first, size, done: 0, delimiter, pacer, is_stored: false }
     }
 
@@ -357,7 +360,8 @@ mod tests {
     #[test]
     fn data_and_names_may_contain_the_delimiter() {
         let start = Message::parse(b"s | 7 | a | b.txt | 12\n");
-        let (name, delimiter) = ("a | b.txt".to_owned(), Delimiter::Spaced);
+        let name = "a | b.txt".to_owned();
+        let delimiter = Delimiter::Spaced;
         assert_eq!(start, Some(Message::Start { seqno: 7, name, size: 12, delimiter }));
         let data = Message::parse(b"d | 8 | x | \xff");
         assert_eq!(

@@ -279,7 +279,8 @@ impl Transfer {
             }
             Action::Get { .. } => Phase::Found(server_hello.clone()),
         };
-        let (id, start) = (server_hello.connection_id, Some(server_hello.from));
+        let id = server_hello.connection_id;
+        let start = Some(server_hello.from);
         let role = Role::Server { initial_id, server_hello, overhead: client_hello.overhead };
         Self {
             peer,
@@ -302,7 +303,8 @@ impl Transfer {
         let compat::Message::Start { seqno, size, delimiter, .. } = start else { return None };
         let receiver = compat::Receiver::new(seqno, size, delimiter, rate_limit);
         let phase = Phase::CompatReceiving(receiver);
-        let (role, idle_timeout) = (Role::Compat(start), compat::IDLE_TIMEOUT);
+        let role = Role::Compat(start);
+        let idle_timeout = compat::IDLE_TIMEOUT;
         Some(Self {
             peer,
             id: 0,
@@ -393,7 +395,8 @@ impl Transfer {
             && *sent > HELLOS_BEFORE_FALLBACK
         {
             let delimiter = Delimiter::of_attempt(*sent - HELLOS_BEFORE_FALLBACK);
-            let (name, size) = (name.clone(), *size);
+            let name = name.clone();
+            let size = *size;
             output.send_compat(compat::Message::Start { seqno: 0, name, size, delimiter });
         }
         output.out.arm(Timer::Retransmit, (HELLO_TIMEOUT * *sent).min(MAX_HELLO_TIMEOUT));
@@ -518,7 +521,8 @@ impl Transfer {
         output: &mut Output<'_>,
     ) {
         let Role::Client { client_hello, idle_timeout, .. } = &self.role else { return };
-        (self.id, self.idle_timeout) = (server_hello.connection_id, *idle_timeout);
+        self.id = server_hello.connection_id;
+        self.idle_timeout = *idle_timeout;
         output.id = self.id;
         self.phase = match client_hello.action {
             Action::Put { size, .. } => {

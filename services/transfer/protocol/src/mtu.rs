@@ -91,7 +91,8 @@ impl MtuDiscovery {
         }
         self.lost_probes += 1;
         if self.lost_probes == MAX_PROBES {
-            (self.candidate, self.lost_probes) = (self.candidate + 1, 0);
+            self.candidate += 1;
+            self.lost_probes = 0;
             if PROBE_SIZES[self.candidate] <= self.size {
                 self.restart_search(now + RAISE_INTERVAL);
             }
@@ -109,6 +110,9 @@ impl MtuDiscovery {
     }
 
     fn restart_search(&mut self, at: Duration) {
-        (self.candidate, self.lost_probes, self.probe, self.search_at) = (0, 0, None, at);
+        self.candidate = 0;
+        self.lost_probes = 0;
+        self.probe = None;
+        self.search_at = at;
     }
 }

@@ -156,7 +156,8 @@ impl Sender {
         ranges: &[(u64, u64)],
         output: &mut Output<'_>,
     ) {
-        let (mut bytes, mut newest) = (0, None);
+        let mut bytes = 0;
+        let mut newest = None;
         for (start, end) in ranges.iter().take(MAX_RANGES_PER_ACK) {
             let end = (*end).min(self.next_packet_number());
             for packet_number in (*start).max(self.least_unacked)..end {
@@ -169,7 +170,8 @@ impl Sender {
                 }
             }
         }
-        (self.active_at, self.pto_count) = (now, 0);
+        self.active_at = now;
+        self.pto_count = 0;
         if let Some((packet_number, newest)) = newest {
             self.largest_acked = self.largest_acked.max(packet_number);
             self.in_flight -= bytes;

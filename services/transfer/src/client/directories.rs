@@ -61,9 +61,11 @@ impl Client {
             return self.put(file, name, resume, on_progress);
         }
         // All steps are listed first, because the server's directory may lie inside this one.
-        let (mut steps, mut total) = (Vec::new(), Summary::default());
+        let mut steps = Vec::new();
+        let mut total = Summary::default();
         walk(path, name, &mut steps, &mut total)?;
-        let (size, mut sent) = (total.bytes, 0);
+        let size = total.bytes;
+        let mut sent = 0;
         for step in steps {
             let on_progress = &mut |view: &View| {
                 let resumed_from = total.resumed_bytes + view.resumed_from;
@@ -124,11 +126,13 @@ fn walk(path: &Path, name: &str, steps: &mut Vec<Step>, total: &mut Summary) -> 
     let attributes = attributes(&path.metadata().with_context(context)?);
     steps.push(Step::Directory(attributes, name.to_owned()));
     for entry in list(path).with_context(context)? {
-        let (path, name) = (path.join(&entry.name), format!("{name}/{}", entry.name));
+        let path = path.join(&entry.name);
+        let name = format!("{name}/{}", entry.name);
         match entry.kind {
             Kind::File => {
                 check(&name)?;
-                (total.files, total.bytes) = (total.files + 1, total.bytes + entry.size);
+                total.files += 1;
+                total.bytes += entry.size;
                 steps.push(Step::File(path, name));
             }
             Kind::Directory => walk(&path, &name, steps, total)?,
@@ -146,7 +150,9 @@ impl Download<'_> {
         let overwrite = if options.force { Overwrite::Forced } else { Overwrite::Never };
         let mut found = None;
         let open_destination = &mut |server_hello: &ServerHello| {
-            let (root, name, size) = (root.clone(), local.to_owned(), server_hello.size);
+            let root = root.clone();
+            let name = local.to_owned();
+            let size = server_hello.size;
             let attributes = Some(server_hello.attributes);
             let target = Target { root, name, size, attributes, overwrite };
             let is_restarted = found.replace(target.clone()).is_some();
@@ -161,7 +167,8 @@ impl Download<'_> {
         };
         let before = summary.bytes;
         let on_progress = &mut |view: &View| {
-            let (size, done) = (before.saturating_add(view.size), before + view.done);
+            let size = before.saturating_add(view.size);
+            let done = before + view.done;
             let resumed_from = summary.resumed_bytes + view.resumed_from;
             on_progress(&View { size, done, resumed_from, ..view.clone() })
         };
@@ -174,7 +181,8 @@ impl Download<'_> {
         )?;
         let target = found.context("the server sent no file")?;
         if !target.attributes.is_some_and(|attributes| attributes.is_directory) {
-            (summary.files, summary.bytes) = (summary.files + 1, before + target.size);
+            summary.files += 1;
+            summary.bytes = before + target.size;
             summary.resumed_bytes += connection.transfer.view().resumed_from;
             return Ok(());
         }
@@ -183,8 +191,8 @@ impl Download<'_> {
         let create = || Partial::new(target.clone()).and_then(Partial::store);
         create().with_context(|| name.to_owned())?;
         for entry in entries {
-            let (name, local) =
-                (format!("{name}/{}", entry.name), format!("{local}/{}", entry.name));
+            let name = format!("{name}/{}", entry.name);
+            let local = format!("{local}/{}", entry.name);
             if entry.kind == Kind::Other {
                 self.summary.skipped.push(escape(name.as_bytes()));
                 continue;

@@ -66,9 +66,11 @@ impl Server {
             }
             // A transfer from before a restart, or a ping.
             Message::SendFrom(_) | Message::Data { .. } | Message::Fin { .. } => {
-                let (now, id) = (self.endpoint.now(), incoming.packet.id);
+                let now = self.endpoint.now();
+                let id = incoming.packet.id;
                 if self.last_reset_id != id || self.last_reset_at + RESET_INTERVAL <= now {
-                    (self.last_reset_id, self.last_reset_at) = (id, now);
+                    self.last_reset_id = id;
+                    self.last_reset_at = now;
                     self.endpoint.respond(&incoming, Message::StatelessReset);
                 }
                 return;
@@ -88,7 +90,8 @@ impl Server {
 
     fn reject(&mut self, incoming: &Incoming, error: &io::Error) {
         self.view.rejected += 1;
-        let (message, peer) = (&incoming.packet.message, incoming.peer.address);
+        let message = &incoming.packet.message;
+        let peer = incoming.peer.address;
         self.warn(&format!("rejected {} for {peer}: {error}", self.label(name(message))));
         // A legacy client may mistake any response for an acknowledgement.
         if !matches!(message, Message::Compat(_)) {
@@ -104,17 +107,17 @@ impl Server {
         match &client_hello.action {
             &Action::Put { ref name, size, attributes, resume } => {
                 let mut partial = self.new_partial(name, size, Some(attributes))?;
-                let (replaced, from) = match resume {
-                    true => {
-                        (self.take_over(incoming.peer.address, &partial.target), partial.resume())
-                    }
-                    false => (Vec::new(), 0),
+                let (replaced, from) = if resume {
+                    (self.take_over(incoming.peer.address, &partial.target), partial.resume())
+                } else {
+                    (Vec::new(), 0)
                 };
                 self.check_room(size - from)?;
                 let content = Content::Partial(partial);
                 self.accept(incoming, content, size, attributes, from)?.replaced_clients = replaced;
                 if from > 0 {
-                    let (name, percent) = (self.label(name), 100.0 * from as f64 / size as f64);
+                    let name = self.label(name);
+                    let percent = 100.0 * from as f64 / size as f64;
                     self.warn(&format!("resumes {name}: {percent:.0} % of it is already on disk"));
                 }
             }
@@ -128,7 +131,8 @@ impl Server {
                 }
                 (path, Some(_)) => {
                     let source = Source::new(open_regular(&path)?)?;
-                    let (size, attributes) = (source.size(), attributes(&source.metadata));
+                    let size = source.size();
+                    let attributes = attributes(&source.metadata);
                     self.accept(incoming, Content::Source(source), size, attributes, 0)?;
                 }
             },
@@ -187,7 +191,8 @@ impl Server {
 
     /// Evicts another transfer if the server is full.
     fn make_room(&mut self, host: IpAddr) -> io::Result<()> {
-        let (now, limit) = (self.endpoint.now(), self.limits.sessions);
+        let now = self.endpoint.now();
+        let limit = self.limits.sessions;
         if self.endpoint.connections.len() < limit {
             return Ok(());
         }
@@ -196,8 +201,8 @@ impl Server {
             *counts.entry(connection.peer.address.ip()).or_default() += 1;
         }
         let rank = |(local_id, connection): (&u64, &mut Connection)| {
-            let (count, progress_at) =
-                (counts[&connection.peer.address.ip()], connection.progress_at(now));
+            let count = counts[&connection.peer.address.ip()];
+            let progress_at = connection.progress_at(now);
             let reason = match connection {
                 Connection { is_done: true, .. } => Eviction::Done,
                 Connection { is_address_validated: false, .. } => Eviction::Unvalidated,
@@ -228,7 +233,9 @@ impl Server {
             let reason = format!("{size} bytes; this server accepts {limit} (TRANSFER_SIZE_MIB)");
             return Err(io::Error::other(reason));
         }
-        let (root, name, overwrite) = (self.root.clone(), name.to_owned(), Overwrite::Regular);
+        let root = self.root.clone();
+        let name = name.to_owned();
+        let overwrite = Overwrite::Regular;
         Partial::new(Target { root, name, size, attributes, overwrite })
     }
 
@@ -248,7 +255,8 @@ impl Server {
     /// that two clients do not take turns forever.
     fn take_over(&mut self, client: SocketAddr, target: &Target) -> Vec<SocketAddr> {
         let now = self.endpoint.now();
-        let (mut older, mut replaced) = (Vec::new(), Vec::new());
+        let mut older = Vec::new();
+        let mut replaced = Vec::new();
         for (local_id, connection) in &mut self.endpoint.connections {
             if matches!(&connection.content, Content::Partial(other)
                 if other.target.name == target.name && other.target.attributes == target.attributes)
@@ -276,7 +284,8 @@ impl Server {
             return;
         }
         let (sender, result) = mpsc::sync_channel(1);
-        let (root, waker) = (self.root.clone(), self.endpoint.waker.clone());
+        let root = self.root.clone();
+        let waker = self.endpoint.waker.clone();
         let write = move || {
             let text = serde_json::to_vec(&list(&path)?)?;
             let mut file = tempfile::tempfile_in(&root.0)?;

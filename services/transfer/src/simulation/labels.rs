@@ -34,7 +34,8 @@ pub(super) fn label(datagram: &Datagram) -> Label {
     };
     let mut fields = fields(message);
     if !datagram.bytes.is_empty() {
-        let (offset, length) = (datagram.offset.to_string(), datagram.bytes.len().to_string());
+        let offset = datagram.offset.to_string();
+        let length = datagram.bytes.len().to_string();
         fields.extend([("offset", offset), ("length", length)]);
     }
     fields.push(("client's port", datagram.port.to_string()));

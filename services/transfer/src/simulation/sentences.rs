@@ -67,9 +67,10 @@ pub(super) fn explain(step: &Step<'_>) -> Sentence {
     let mut clauses: Vec<_> = [text].into_iter().chain(actions).collect();
     clauses.retain(|clause| !clause.is_empty());
     let last = clauses.pop().unwrap_or("has nothing to send".to_owned());
-    let text = match clauses.is_empty() {
-        true => format!("{} {last}", step.node),
-        false => format!("{} {}, and {last}", step.node, clauses.join(", ")),
+    let text = if clauses.is_empty() {
+        format!("{} {last}", step.node)
+    } else {
+        format!("{} {}, and {last}", step.node, clauses.join(", "))
     };
     Sentence { is_routine, ..Sentence::new(text, rule) }
 }
@@ -81,7 +82,8 @@ fn on_timeout(
     after: Option<&TransferState>,
 ) -> Cause {
     let Some(before) = before else { return routine("ignores the timer of an old transfer", "") };
-    let (peer, lost) = (before.peer, after.map_or(0, |it| it.lost.saturating_sub(before.lost)));
+    let peer = before.peer;
+    let lost = after.map_or(0, |it| it.lost.saturating_sub(before.lost));
     let NodeTimer::Transfer(_, timer) = timer else {
         return cause(format!("has synced and renamed the file of {peer}"), DURABLE);
     };
@@ -111,7 +113,8 @@ fn on_datagram(
     before: Option<&TransferState>,
     after: Option<&TransferState>,
 ) -> Cause {
-    let (message, kind) = (&datagram.packet.message, label(datagram).kind);
+    let message = &datagram.packet.message;
+    let kind = label(datagram).kind;
     let is_ignored = step.effects.is_empty() && step.before == step.after;
     let is_reset = step.sent().any(|(_, it)| it.packet.message == Message::StatelessReset);
     let is_closed = step.after.transfers.len() < step.before.transfers.len();
@@ -146,7 +149,8 @@ fn on_datagram(
             routine(format!("learns that {from} has received Fin"), DURABLE)
         }
         Message::Ack { ranges } if 0 < lost => {
-            let (numbers, lost) = (packet_numbers(ranges), packets(lost));
+            let numbers = packet_numbers(ranges);
+            let lost = packets(lost);
             cause(format!("declares {lost} lost after the Ack of {numbers}"), LOSS)
         }
         Message::Ack { ranges } => {
@@ -174,8 +178,10 @@ fn on_data(
     before: &TransferState,
     after: &TransferState,
 ) -> Cause {
-    let (start, end) = (datagram.offset, datagram.offset + datagram.bytes.len() as u64);
-    let (number, bytes) = (label(datagram).text, format!("bytes {start}–{}", end - 1));
+    let start = datagram.offset;
+    let end = datagram.offset + datagram.bytes.len() as u64;
+    let number = label(datagram).text;
+    let bytes = format!("bytes {start}–{}", end - 1);
     let is_written = before.writes < after.writes;
     if before.is_stop_and_wait {
         return match (is_written, end <= before.done) {
@@ -185,14 +191,16 @@ fn on_data(
         };
     }
     let written = format!("writes {bytes} from packet {number}");
-    match is_written {
-        true if after.done < start => cause(format!("{written} behind a gap"), ANY_ORDER),
-        true if end < after.done => cause(format!("{written}, which fill a gap"), ANY_ORDER),
-        true => routine(written, ANY_ORDER),
-        false if end <= before.done || !step.effects.is_empty() => {
-            cause(format!("has the bytes of packet {number} already"), ANY_ORDER)
-        }
-        false => cause(format!("does not write packet {number}, which is late or repeated"), ""),
+    if is_written && after.done < start {
+        cause(format!("{written} behind a gap"), ANY_ORDER)
+    } else if is_written && end < after.done {
+        cause(format!("{written}, which fill a gap"), ANY_ORDER)
+    } else if is_written {
+        routine(written, ANY_ORDER)
+    } else if end <= before.done || !step.effects.is_empty() {
+        cause(format!("has the bytes of packet {number} already"), ANY_ORDER)
+    } else {
+        cause(format!("does not write packet {number}, which is late or repeated"), "")
     }
 }
 
@@ -249,7 +257,8 @@ fn describe_data(step: &Step<'_>, sent_end: u64) -> Vec<String> {
     });
     let (repeated, new): (Vec<_>, Vec<_>) = data.partition(|(_, bytes)| bytes.start < sent_end);
     let clause = |packets: &[(u64, std::ops::Range<u64>)], again: &str| {
-        let (first, last) = (packets.first()?.0, packets.last()?.0);
+        let first = packets.first()?.0;
+        let last = packets.last()?.0;
         let mut ranges: Vec<_> = packets.iter().map(|(_, bytes)| bytes.clone()).collect();
         // Adjacent ranges are merged.
         ranges.dedup_by(|next, range| {
@@ -258,9 +267,10 @@ fn describe_data(step: &Step<'_>, sent_end: u64) -> Vec<String> {
             is_adjacent
         });
         let bytes = list(ranges.iter().map(|it| format!("{}–{}", it.start, it.end - 1)));
-        Some(match first == last {
-            true => format!("sends bytes {bytes}{again} in packet {first}"),
-            false => format!("sends bytes {bytes}{again} in packets {first}–{last}"),
+        Some(if first == last {
+            format!("sends bytes {bytes}{again} in packet {first}")
+        } else {
+            format!("sends bytes {bytes}{again} in packets {first}–{last}")
         })
     };
     clause(&repeated, " again").into_iter().chain(clause(&new, "")).collect()

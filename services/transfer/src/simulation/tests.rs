@@ -36,8 +36,10 @@ fn each_bug_violates_an_invariant_that_the_correct_algorithm_keeps() {
 fn invariants_hold_in_runs_with_many_faults() {
     for seed in 0..18 {
         let round = |at: u64| {
-            let (one, other) = ((seed + at) % 3 + 1, (seed / 3 + 2 * at) % 3 + 1);
-            let (size, wait) = (1 + (seed * at) % 20, 25 * (1 + (seed + at) % 8));
+            let one = (seed + at) % 3 + 1;
+            let other = (seed / 3 + 2 * at) % 3 + 1;
+            let size = 1 + (seed * at) % 20;
+            let wait = 25 * (1 + (seed + at) % 8);
             format!(
                 "request n{one} put {size};request n{one} put 3 stop-and-wait;request n{other} get;\
                  run {wait}ms;restart n{other};run 100ms;partition n{one};run 150ms;heal;run 900ms"

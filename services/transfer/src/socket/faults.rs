@@ -33,7 +33,8 @@ impl DelayQueue {
     fn push(&mut self, delay: Duration, peer: Peer, datagram: &[u8]) {
         let bytes = self.bytes + ENTRY_BYTES + datagram.len();
         if bytes <= MAX_QUEUED_BYTES {
-            (self.bytes, self.count) = (bytes, self.count + 1);
+            self.bytes = bytes;
+            self.count += 1;
             self.datagrams.insert((Instant::now() + delay, self.count), (peer, datagram.to_vec()));
         }
     }
@@ -50,8 +51,11 @@ impl DelayQueue {
 impl Faults {
     /// `delivery` decides what happens to each datagram.
     pub(crate) fn new(delivery: impl FnMut(Flow) -> Delivery + Send + 'static) -> Self {
-        let (incoming, outgoing) = Default::default();
-        Self { delivery: Box::new(delivery), incoming, outgoing }
+        Self {
+            delivery: Box::new(delivery),
+            incoming: Default::default(),
+            outgoing: Default::default(),
+        }
     }
 
     /// Returns whether a datagram passes now. Otherwise it is lost or queued.
@@ -104,7 +108,8 @@ mod tests {
     #[test]
     fn datagrams_of_one_batch_are_lost_and_delayed_one_by_one() {
         for flow in [Flow::Incoming, Flow::Outgoing] {
-            let ((mut sender, _), (mut receiver, peer)) = (bind(), bind());
+            let (mut sender, _) = bind();
+            let (mut receiver, peer) = bind();
             let delay = Delivery::Delay(Duration::from_millis(50));
             let mut deliveries = [Delivery::Deliver, delay, Delivery::Drop].into_iter();
             let faulty = if flow == Flow::Incoming { &mut receiver } else { &mut sender };
@@ -131,7 +136,8 @@ mod tests {
 
     #[test]
     fn full_queue_loses_datagrams() {
-        let (mut queue, (_, peer)) = (DelayQueue::default(), bind());
+        let mut queue = DelayQueue::default();
+        let (_, peer) = bind();
         let datagram = vec![0; (1 << 20) - ENTRY_BYTES];
         for _ in 0..2 {
             (0..20).for_each(|_| queue.push(Duration::ZERO, peer, &datagram));

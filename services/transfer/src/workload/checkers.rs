@@ -108,7 +108,8 @@ fn whole(uploads: &Uploads<'_>) -> CheckResult {
 
 fn durable(uploads: &Uploads<'_>) -> CheckResult {
     let operations = &uploads.history.operations;
-    let (mut checked, mut violation) = (0, None);
+    let mut checked = 0;
+    let mut violation = None;
     for (index, get, hash) in uploads.history.succeeded("get") {
         let Some(newest) = uploads.newest_before(get) else { continue };
         checked += 1;
@@ -164,7 +165,9 @@ fn stop_and_wait(history: &History) -> CheckResult {
     let fault_free =
         by_protocol(history, STOP_AND_WAIT).filter(|(_, it)| history.is_fault_free(it));
     // For each client, its previous upload if that has failed.
-    let (mut failures, mut checked, mut violation) = (BTreeMap::new(), 0, None);
+    let mut failures = BTreeMap::new();
+    let mut checked = 0;
+    let mut violation = None;
     for (index, put) in fault_free {
         checked += 1;
         let Some(error) = error(put) else {

@@ -38,7 +38,8 @@ fn exchange(
     seqno: u64,
     message: &[u8],
 ) -> anyhow::Result<Option<usize>> {
-    let (mut response, next) = ([0; 2_048], (seqno + 1).to_string());
+    let mut response = [0; 2_048];
+    let next = (seqno + 1).to_string();
     for _ in 0..=RETRIES {
         socket.send_to(message, server)?;
         while let Ok(length) = socket.recv(&mut response) {

@@ -141,7 +141,10 @@ impl Node {
         for record in records {
             match record {
                 DiskRecord::Progress(progress) => node.progress = progress,
-                DiskRecord::File(content) => (node.file, node.progress) = (Some(content), 0),
+                DiskRecord::File(content) => {
+                    node.file = Some(content);
+                    node.progress = 0;
+                }
             }
         }
         node
@@ -162,7 +165,9 @@ impl Node {
 
     /// Starts an upload or a download.
     fn request(&mut self, now: Duration, request_id: RequestId, job: Job, out: &mut Outbox<Self>) {
-        let (id, name, attributes) = (self.next_id(), "1".to_owned(), Attributes::default());
+        let id = self.next_id();
+        let name = "1".to_owned();
+        let attributes = Attributes::default();
         let is_stop_and_wait = matches!(job, Job::PutByStopAndWait(_));
         let (action, is_upload, content) = match job {
             Job::Put(content) | Job::PutByStopAndWait(content) => {
@@ -173,8 +178,8 @@ impl Node {
         };
         let hello = ClientHello { action, overhead: OVERHEAD, rate_limit: None };
         let transfer = Transfer::client(SERVER, id, hello, is_stop_and_wait, HANDSHAKE_TIMEOUT);
-        let (connection, request_id) =
-            (Connection::new(transfer, SERVER, id, is_upload, content), Some(request_id));
+        let connection = Connection::new(transfer, SERVER, id, is_upload, content);
+        let request_id = Some(request_id);
         self.connections.insert(id, Connection { request_id, is_stop_and_wait, ..connection });
         self.drive(now, id, Input::Start, &[], out);
         // The client falls back at once, so that the two protocols can be compared.
@@ -211,7 +216,8 @@ impl Node {
             }
             (None, _) => return,
         };
-        let (packet, bytes) = (Packet { id: packet.id, message }, Vec::new());
+        let packet = Packet { id: packet.id, message };
+        let bytes = Vec::new();
         out.send(from, Datagram { port, is_from_client: false, packet, bytes, offset: 0 });
     }
 
@@ -241,7 +247,8 @@ impl Node {
         if from > 0 {
             out.notify(Report::Resumed(from));
         }
-        let (size, attributes) = (content.len() as u64, Attributes::default());
+        let size = content.len() as u64;
+        let attributes = Attributes::default();
         let response = ServerHello { connection_id, size, attributes, from, rate_limit: None };
         let transfer = Transfer::server(client, packet.id, hello, response);
         let connection = Connection::new(transfer, client, port, is_upload, content);
@@ -259,9 +266,11 @@ impl Node {
         out: &mut Outbox<Self>,
     ) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let (mut effects, mut notifications) = (Outbox::default(), Vec::new());
+        let mut effects = Outbox::default();
+        let mut notifications = Vec::new();
         connection.transfer.step(now, input, &mut effects);
-        let (port, is_from_client) = (connection.port, connection.request_id.is_some());
+        let port = connection.port;
+        let is_from_client = connection.request_id.is_some();
         for effect in effects.drain() {
             match effect {
                 Effect::Arm(timer, after) => out.arm(NodeTimer::Transfer(id, timer), after),
@@ -282,7 +291,8 @@ impl Node {
                     {
                         *buffer = LEGACY_BUFFER;
                     }
-                    let (mut offset, mut bytes) = (0, Vec::new());
+                    let mut offset = 0;
+                    let mut bytes = Vec::new();
                     if let Message::Data { chunk, .. }
                     | Message::Compat(compat::Message::Data { chunk, .. }) = &mut packet.message
                     {

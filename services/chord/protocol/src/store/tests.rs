@@ -57,8 +57,10 @@ fn apply_random_operation(
     random: &mut StdRng,
 ) {
     let last = store.id_space.last().0;
-    let (offset, byte) = (random.random_range(0..=last.min(40)), random.random_range(0..3_u8));
-    let (id, key) = (Id(last - offset), Key::from(vec![byte]));
+    let offset = random.random_range(0..=last.min(40));
+    let byte = random.random_range(0..3_u8);
+    let id = Id(last - offset);
+    let key = Key::from(vec![byte]);
     let item_key = (id, key.clone());
     if random.random_bool(0.1) {
         store.delete(&item_key);
@@ -68,9 +70,10 @@ fn apply_random_operation(
     let version = version(random.random_range(1..5), random.random_range(1..3));
     let age = Duration::from_secs(random.random_range(0..120));
     let value = vec![b'.'; random.random_range(0..20)];
-    let (content, state) = match random.random_bool(0.7) {
-        true => (Content::Value(value.clone().into()), Ok(value)),
-        false => (Content::Tombstone(age), Err(now + TOMBSTONE_TTL.saturating_sub(age))),
+    let (content, state) = if random.random_bool(0.7) {
+        (Content::Value(value.clone().into()), Ok(value))
+    } else {
+        (Content::Tombstone(age), Err(now + TOMBSTONE_TTL.saturating_sub(age)))
     };
     let newer = model.get(&item_key).is_none_or(|(known, _)| *known < version);
     let merged = store.merge(Item { id, key, version, content }, now, TOMBSTONE_TTL);
@@ -111,7 +114,9 @@ fn random_operations_match_a_model() {
     for seed in 0..60 {
         let mut random = StdRng::seed_from_u64(seed);
         let id_space = IdSpace::new([3, 10, 11, 64][seed as usize % 4]);
-        let (mut store, mut model, mut now) = (Store::new(id_space), Model::new(), NOW);
+        let mut store = Store::new(id_space);
+        let mut model = Model::new();
+        let mut now = NOW;
         for _ in 0..200 {
             apply_random_operation(&mut store, &mut model, now, &mut random);
             if random.random_bool(0.1) {
@@ -129,7 +134,8 @@ fn fingerprint_of_an_interval_is_the_sum_of_its_items() {
     for (bits, seed) in [(3, 1), (6, 2), (12, 3)] {
         let id_space = IdSpace::new(bits);
         let mut random = StdRng::seed_from_u64(seed);
-        let (mut store, mut model) = (Store::new(id_space), Model::new());
+        let mut store = Store::new(id_space);
+        let mut model = Model::new();
         for _ in 0..150 {
             apply_random_operation(&mut store, &mut model, NOW, &mut random);
         }
@@ -200,7 +206,8 @@ fn reconcile(ours: &mut Store, theirs: &mut Store, interval: Interval) -> u32 {
 fn diverged_stores(count: u64, value: usize, width: u64, seed: u64) -> (Store, Store) {
     let id_space = IdSpace::new(64);
     let mut random = StdRng::seed_from_u64(seed);
-    let (mut ours, mut theirs) = (Store::new(id_space), Store::new(id_space));
+    let mut ours = Store::new(id_space);
+    let mut theirs = Store::new(id_space);
     for number in 0..count {
         let id = random.random::<u64>() % width;
         let key = format!("key-{number}");
@@ -258,7 +265,8 @@ fn reconciliation_is_limited_to_the_interval() {
 fn pages_are_limited_in_keys_and_bytes() {
     let id_space = IdSpace::new(64);
     let pages = |store: &Store| {
-        let (mut sizes, mut after) = (Vec::new(), None);
+        let mut sizes = Vec::new();
+        let mut after = None;
         loop {
             let page = store.page(Id(0), id_space.last(), after);
             sizes.push(page.versions.len());

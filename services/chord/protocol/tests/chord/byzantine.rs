@@ -96,7 +96,8 @@ impl ByzantineNode {
                     self.send(from, Body::Response { request_id, response }, out);
                 }
                 Body::Route(route) if self.random.random() => {
-                    let (outcome, path) = (self.outcome(), self.path());
+                    let outcome = self.outcome();
+                    let path = self.path();
                     let to = route.origin;
                     self.send(
                         to,
@@ -173,7 +174,8 @@ impl ByzantineNode {
 
     fn assignments(&mut self) -> Vec<(Interval, Assignment)> {
         self.random_list(3, |it| {
-            let (term, is_committed) = (it.number(), it.random.random());
+            let term = it.number();
+            let is_committed = it.random.random();
             (
                 it.interval(),
                 Assignment { term, is_committed, groups: it.random_list(2, Self::group) },
@@ -182,7 +184,8 @@ impl ByzantineNode {
     }
 
     fn step_of_election(&mut self) -> VoteStep {
-        let (lease, replicated) = (Duration::from_secs(self.number()), self.number());
+        let lease = Duration::from_secs(self.number());
+        let replicated = self.number();
         match self.random.random_range(0..4) {
             0 => VoteStep::Prepare,
             1 => VoteStep::Discard(self.random_list(3, Self::interval)),
@@ -277,7 +280,8 @@ impl ByzantineNode {
         match self.random.random_range(0..10) {
             0 => PeerRequest::GetInfo,
             7 => {
-                let (interval, step) = (self.interval(), self.step_of_election());
+                let interval = self.interval();
+                let step = self.step_of_election();
                 PeerRequest::Vote { interval, proposal, step }
             }
             8 => PeerRequest::GetAssignments(self.interval()),
@@ -326,11 +330,12 @@ impl ByzantineNode {
             PeerRequest::Execute { .. } => PeerResponse::Executed(self.outcome()),
             PeerRequest::Replicate(..) if self.random.random() => PeerResponse::WrongProposal,
             PeerRequest::Replicate(..) => PeerResponse::Replicated,
-            PeerRequest::Compare { .. } => PeerResponse::Compared(match self.random.random() {
-                true => None,
-                false => Some(self.random_list(9, |byzantine| {
+            PeerRequest::Compare { .. } => PeerResponse::Compared(if self.random.random() {
+                None
+            } else {
+                Some(self.random_list(9, |byzantine| {
                     (byzantine.random.random(), byzantine.fingerprint())
-                })),
+                }))
             }),
             PeerRequest::Reconcile(..) => PeerResponse::Reconciled {
                 missing_keys: self.random_list(9, |byzantine| (byzantine.id(), byzantine.key())),
@@ -395,15 +400,18 @@ impl MixedRing {
         let first = honest[0];
         let make = move |me: NodeId, _, seed| {
             let random = StdRng::seed_from_u64(seed);
-            let (own_peer, others) = (peer(me.0), others.clone());
-            let (stabilize_interval, rpc_timeout) = (ms(100), ms(100));
+            let own_peer = peer(me.0);
+            let others = others.clone();
+            let stabilize_interval = ms(100);
+            let rpc_timeout = ms(100);
             let config =
                 Config { stabilize_interval, rpc_timeout, ..Config::new(own_peer.clone(), bits) };
             let create_after = (me == first).then_some(ms(300));
             let config = Config { create_after, ..config };
             let chord = Chord::new(config, others.clone(), random.clone());
             if byzantine_ids.contains(&me) {
-                let (requests, view) = (Vec::new(), chord.view());
+                let requests = Vec::new();
+                let view = chord.view();
                 let byzantine =
                     ByzantineNode { me: own_peer, id_space, others, random, requests, view };
                 return Node::Byzantine(Box::new(byzantine));
@@ -415,7 +423,8 @@ impl MixedRing {
             latency: ms(1)..=ms(20),
             ..FaultProfile::reliable()
         });
-        let (waiting, steps) = (BTreeMap::new(), 0);
+        let waiting = BTreeMap::new();
+        let steps = 0;
         Self { simulator, id_space, honest, byzantine_nodes, random, waiting, steps }
     }
 

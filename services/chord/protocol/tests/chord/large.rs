@@ -72,9 +72,10 @@ impl Cluster {
         let until = self.simulator.now() + timeout;
         loop {
             let ring = self.ring();
-            let problem = match ring.len() == self.up.len() {
-                true => ring.is_one_ring().and_then(|()| ring.is_linked()).err(),
-                false => Some(format!("{} of {} are members", ring.len(), self.up.len())),
+            let problem = if ring.len() == self.up.len() {
+                ring.is_one_ring().and_then(|()| ring.is_linked()).err()
+            } else {
+                Some(format!("{} of {} are members", ring.len(), self.up.len()))
             };
             let Some(problem) = problem else { return };
             assert!(self.simulator.now() < until, "after {timeout:?}: {problem}");
@@ -287,7 +288,8 @@ fn others_serve_all_keys_during_a_partition() {
         cluster.settle(ms(30_000));
         cluster.up.shuffle(&mut cluster.random);
         let cut_off = cluster.up.split_off(cluster.up.len() - cluster.random.random_range(1..=2));
-        let (can_send, can_receive) = (seed % 3 == 0, seed % 3 == 1);
+        let can_send = seed % 3 == 0;
+        let can_receive = seed % 3 == 1;
         for (node, other) in cut_off.iter().flat_map(|it| cluster.up.iter().map(move |to| (it, to)))
         {
             if !can_send {
@@ -313,7 +315,8 @@ fn others_serve_all_keys_while_two_neighbours_cannot_reach_each_other() {
         cluster.settle(ms(30_000));
         cluster.up.sort();
         let at = cluster.random.random_range(0..6);
-        let (first, second) = (cluster.up[at], cluster.up[at + 1]);
+        let first = cluster.up[at];
+        let second = cluster.up[at + 1];
         cluster.simulator.partition_one_way(first, second);
         cluster.run(ms(15_000));
         let keys = keys(30);

@@ -57,7 +57,8 @@ fn churn() -> FaultProfile {
 
 /// So many messages are lost that live nodes are often suspected.
 fn lossy() -> FaultProfile {
-    let (spike_probability, max_latency) = (0.02, ms(1_500));
+    let spike_probability = 0.02;
+    let max_latency = ms(1_500);
     FaultProfile { loss: 0.12, spike_probability, max_latency, pauses: None, ..churn() }
 }
 

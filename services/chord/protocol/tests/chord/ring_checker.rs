@@ -20,11 +20,14 @@ impl<'a> RingChecker<'a> {
     ) -> Self {
         let members = nodes.filter(|node| node.is_member()).map(|node| (node.me().id, node));
         let members: BTreeMap<Id, &Chord> = members.collect();
-        let (group_size, replicas) = (2 * replicas - 1, 2 * replicas - 2);
+        let group_size = 2 * replicas - 1;
+        let replicas = 2 * replicas - 2;
         let member = |chord: &&'a Chord| {
-            let (node, predecessor) = (chord.me(), chord.predecessor());
+            let node = chord.me();
+            let predecessor = chord.predecessor();
             let own = Interval::new(predecessor.unwrap_or(node).id, node.id);
-            let (successors, ready) = (chord.successors(), chord.ready() == Some(own));
+            let successors = chord.successors();
+            let ready = chord.ready() == Some(own);
             Member { node, predecessor, successors, replicas, ready }
         };
         let invariants = Invariants::new(id_space, members.values().map(member));

@@ -117,9 +117,11 @@ impl Scenario for ChordScript {
             }
             "ring" => {
                 for (_, node) in simulator.nodes() {
-                    let (me, before) = (node.me(), node.predecessor());
+                    let me = node.me();
+                    let before = node.predecessor();
                     let before = before.map_or("none".into(), |peer| format!("{peer:?}"));
-                    let (phase, after) = (node.view().phase, node.successors());
+                    let phase = node.view().phase;
+                    let after = node.successors();
                     let ready = node.ready().map_or("nothing".into(), |ready| format!("{ready:?}"));
                     let line =
                         format!("{me:?} {phase}: predecessor {before}, successors {after:?}");

@@ -227,9 +227,10 @@ impl Simulation {
             return;
         };
         self.promised_size = self.promised_size.saturating_sub(1).max(1);
-        self.crashes_left = match self.parameters.is_one_ring {
-            true => 0,
-            false => self.crashes_left.min(self.promised_size - 1),
+        self.crashes_left = if self.parameters.is_one_ring {
+            0
+        } else {
+            self.crashes_left.min(self.promised_size - 1)
         };
         self.leaving.insert(node);
         self.simulator.request(node, Request::Leave);

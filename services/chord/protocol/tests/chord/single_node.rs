@@ -93,7 +93,8 @@ impl TestNode {
     }
 
     fn receive(&mut self, from: u64, body: Body) {
-        let (from, to) = (peer(from), self.node.me().clone());
+        let from = peer(from);
+        let to = self.node.me().clone();
         self.handle(Input::Message(from.node(), Message { from, to, ring: self.ring, body }));
     }
 
@@ -134,7 +135,8 @@ impl TestNode {
 
     /// Sends a step of another node's election for the ids from 2 to 8. Returns whether it agrees.
     fn vote(&mut self, term: u64, step: Step) -> bool {
-        let (interval, proposal) = (Interval::new(Id(1), Id(8)), Proposal { term, candidate: 8 });
+        let interval = Interval::new(Id(1), Id(8));
+        let proposal = Proposal { term, candidate: 8 };
         self.receive_request(8, 1, PeerRequest::Vote { interval, proposal, step });
         matches!(self.responses.pop(), Some(PeerResponse::Voted(Vote { is_granted: true, .. })))
     }
@@ -142,7 +144,8 @@ impl TestNode {
     /// Sends an item under the proposal of another node. Returns whether it is stored.
     fn replicate(&mut self, term: u64, id: u64) -> bool {
         let write = WriteId { origin: Id(24), request_id: RequestId(3) };
-        let (version, content) = (Version { time: TIME, write }, Content::Value("value".into()));
+        let version = Version { time: TIME, write };
+        let content = Content::Value("value".into());
         let item = Item { id: Id(id), key: "key".into(), version, content };
         self.receive_request(
             8,
@@ -297,7 +300,8 @@ fn joining_node_does_not_bring_the_groups_of_one_ring_into_another() {
     test.vote(50, Step::Commit { group: Group::default(), lease: ms(0), replicated: 0 });
     for (ring, assignments) in [(1, 1), (2, 0)] {
         test.ring = Some(ring);
-        let (interval, proposal) = (Interval::new(Id(1), Id(8)), Proposal::default());
+        let interval = Interval::new(Id(1), Id(8));
+        let proposal = Proposal::default();
         test.receive_request(8, 1, PeerRequest::Vote { interval, proposal, step: Step::Prepare });
         let Some(PeerResponse::Voted(vote)) = test.responses.pop() else { panic!("no vote") };
         assert_eq!(vote.assignments.len(), assignments, "in ring {ring}");
@@ -719,7 +723,8 @@ fn recursive_lookup_stops_at_the_hop_limit() {
         };
         let operation = operation(Id(0), Key::default(), Action::Locate);
         let path = (100..100 + hops).map(hop).collect();
-        let (origin, request_id) = (peer(100), RequestId(4));
+        let origin = peer(100);
+        let request_id = RequestId(4);
         test.receive(8, Body::Route(Route { origin, request_id, operation, last: false, path }));
         assert_eq!(test.routes.len(), usize::from(forwarded), "after {hops}");
     }

@@ -19,7 +19,8 @@ fn failures(lines: &[&str]) -> Vec<&'static str> {
             ("remove", result) => Outcome::Succeeded(json!({ "removed": result == "yes" })),
             (_, result) => Outcome::Succeeded(json!({ "saved": result == "yes" })),
         };
-        let (began_us, ended_us) = (words[0].parse().unwrap(), words[1].parse().unwrap());
+        let began_us = words[0].parse().unwrap();
+        let ended_us = words[1].parse().unwrap();
         let input = json!({ "key": "k", "value": value });
         Operation { client: 0, name, input, began_us, ended_us, outcome }
     };

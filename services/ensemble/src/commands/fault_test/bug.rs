@@ -30,7 +30,8 @@ pub(super) fn run(
             None => bail!("{name} violated no guarantee in any simulation"),
         }
     };
-    let (system, seed) = (workload.system, counterexample.seed);
+    let system = workload.system;
+    let seed = counterexample.seed;
     let command = format!("ensemble test {system} --bug {name} --seed {seed}");
     let about = format!("A simulation with an injected bug: {}.", bug.about);
     output.write_history(&counterexample.test_run.history)?;
@@ -44,7 +45,8 @@ pub(super) fn run(
 }
 
 fn describe(workload: &Workload, bug: &InjectedBug, counterexample: &Counterexample) -> String {
-    let (system, about) = (workload.system, bug.about);
+    let system = workload.system;
+    let about = bug.about;
     let mut text = format!("{system} with an injected bug: {about}.\n\nCounterexample:\n");
     for (at, line) in &counterexample.events {
         let at = paint(Colour::BrightBlack, format!("{:8.3} s", at.as_secs_f64()));
@@ -56,7 +58,8 @@ fn describe(workload: &Workload, bug: &InjectedBug, counterexample: &Counterexam
         None => format!("Violated: {reason}."),
     };
     let _ = write!(text, "\n{}\n\n", paint(Colour::Red, reason));
-    let (name, seed) = (bug.name, counterexample.seed);
+    let name = bug.name;
+    let seed = counterexample.seed;
     let attempts = match counterexample.attempts {
         1 => String::new(),
         attempts => format!("It took {attempts} simulations to find a violation. "),

@@ -160,17 +160,19 @@ impl Processes {
         for Node { service, address, .. } in self.terminal.nodes(role) {
             // A process in a container receives no signals, so it has to inject the fault itself.
             let is_remote = !kinds.is_empty() && self.pid(&service).is_none();
-            let accepted = match is_remote || kinds.iter().any(is_requested) {
-                true => Injection::Heal.inject(connector, &address).await,
-                false => match connector.connect(&address, CONNECT_TIMEOUT).await {
+            let accepted = if is_remote || kinds.iter().any(is_requested) {
+                Injection::Heal.inject(connector, &address).await
+            } else {
+                match connector.connect(&address, CONNECT_TIMEOUT).await {
                     Ok(_) => Ok(()),
                     Err(error) => Err(format!("{error:#}")),
-                },
+                }
             };
             let system = &self.system;
-            let advice = match is_remote {
-                true => "start it with ENSEMBLE_FAULTS=on, or use --without-faults".to_owned(),
-                false => format!("start it with `ENSEMBLE_FAULTS=on ensemble up {system}`"),
+            let advice = if is_remote {
+                "start it with ENSEMBLE_FAULTS=on, or use --without-faults".to_owned()
+            } else {
+                format!("start it with `ENSEMBLE_FAULTS=on ensemble up {system}`")
             };
             accepted.map_err(|reason| anyhow!("{service}: {reason}; {advice}"))?;
         }
@@ -193,8 +195,9 @@ impl Cluster for Processes {
     }
 
     fn kill(&self, service: &str) -> Work {
-        let (directory, pid, service) =
-            (self.directory.clone(), self.pid(service), service.to_owned());
+        let directory = self.directory.clone();
+        let pid = self.pid(service);
+        let service = service.to_owned();
         Box::pin(async move {
             // The request keeps the supervisor from restarting the process, which is paused and so
             // cannot shut down gracefully.
@@ -206,7 +209,8 @@ impl Cluster for Processes {
 
     fn stop(&self, services: &[String]) -> Option<Work> {
         self.pid(services.first()?)?;
-        let (directory, services) = (self.directory.clone(), services.to_vec());
+        let directory = self.directory.clone();
+        let services = services.to_vec();
         Some(Box::pin(async move {
             control::send(&directory, &Request::Stop(services.clone())).await?;
             wait_until_over(&directory, &services).await
@@ -225,8 +229,8 @@ impl Cluster for Processes {
     }
 
     fn start(&self, service: &str) -> Work {
-        let (directory, request) =
-            (self.directory.clone(), Request::Start(vec![service.to_owned()]));
+        let directory = self.directory.clone();
+        let request = Request::Start(vec![service.to_owned()]);
         Box::pin(async move { Ok(control::send(&directory, &request).await?) })
     }
 }

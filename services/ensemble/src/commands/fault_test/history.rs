@@ -45,12 +45,11 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     let Arguments { model, file, output } = arguments;
     let name = file.display().to_string();
     let model_name = model.to_possible_value().expect("no model is hidden").get_name().to_owned();
-    let read = match name == "-" {
-        true => read_history(io::stdin().lock(), model.operations()),
-        false => {
-            let source = File::open(file).with_context(|| format!("cannot read {name}"))?;
-            read_history(BufReader::new(source), model.operations())
-        }
+    let read = if name == "-" {
+        read_history(io::stdin().lock(), model.operations())
+    } else {
+        let source = File::open(file).with_context(|| format!("cannot read {name}"))?;
+        read_history(BufReader::new(source), model.operations())
     };
     let HistoryFile { history, lines, other_names } = read.map_err(|it| anyhow!("{name}: {it}"))?;
     let other_names = Vec::from_iter(other_names).join(", ");

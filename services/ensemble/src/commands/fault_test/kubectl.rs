@@ -80,7 +80,8 @@ impl Kubectl {
 
 impl Pod {
     fn from_json(pod: &Value) -> Self {
-        let (metadata, containers) = (&pod["metadata"], &pod["spec"]["containers"]);
+        let metadata = &pod["metadata"];
+        let containers = &pod["spec"]["containers"];
         let container = items(containers).find(|it| it["name"] == "role").unwrap_or(&containers[0]);
         let image = text(&container["image"]);
         let role = image.rsplit('/').next().and_then(|name| name.split([':', '@']).next());

@@ -94,10 +94,12 @@ impl Pods {
             forwarding_error: None.into(),
         });
         let mut claims = Claims::new(Path::new(workload.system));
-        let (mut forwarding, mut nodes) = (JoinSet::new(), Vec::new());
+        let mut forwarding = JoinSet::new();
+        let mut nodes = Vec::new();
         for pod in pods {
             let port = claims.claim_any()?;
-            let (service, address) = (pod.name.clone(), format!("127.0.0.1:{port}"));
+            let service = pod.name.clone();
+            let address = format!("127.0.0.1:{port}");
             forwarding.spawn(tracker.clone().forward(service.clone(), port));
             let id = node_id(&connector, &address).await.map_err(|reason| {
                 let reason = lock(&tracker.forwarding_error).take().unwrap_or(reason);
@@ -170,7 +172,8 @@ fn confirm() -> Result<()> {
 
 /// Waits until the process at this address reports its name within its system.
 async fn node_id(connector: &Connector, address: &str) -> Result<String, String> {
-    let (deadline, mut problem) = (Instant::now() + CONNECT_TIMEOUT, "no response".to_owned());
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+    let mut problem = "no response".to_owned();
     let (sender, mut reports) = mpsc::channel(1);
     while Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
@@ -261,7 +264,8 @@ impl Cluster for Pods {
     }
 
     fn start(&self, service: &str) -> Work {
-        let (tracker, service) = (self.tracker.clone(), service.to_owned());
+        let tracker = self.tracker.clone();
+        let service = service.to_owned();
         Box::pin(async move {
             let deadline = Instant::now() + REPLACEMENT_TIMEOUT;
             loop {

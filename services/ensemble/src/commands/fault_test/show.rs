@@ -39,7 +39,8 @@ impl ProgressDisplay {
             Progress::Operations(operations) => {
                 if self.is_terminal {
                     let total = self.length.map(|length| format!(" of {}", length.as_secs()));
-                    let (now, total) = (now.as_secs(), total.unwrap_or_default());
+                    let now = now.as_secs();
+                    let total = total.unwrap_or_default();
                     eprint!("\r\x1b[K{now}{total} s, {operations} operations");
                     self.has_status.set(true);
                 }

@@ -21,7 +21,8 @@ pub(super) async fn run(
     // Passes the global options on to the subcommands, where `split_line` looks for them.
     definition.build();
     let mut terminal = Arc::new(terminal.in_shell());
-    let (mut prompt, mut code) = (definition.get_name().to_owned(), 0);
+    let mut prompt = definition.get_name().to_owned();
+    let mut code = 0;
     let reader = LineReader::new(history_file)?;
     // Ctrl-C aborts a script. Interactively, it cancels a command or exits the shell.
     let is_script = !io::stdin().is_terminal();

@@ -26,7 +26,9 @@ struct Word {
 pub(super) fn split_line(definition: &Command, line: &str) -> Result<Vec<String>> {
     let mut words = words(line).into_iter().peekable();
     let typed = |word: &Word| &line[word.range.clone()];
-    let (mut command, mut arguments, mut positionals) = (definition, Vec::new(), Vec::new());
+    let mut command = definition;
+    let mut arguments = Vec::new();
+    let mut positionals = Vec::new();
     while let Some(word) = words.next() {
         let text = command.get_positionals().position(|argument| argument.get_id() == TEXT);
         let option = find_option(command, typed(&word));

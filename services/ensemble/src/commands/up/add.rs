@@ -80,7 +80,8 @@ async fn check_settings(
     for Unit { service, environment, user_settings, .. } in running {
         let names = user_settings.iter();
         for name in names.filter(|name| adds_nothing || !name.starts_with(CommonSettings::PREFIX)) {
-            let (service, value) = (service.clone(), environment[name].clone());
+            let service = service.clone();
+            let value = environment[name].clone();
             expected.push(Setting { service, name: name.clone(), value });
         }
     }

@@ -80,7 +80,8 @@ impl AnyNode {
         for address in addresses {
             ensure!(is_address(address), "{address}: not HOST:PORT, such as 127.0.0.1:50051");
         }
-        let (addresses, connection) = (addresses.into(), Arc::default());
+        let addresses = addresses.into();
+        let connection = Arc::default();
         Ok(Self { connector, addresses, deadline, connection })
     }
 
@@ -123,9 +124,11 @@ impl AnyNode {
     fn retry<'a>(&'a self, send: &'a SendFn<'a>) -> Boxed<'a, Result<(), CallError>> {
         Box::pin(async move {
             let expires_at = Instant::now() + self.deadline;
-            let (mut problem, mut attempts) = ("the deadline is too short".to_owned(), 0);
+            let mut problem = "the deadline is too short".to_owned();
+            let mut attempts = 0;
             // An error from a node is more informative than the timeouts of the others.
-            let (mut backoff, mut rejection) = (BACKOFF, None);
+            let mut backoff = BACKOFF;
+            let mut rejection = None;
             loop {
                 let remaining = expires_at.saturating_duration_since(Instant::now());
                 if remaining.is_zero() {

@@ -261,7 +261,8 @@ async fn check_user(stream: &TcpStream) -> io::Result<()> {
 /// Returns the first connection that succeeds. The attempts overlap, so that an unresponsive
 /// address does not use up the deadline (Happy Eyeballs, RFC 8305).
 async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let (mut addresses, mut attempts) = (addresses.into_iter(), JoinSet::new());
+    let mut addresses = addresses.into_iter();
+    let mut attempts = JoinSet::new();
     let mut error = io::Error::other("the name has no address");
     loop {
         if let Some(address) = addresses.next() {
@@ -335,7 +336,8 @@ mod tests {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         // A listener ignores connections once its backlog is full.
-        let (silent, mut backlog) = (socket.listen(1).unwrap(), Vec::new());
+        let silent = socket.listen(1).unwrap();
+        let mut backlog = Vec::new();
         let silent = silent.local_addr().unwrap();
         let connect = || tokio::time::timeout(NEXT_ADDRESS_DELAY, TcpStream::connect(silent));
         while let Ok(Ok(stream)) = connect().await {

@@ -169,8 +169,9 @@ async fn connect(connector: &Connector, address: &str) -> Result<Client, String>
 }
 
 fn reason(status: Status) -> String {
-    match status.code() == Code::Unimplemented {
-        true => FAULTS_ARE_OFF.to_owned(),
-        false => status.message().to_owned(),
+    if status.code() == Code::Unimplemented {
+        FAULTS_ARE_OFF.to_owned()
+    } else {
+        status.message().to_owned()
     }
 }

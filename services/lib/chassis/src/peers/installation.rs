@@ -125,15 +125,17 @@ mod tests {
             let (id, address) = entry.split_once('=').unwrap();
             Peer { id: NodeId(id.parse().unwrap()), name: id.into(), address: address.into() }
         });
-        let (me, seeds) = (peers.next().unwrap(), Some(peers.collect()));
+        let me = peers.next().unwrap();
+        let seeds = Some(peers.collect());
         let identity = Identity { system: "test", version: 1, cluster: "a".into(), me, seeds };
         Node { id: identity.me.id, installation: Installation::new(&identity) }
     }
 
     fn try_link(from: &mut Node, to: &mut Node) -> bool {
-        let (fingerprints, seeds) =
-            (from.installation.fingerprints(), from.installation.seeds_for(to.id));
-        let (node, empty) = (from.id.0, pb::Handshake::default());
+        let fingerprints = from.installation.fingerprints();
+        let seeds = from.installation.seeds_for(to.id);
+        let node = from.id.0;
+        let empty = pb::Handshake::default();
         let admits = to.installation.admits(&pb::Handshake {
             node,
             to: to.id.0,

@@ -416,7 +416,8 @@ async fn protocol_learns_that_an_address_belongs_to_another_node() {
 #[tokio::test]
 async fn least_recently_used_link_is_replaced_at_the_limit() {
     let (inbox, _) = Inbox::new();
-    let (connector, me) = (Connector::new(None), identity(0, "127.0.0.1:1"));
+    let connector = Connector::new(None);
+    let me = identity(0, "127.0.0.1:1");
     let peers: Peers<Stub<u32>> =
         Peers::from_parts(connector, Traffic::default(), InjectedFaults::default(), me, inbox, ());
     let limit = LINKS_LIMIT as u64;

@@ -45,7 +45,8 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
         inbox: Inbox<P>,
         hooks: impl Hooks,
     ) -> Self {
-        let (connector, traffic) = (chassis.connector.clone(), chassis.traffic.clone());
+        let connector = chassis.connector.clone();
+        let traffic = chassis.traffic.clone();
         let peers =
             Self::from_parts(connector, traffic, chassis.faults.clone(), identity, inbox, hooks);
         peers.close_at_shutdown(chassis.shutdown.clone());

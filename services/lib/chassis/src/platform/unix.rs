@@ -113,9 +113,10 @@ pub const RESERVED_PORTS: &str = "ports below 1024 need root";
 
 /// The command that gives this machine another address.
 pub fn add_address_command(address: &str) -> String {
-    match cfg!(target_os = "linux") {
-        true => format!("sudo ip address add {address}/24 dev INTERFACE"),
-        false => format!("sudo ifconfig INTERFACE alias {address}/24"),
+    if cfg!(target_os = "linux") {
+        format!("sudo ip address add {address}/24 dev INTERFACE")
+    } else {
+        format!("sudo ifconfig INTERFACE alias {address}/24")
     }
 }
 

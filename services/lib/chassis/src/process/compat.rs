@@ -29,7 +29,8 @@ const DEFAULT_WORDS: &str = "apple bridge cloud drum eagle forest glass honey";
 pub fn parse_machines(text: &str) -> anyhow::Result<Vec<Peer>> {
     // Without brackets, quotes and the byte order mark of some editors, the file is such a list.
     let list = text.replace(|c: char| c.is_whitespace() || "{}\"\u{feff}".contains(c), "");
-    let (mut machines, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut machines = Vec::new();
+    let mut seen = BTreeSet::new();
     for (id, entry) in (1..).zip(list.split(',').filter(|entry| !entry.is_empty())) {
         let (name, address) = entry
             .split_once(['=', ':'])

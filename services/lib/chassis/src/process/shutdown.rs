@@ -35,7 +35,8 @@ impl Shutdown {
     pub(crate) fn listen(exit_with_parent: bool) -> anyhow::Result<Self> {
         let stop = Self::default();
         let mut signals = StopSignals::listen().context("listening for signals")?;
-        let (signalled, input) = (stop.clone(), stop.clone());
+        let signalled = stop.clone();
+        let input = stop.clone();
         tokio::spawn(async move {
             for count in 1.. {
                 let signal = signals.next().await;

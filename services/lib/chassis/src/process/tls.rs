@@ -55,7 +55,8 @@ impl Tls {
     pub fn read(directory: &Path) -> anyhow::Result<Self> {
         let modified_at = modified(directory);
         let configs = read_configs(directory)?;
-        let (configs, names) = (Arc::new(RwLock::new(configs)), Arc::default());
+        let configs = Arc::new(RwLock::new(configs));
+        let names = Arc::default();
         Ok(Self { directory: directory.into(), optional: false, configs, names, modified_at })
     }
 
@@ -173,7 +174,8 @@ fn read_configs(directory: &Path) -> anyhow::Result<Configs> {
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Arc::new(server))
     };
-    let (server, without_certificate) = (server(verified?)?, server(optional?)?);
+    let without_certificate = server(optional?)?;
+    let server = server(verified?)?;
     let mut client = ClientConfig::builder()
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key)

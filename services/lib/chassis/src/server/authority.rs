@@ -70,7 +70,8 @@ impl<S> LenientAuthority<S> {
         if kind == HEADERS {
             let found = (flags & EXTRA_FIELDS == 0).then(|| invalid_authority(payload)).flatten();
             if let Some(at) = found {
-                (payload[at], self.state) = (USER_AGENT, State::Repairing);
+                payload[at] = USER_AGENT;
+                self.state = State::Repairing;
             } else if self.state == State::BeforeFirstRequest {
                 self.state = State::Off;
             }
@@ -83,7 +84,8 @@ impl<S> LenientAuthority<S> {
 fn invalid_authority(block: &[u8]) -> Option<usize> {
     let mut rest = block;
     loop {
-        let (at, first) = (block.len() - rest.len(), *rest.first()?);
+        let at = block.len() - rest.len();
+        let first = *rest.first()?;
         let (bits, is_literal) = match first {
             0x80.. => (7, false),
             0x40.. => (6, true),
@@ -125,7 +127,8 @@ fn integer(bytes: &mut &[u8], bits: u32) -> Option<usize> {
 
 /// Reads a string, and whether it has Huffman's code.
 fn string<'a>(bytes: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
-    let (is_encoded, length) = (0x80 <= *bytes.first()?, integer(bytes, 7)?);
+    let is_encoded = 0x80 <= *bytes.first()?;
+    let length = integer(bytes, 7)?;
     Some((is_encoded, bytes.split_off(..length)?))
 }
 
@@ -204,7 +207,8 @@ mod tests {
     /// Passes the bytes through a connection one at a time.
     async fn pass(input: &[u8]) -> Vec<u8> {
         let (mut client, server) = tokio::io::duplex(1);
-        let (mut server, mut output) = (LenientAuthority::new(server), Vec::new());
+        let mut server = LenientAuthority::new(server);
+        let mut output = Vec::new();
         let write = async move { client.write_all(input).await };
         tokio::try_join!(write, server.read_to_end(&mut output)).unwrap();
         output

@@ -22,10 +22,7 @@ pub(crate) fn reject_public_address(
         return Ok(());
     }
     let is_wildcard = address.ip().is_unspecified();
-    let reachable_at = match is_wildcard {
-        true => interface_addresses()?,
-        false => vec![address.ip()],
-    };
+    let reachable_at = if is_wildcard { interface_addresses()? } else { vec![address.ip()] };
     let Some(public) = public_address(&reachable_at, address.is_ipv4()) else { return Ok(()) };
     let connective =
         if is_wildcard { format!(" is reachable at {public}, which is") } else { ":".to_owned() };

@@ -128,9 +128,11 @@ impl Port {
         let has_request = Arc::new(AtomicBool::new(false));
         let closing = Arc::new(Notify::new());
         let service = service_fn({
-            let (routes, calls, has_request) =
-                (self.routes, self.calls.clone(), has_request.clone());
-            let (closing, health) = (closing.clone(), self.health);
+            let routes = self.routes;
+            let calls = self.calls.clone();
+            let has_request = has_request.clone();
+            let closing = closing.clone();
+            let health = self.health;
             let rights = self.rights.zip(client.name);
             let rate = RequestRate::default();
             let slots = Arc::new(Semaphore::new(STREAM_LIMIT as usize));

@@ -52,7 +52,8 @@ impl Chassis {
     ) -> anyhow::Result<()> {
         let on_view = Arc::new(on_view);
         let request_view: ViewRequest = Arc::new(move || {
-            let (inbox, on_view) = (inbox.clone(), on_view.clone());
+            let inbox = inbox.clone();
+            let on_view = on_view.clone();
             Box::pin(async move {
                 let view = inbox.view().await?;
                 let json = serde_json::to_value(&view).ok();
@@ -199,7 +200,8 @@ impl Chassis {
         for name in &names {
             health.set_service_status(*name, ServingStatus::NotServing).await;
         }
-        let (ready, calls) = (services.ready.clone(), Arc::new(Calls::new(&self.telemetry)?));
+        let ready = services.ready.clone();
+        let calls = Arc::new(Calls::new(&self.telemetry)?);
         let mut services = with_reflection(services.with(health_server))?;
         let second = services.second_listener.take();
         if let Some((address, ..)) = &second {
@@ -210,8 +212,10 @@ impl Chassis {
         let http = services.pages.into_iter().chain(services.http).fold(metrics, Router::merge);
         let routes = Arc::new(Routes { http, ..services.routes });
         let listener = self.take_listener().await?;
-        let (tls, shutdown) = (self.connector.tls().cloned(), self.shutdown.clone());
-        let (is_json, rights) = (services.has_json_health, services.rights);
+        let tls = self.connector.tls().cloned();
+        let shutdown = self.shutdown.clone();
+        let is_json = services.has_json_health;
+        let rights = services.rights;
         let page = health::Page {
             ready: ready.clone().into(),
             waiting: self.waiting.clone(),

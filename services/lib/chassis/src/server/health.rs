@@ -88,9 +88,10 @@ async fn report_readiness(
     let changes = ready.iter().cloned().map(WatchStream::from_changes).enumerate();
     let mut changes = changes.collect::<StreamMap<_, _>>();
     loop {
-        let status = match ready.iter().all(|ready| *ready.borrow()) {
-            true => ServingStatus::Serving,
-            false => ServingStatus::NotServing,
+        let status = if ready.iter().all(|ready| *ready.borrow()) {
+            ServingStatus::Serving
+        } else {
+            ServingStatus::NotServing
         };
         health.set_service_status(name, status).await;
         if changes.next().await.is_none() {

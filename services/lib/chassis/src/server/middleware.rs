@@ -134,7 +134,8 @@ impl Calls {
                 1.0, 2.5, 5.0, 10.0,
             ])
             .build();
-        let (telemetry, other) = (telemetry.clone(), "_OTHER".into());
+        let telemetry = telemetry.clone();
+        let other = "_OTHER".into();
         Ok(Self { known, other, telemetry, duration, buffers: BufferPool::default() })
     }
 
@@ -270,7 +271,8 @@ async fn encode_on_another_thread(
     response: Response<Body>,
     large: LargeResponse,
 ) -> Response<Body> {
-    let ((head, body), runtime) = (response.into_parts(), tokio::runtime::Handle::current());
+    let (head, body) = response.into_parts();
+    let runtime = tokio::runtime::Handle::current();
     let body = body.map_frame(move |frame| frame.map_data(|bytes| large.attach(bytes)));
     match tokio::task::spawn_blocking(move || runtime.block_on(body.collect())).await {
         Ok(Ok(encoded)) => Response::from_parts(head, Body::new(encoded)),

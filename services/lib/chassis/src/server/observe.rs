@@ -272,7 +272,8 @@ mod tests {
 
     #[tokio::test]
     async fn watcher_receives_changes_of_readiness() {
-        let (one, other) = (watch::Sender::new(false), watch::Sender::new(true));
+        let one = watch::Sender::new(false);
+        let other = watch::Sender::new(true);
         let ready = [&one, &other].map(watch::Sender::subscribe).into();
         let observer = Observer { ready, ..observer() };
         let mut subscribed = watch(&observer, WatchRequest::default()).await.unwrap();

@@ -23,7 +23,8 @@ pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
     let (_, subject) = elements(signed).skip_while(|(tag, _)| *tag == VERSION_TAG).nth(4)?;
     elements(subject).flat_map(|(_, set)| elements(set)).find_map(|(_, attribute)| {
         let mut parts = elements(attribute).map(|(_, content)| content);
-        let (kind, name) = (parts.next()?, parts.next()?);
+        let kind = parts.next()?;
+        let name = parts.next()?;
         (kind == COMMON_NAME).then(|| String::from_utf8_lossy(name).into_owned())
     })
 }

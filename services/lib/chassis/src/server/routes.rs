@@ -92,7 +92,8 @@ impl Routes {
 pub(super) fn metrics_router(telemetry: &Arc<Telemetry>, refresh: Option<ViewRequest>) -> Router {
     let telemetry = telemetry.clone();
     let metrics = move || {
-        let (telemetry, refresh) = (telemetry.clone(), refresh.clone());
+        let telemetry = telemetry.clone();
+        let refresh = refresh.clone();
         async move {
             if let Some(refresh) = refresh {
                 refresh().await;
@@ -111,9 +112,12 @@ pub(super) fn metrics_router(telemetry: &Arc<Telemetry>, refresh: Option<ViewReq
 
 /// Returns a router that rejects every request in the format of its client.
 pub(super) fn empty_router() -> Router {
-    Router::new().fallback(async |request: axum::extract::Request| match is_grpc_call(&request) {
-        true => Status::unimplemented("").into_http(),
-        false => (StatusCode::NOT_FOUND, "no such page; try /health\n").into_response(),
+    Router::new().fallback(async |request: axum::extract::Request| {
+        if is_grpc_call(&request) {
+            Status::unimplemented("").into_http()
+        } else {
+            (StatusCode::NOT_FOUND, "no such page; try /health\n").into_response()
+        }
     })
 }
 

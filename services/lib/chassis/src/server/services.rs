@@ -71,7 +71,8 @@ impl Services {
     {
         let earlier = self.explain.take();
         self.explain = Some(Arc::new(move || {
-            let (earlier, own) = (earlier.as_ref().map(|earlier| earlier()), explain());
+            let earlier = earlier.as_ref().map(|earlier| earlier());
+            let own = explain();
             Box::pin(async move {
                 match earlier {
                     Some(earlier) => earlier.await.or(own.await),
@@ -155,7 +156,7 @@ pub(super) fn with_reflection(services: Services) -> anyhow::Result<Services> {
         services.names.iter().fold(builder, |builder, name| builder.with_service_name(*name))
     };
     let context = "building the reflection service";
-    let (v1, v1alpha) =
-        (builder().build_v1().context(context)?, builder().build_v1alpha().context(context)?);
+    let v1 = builder().build_v1().context(context)?;
+    let v1alpha = builder().build_v1alpha().context(context)?;
     Ok(services.with(v1).with(v1alpha))
 }

@@ -58,7 +58,8 @@ impl Waiting {
         events: Events,
         faults: InjectedFaults,
     ) {
-        let (mut previous, mut disk_progress) = (String::new(), None);
+        let mut previous = String::new();
+        let mut disk_progress = None;
         loop {
             sleep(INTERVAL).await;
             let before = std::mem::replace(&mut disk_progress, disk::progress());

@@ -154,7 +154,8 @@ impl<E> BackoffExporter<E> {
         if outage.is_some_and(|outage| now < outage.until) {
             return Ok(());
         }
-        let (signal, url) = (self.signal, &self.url);
+        let signal = self.signal;
+        let url = &self.url;
         let new_outage = match export.await {
             Ok(()) => {
                 if let Some(Outage { since, .. }) = outage {

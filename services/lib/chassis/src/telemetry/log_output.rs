@@ -48,9 +48,10 @@ pub(crate) fn init(
         LogFormat::Pretty => true,
     };
     let lines = tracing_subscriber::fmt::layer::<Registry>();
-    let lines = match pretty {
-        true => lines.with_target(false).boxed(),
-        false => lines.event_format(Json { role }).boxed(),
+    let lines = if pretty {
+        lines.with_target(false).boxed()
+    } else {
+        lines.event_format(Json { role }).boxed()
     };
     let mut layers = vec![logs.clone().and_then(lines).with_filter(filter).boxed()];
     layers.extend(tracer.map(|tracer| {

@@ -343,7 +343,8 @@ mod tests {
         let count = 2 * LINES_LIMIT as u64;
         write(&logs, || (0..count).for_each(|number| info!(number, "a line")));
         let started = Instant::now();
-        let (mut received, mut missed) = (0, 0);
+        let mut received = 0;
+        let mut missed = 0;
         while received + missed < count {
             if let Payload::MissedLogs(more) = next(&mut subscription).await {
                 missed += more;

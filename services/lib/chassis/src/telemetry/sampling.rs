@@ -98,9 +98,11 @@ mod tests {
 
     #[test]
     fn load_is_sampled_while_every_request_of_a_person_is_traced() {
-        let (sampler, start) = (Sampler::default(), Instant::now());
+        let sampler = Sampler::default();
+        let start = Instant::now();
         let load: Vec<_> = (0..64).map(|_| RequestRate::default()).collect();
-        let (shell, mut traced) = (RequestRate::default(), 0);
+        let shell = RequestRate::default();
+        let mut traced = 0;
         for millis in 0..11_000 {
             let now = start + Duration::from_millis(millis);
             let is_traced = |connection: &RequestRate| sampler.admits(connection.count(now), now);
@@ -117,7 +119,8 @@ mod tests {
 
     #[test]
     fn load_with_a_connection_per_request_is_sampled_too() {
-        let (sampler, start) = (Sampler::default(), Instant::now());
+        let sampler = Sampler::default();
+        let start = Instant::now();
         let times = (0..=10_000).map(|millis| start + Duration::from_millis(millis));
         let traced = times.filter(|now| sampler.admits(RequestRate::default().count(*now), *now));
         assert_eq!(traced.count(), 200 + 10 * 50);

@@ -193,7 +193,8 @@ struct Table<K> {
 
 impl<K> Default for Spans<K> {
     fn default() -> Self {
-        let (spans, ages) = (BTreeMap::new(), BTreeMap::new());
+        let spans = BTreeMap::new();
+        let ages = BTreeMap::new();
         Self(Mutex::new(Table { spans, ages, next: 0 }))
     }
 }

@@ -48,7 +48,9 @@ pub fn hash(value: &(impl Hash + ?Sized)) -> u64 {
 /// Formats the time of day in UTC, as `12:34:56.789`.
 pub fn clock(at: u64) -> String {
     let ms_of_day = at % DAY_MS;
-    let (seconds, ms) = (ms_of_day / 1_000, ms_of_day % 1_000);
-    let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
+    let seconds = ms_of_day / 1_000;
+    let ms = ms_of_day % 1_000;
+    let hours = seconds / 3_600;
+    let minutes = seconds / 60 % 60;
     format!("{hours:02}:{minutes:02}:{:02}.{ms:03}", seconds % 60)
 }

@@ -60,14 +60,17 @@ impl Processes {
         });
         let process = !is_known || known.started != started;
         let condition = (known.reachable, known.faulty) != (reachable, faulty);
-        (known.started, known.reachable, known.faulty) = (started, reachable, faulty);
+        known.started = started;
+        known.reachable = reachable;
+        known.faulty = faulty;
         if process {
             known.view_changed_at = None;
         }
         let hash = node.view.map(hash);
         let view = reachable && hash.is_some() && hash != known.view;
         if view {
-            (known.view, known.view_changed_at) = (hash, Some(at));
+            known.view = hash;
+            known.view_changed_at = Some(at);
         }
         Some(Changes { process, condition, view })
     }

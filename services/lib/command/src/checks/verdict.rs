@@ -43,7 +43,9 @@ impl Verdict {
     /// Returns an inconclusive verdict. The `id` begins with the name of the system and a slash.
     pub fn new(id: &'static str, title: impl Into<String>) -> Self {
         let system = id.split('/').next().unwrap_or_default();
-        let (passed, since, checked) = (None, 0, 0);
+        let passed = None;
+        let since = 0;
+        let checked = 0;
         let evidence = Vec::new();
         let guarantee =
             Guarantee { id, system, title: title.into(), passed, since, checked, evidence };
@@ -57,7 +59,9 @@ impl Verdict {
         let mut violations = violations.into_iter().peekable();
         let passed = violations.peek().is_none() && guarantee.passed != Some(false);
         if guarantee.passed != Some(passed) {
-            (guarantee.passed, guarantee.since, self.changed) = (Some(passed), at, true);
+            guarantee.passed = Some(passed);
+            guarantee.since = at;
+            self.changed = true;
         }
         for mut text in violations.take(EVIDENCE_LIMIT) {
             if let Some((end, _)) = text.char_indices().nth(TEXT_LIMIT) {
@@ -91,7 +95,8 @@ impl Verdict {
         if !self.changed && !is_count_due {
             return None;
         }
-        (self.changed, self.reported) = (false, (self.guarantee.checked, at));
+        self.changed = false;
+        self.reported = (self.guarantee.checked, at);
         Some(self.guarantee())
     }
 }

@@ -72,7 +72,8 @@ pub fn read_history(
     mut source: impl BufRead,
     names: &[&'static str],
 ) -> Result<HistoryFile, String> {
-    let (mut reader, mut bytes) = (Reader::default(), Vec::new());
+    let mut reader = Reader::default();
+    let mut bytes = Vec::new();
     for number in 1.. {
         let failed = |reason: String| format!("line {number}: {reason}");
         bytes.clear();
@@ -125,7 +126,8 @@ impl Reader {
             (None, true) => {
                 self.pending.insert(client, operations.len());
                 lines.push(number);
-                let (began_us, ended_us) = (now_us, now_us);
+                let began_us = now_us;
+                let ended_us = now_us;
                 operations.push(Operation {
                     client,
                     name,
@@ -137,10 +139,12 @@ impl Reader {
             }
             (None, false) => return Err(format!("process {client} has invoked no {f} before")),
             (Some(index), false) if operations[index].name == f => {
-                (operations[index].ended_us, operations[index].outcome) = (now_us, outcome);
+                operations[index].ended_us = now_us;
+                operations[index].outcome = outcome;
             }
             (Some(index), _) => {
-                let (name, line) = (operations[index].name, lines[index]);
+                let name = operations[index].name;
+                let line = lines[index];
                 return Err(format!(
                     "process {client} has not completed its {name} of line {line}; a process has \
                      one operation at a time"

@@ -20,7 +20,8 @@ impl<A: Algorithm> Session<A> {
     pub(super) fn act(&mut self, action: &Action) -> Result<String, String> {
         Ok(match action {
             Action::Request(name, words) => {
-                let (node, id) = (self.running_node(name)?, self.request_id());
+                let node = self.running_node(name)?;
+                let id = self.request_id();
                 let request = locked(&self.narrator).algorithm.request(id, words)?;
                 let text =
                     format!("A client sends {name} a request: {}", A::describe_request(&request));
@@ -85,9 +86,10 @@ impl<A: Algorithm> Session<A> {
         spare.retain(|node| !self.is_test && !self.added.contains(node));
         let node =
             spare.iter().copied().find(|node| name.is_none_or(|name| A::name(*node) == name));
-        let node = node.ok_or_else(|| match spare.is_empty() {
-            true => "this run cannot have more nodes".to_owned(),
-            false => {
+        let node = node.ok_or_else(|| {
+            if spare.is_empty() {
+                "this run cannot have more nodes".to_owned()
+            } else {
                 format!("the nodes that can be added are {}", list(spare.into_iter().map(A::name)))
             }
         })?;
@@ -100,7 +102,8 @@ impl<A: Algorithm> Session<A> {
     }
 
     fn remove(&mut self, name: &str) -> Result<String, String> {
-        let (node, id) = (self.node(name)?, self.request_id());
+        let node = self.node(name)?;
+        let id = self.request_id();
         let narrator = locked(&self.narrator);
         let leave = narrator.algorithm.leave(id, node, &narrator.states);
         drop(narrator);
@@ -147,7 +150,9 @@ impl<A: Algorithm> Session<A> {
             self.change_message(*id, action);
         }
         let kinds: BTreeSet<_> = chosen.iter().map(|(.., kind)| kind).collect();
-        let (kinds, from, to) = (list(kinds), A::name(from), A::name(to));
+        let kinds = list(kinds);
+        let from = A::name(from);
+        let to = A::name(to);
         Ok(match action {
             MessageAction::Drop => format!("The network drops {kinds} from {from} to {to}"),
             MessageAction::Delay(time) => {

@@ -38,7 +38,8 @@ pub struct Figure {
 impl Figure {
     /// Creates a figure. `ours` is `None` if only the peer is measured.
     pub fn new(what: impl Into<String>, unit: &'static str, ours: impl Into<Option<f64>>) -> Self {
-        let (what, ours) = (what.into(), ours.into());
+        let what = what.into();
+        let ours = ours.into();
         Self {
             what,
             unit,

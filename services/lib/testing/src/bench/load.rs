@@ -26,7 +26,8 @@ pub async fn closed_loop<T: Send, E: ToString + Send, F: Future<Output = Result<
         async move {
             let mut tally = Tally::default();
             for turn in 0.. {
-                let (sent, response) = (Instant::now(), request(client, turn));
+                let sent = Instant::now();
+                let response = request(client, turn);
                 match response.await {
                     _ if Instant::now() >= end => break,
                     Ok(_) => tally.record(sent.elapsed()),

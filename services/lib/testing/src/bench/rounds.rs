@@ -126,7 +126,8 @@ impl Rounds {
         let sum = self.sum();
         let used: Vec<_> = self.used.iter().map(|it| it.as_secs_f64() / sum.seconds).collect();
         let (servers, others) = used.split_at(self.servers.len());
-        let (client, machine) = (others[0], others[1]);
+        let client = others[0];
+        let machine = others[1];
         let busiest = servers.iter().zip(&self.servers).max_by(|(a, _), (b, _)| a.total_cmp(b));
         let busiest = busiest.map_or_else(String::new, |(used, (name, _))| {
             format!(" (at most {used:.2} by {name})")

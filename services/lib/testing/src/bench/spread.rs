@@ -23,7 +23,8 @@ impl Spread {
         let (Some(&min), Some(&max)) = (sorted.first(), sorted.last()) else {
             panic!("there is at least one value");
         };
-        let (below, above) = (sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2]);
+        let below = sorted[(sorted.len() - 1) / 2];
+        let above = sorted[sorted.len() / 2];
         Self { median: f64::midpoint(below, above), min, max }
     }
 

@@ -69,7 +69,8 @@ pub fn cpu_time_in_ticks(pid: u32) -> anyhow::Result<Duration> {
 /// Watches processes for a while, and returns how much of one core they use together, in percent.
 pub async fn cpu_percent(processes: &[Process], duration: Duration) -> anyhow::Result<f64> {
     let used = || processes.iter().map(|one| cpu_time(one.pid())).sum::<anyhow::Result<Duration>>();
-    let (before, started) = (used()?, Instant::now());
+    let before = used()?;
+    let started = Instant::now();
     tokio::time::sleep(duration).await;
     let used = used()?.saturating_sub(before);
     Ok(used.as_secs_f64() / started.elapsed().as_secs_f64() * 100.0)
@@ -104,7 +105,8 @@ fn ticks(stat: &str) -> Option<u32> {
     // The name of a program may contain anything, but no field after it contains a parenthesis.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);
-    let (user, system): (u32, u32) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    let user: u32 = fields.next()?.parse().ok()?;
+    let system: u32 = fields.next()?.parse().ok()?;
     Some(user + system)
 }
 

@@ -98,7 +98,8 @@ fn defining_module<'a>(imports: &'a Imports, path: &[String], hops: u32) -> Opti
 
 /// Searches breadth first for a way from a module back to itself.
 fn shortest_cycle<'a>(imports: &'a Imports, start: &'a ItemPath) -> Option<Vec<&'a ItemPath>> {
-    let (mut ways, mut seen) = (VecDeque::from([vec![start]]), BTreeSet::new());
+    let mut ways = VecDeque::from([vec![start]]);
+    let mut seen = BTreeSet::new();
     while let Some(way) = ways.pop_front() {
         let last = *way.last()?;
         let used = imports[last].iter().filter_map(|path| defining_module(imports, path, 4));

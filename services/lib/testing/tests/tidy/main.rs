@@ -258,7 +258,8 @@ fn each_rule_finds_its_violation() {
     let function =
         |lines: usize| format!("    fn long() {{\n{}    }}\n", "        ();\n".repeat(lines));
     let system = format!("services/{}", SYSTEMS[0]);
-    let (main, library) = (format!("{system}/src/bin/node.rs"), format!("{system}/src/lib.rs"));
+    let main = format!("{system}/src/bin/node.rs");
+    let library = format!("{system}/src/lib.rs");
     let service = format!("{system}/src/service.rs");
     for (path, text, expected) in [
         ("lib.rs", function(68), ""),

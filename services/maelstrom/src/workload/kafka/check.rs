@@ -82,7 +82,9 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
 
 impl<'a> Logs<'a> {
     fn new(history: &'a History) -> Self {
-        let (mut sends, mut acknowledged, mut polls) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut sends = BTreeMap::new();
+        let mut acknowledged = Vec::new();
+        let mut polls = Vec::new();
         for (operation, send) in history.of("send") {
             let (Some(key), Some(message)) =
                 (send.input["key"].as_str(), send.input["msg"].as_i64())

@@ -84,7 +84,8 @@ fn message_at_two_offsets_fails() {
 
 #[test]
 fn polled_message_needs_an_earlier_send_that_did_not_fail() {
-    let ((name, input, _), poll) = (send(1, 0), poll(0, &[(0, 1)]));
+    let (name, input, _) = send(1, 0);
+    let poll = poll(0, &[(0, 1)]);
     assert_eq!(violations(&[poll.clone(), send(1, 0)]), [("kafka/only-sent", vec![0])]);
     let failed = (name, input.clone(), Outcome::Failed(String::new()));
     assert_eq!(violations(&[failed, poll.clone()]), [("kafka/only-sent", vec![0, 1])]);
@@ -165,7 +166,9 @@ impl Node {
 
 #[test]
 fn correct_node_passes_after_the_final_polls() {
-    let (mut workload, mut node, mut steps) = (workload(), Node::default(), Vec::new());
+    let mut workload = workload();
+    let mut node = Node::default();
+    let mut steps = Vec::new();
     let mut random = StdRng::seed_from_u64(1);
     let mut execute = |workload: &mut dyn Workload, client, mut request: Request| {
         let response = workload.response(client, &request, node.serve(&request)).unwrap();

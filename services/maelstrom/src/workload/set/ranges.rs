@@ -28,7 +28,8 @@ impl Ranges {
 
     /// The numbers that are not in this set.
     pub(super) fn complement(&self) -> Self {
-        let (mut gaps, mut next) = (Vec::new(), Some(0));
+        let mut gaps = Vec::new();
+        let mut next = Some(0);
         for &(first, last) in &self.0 {
             gaps.extend(next.filter(|next| *next < first).map(|next| (next, first - 1)));
             next = last.checked_add(1);

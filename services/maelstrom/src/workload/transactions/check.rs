@@ -57,7 +57,8 @@ pub(super) fn check(
     };
     let title = "A read returns only values that were written to its key";
     check_reads("txn/only-written", title, &mut |read| seen.unwritten(read));
-    let (title, mut earlier) = ("A transaction reads back its own writes", BTreeMap::new());
+    let title = "A transaction reads back its own writes";
+    let mut earlier = BTreeMap::new();
     check_reads("txn/own-writes", title, &mut |read| seen.own_write(read, &mut earlier));
     if datatype == Datatype::List {
         let title = "A list contains each append only once";
@@ -70,10 +71,12 @@ pub(super) fn check(
         check_reads("txn/no-intermediate-reads", title, &mut |read| seen.intermediate(read));
     }
     if model >= ReadCommitted && datatype == Datatype::List {
-        let (title, longest) = ("All reads of a list agree on its order", seen.longest_reads());
+        let title = "All reads of a list agree on its order";
+        let longest = seen.longest_reads();
         check_reads("txn/list-order", title, &mut |read| seen.disorder(read, longest[&read.key]));
     }
-    let (graph, checked) = (seen.dependencies(), history.succeeded("txn").count());
+    let graph = seen.dependencies();
+    let checked = history.succeeded("txn").count();
     for (weakest, last, id, title) in CYCLES.into_iter().filter(|(weakest, ..)| *weakest <= model) {
         let violation = graph.cycle(last).map(|cycle| seen.explain(&cycle));
         let mut result = CheckResult::new(id, title, checked, violation);
@@ -131,7 +134,8 @@ impl Observations<'_> {
                 .get(&(read.key, *value))
                 .is_some_and(|it| it.transaction == read.transaction)
         };
-        let (last, place) = (read.values.last().copied(), (read.transaction, read.key));
+        let last = read.values.last().copied();
+        let place = (read.transaction, read.key);
         let Some(written) = read.written else {
             earlier.insert(place, last);
             let value = read.values.iter().find(|value| is_own(value))?;

@@ -31,7 +31,8 @@ impl Keys {
         let slot = random.random_range(0..self.active.len());
         let (key, writes) = &mut self.active[slot];
         if *writes == self.writes_limit {
-            (*key, *writes) = (self.next, 0);
+            *key = self.next;
+            *writes = 0;
             self.next += 1;
         }
         *writes += 1;

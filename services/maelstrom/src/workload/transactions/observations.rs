@@ -43,10 +43,12 @@ pub(super) struct Observations<'a> {
 
 impl<'a> Observations<'a> {
     pub(super) fn new(history: &'a History, datatype: Datatype, model: ConsistencyModel) -> Self {
-        let (mut writes, mut reads) = (BTreeMap::<_, Write>::new(), Vec::<Read>::new());
+        let mut writes = BTreeMap::<_, Write>::new();
+        let mut reads = Vec::<Read>::new();
         for (transaction, operation) in history.of("txn") {
             let steps = operation.response().unwrap_or(&operation.input["txn"]);
-            let (first_read, mut last_writes) = (reads.len(), BTreeMap::new());
+            let first_read = reads.len();
+            let mut last_writes = BTreeMap::new();
             for step in steps.as_array().into_iter().flatten() {
                 let Some(key) = step[1].as_i64() else { continue };
                 if step[0] == "r" && operation.response().is_some() {

@@ -21,7 +21,8 @@ fn concurrent(datatype: Datatype, transactions: &[&str]) -> History {
     };
     let operations = transactions.iter().map(|text| {
         let steps: Value = text.split(' ').map(step).collect();
-        let (input, outcome) = (json!({"txn": steps, "node": "n0"}), Outcome::Succeeded(steps));
+        let input = json!({"txn": steps, "node": "n0"});
+        let outcome = Outcome::Succeeded(steps);
         Operation { client: 0, name: "txn", input, began_us: 0, ended_us: 1, outcome }
     });
     History { operations: operations.collect(), faults: Vec::new() }
@@ -29,7 +30,8 @@ fn concurrent(datatype: Datatype, transactions: &[&str]) -> History {
 
 fn one_after_the_other(mut history: History) -> History {
     for (operation, time) in history.operations.iter_mut().zip(0..) {
-        (operation.began_us, operation.ended_us) = (time * 2_000, time * 2_000 + 1);
+        operation.began_us = time * 2_000;
+        operation.ended_us = time * 2_000 + 1;
     }
     history
 }
@@ -169,8 +171,10 @@ fn response_must_repeat_the_steps_of_the_request() {
 fn serial_database_passes_but_registers_cannot_confirm_it() {
     let unconfirmed = ["txn/serializable", "txn/strict-serializable"];
     for (name, expected) in [("txn-list-append", &[][..]), ("txn-rw-register", &unconfirmed)] {
-        let (mut workload, mut random) = (workload(name), StdRng::seed_from_u64(1));
-        let (mut database, mut history) = (BTreeMap::<_, Value>::new(), History::default());
+        let mut workload = workload(name);
+        let mut random = StdRng::seed_from_u64(1);
+        let mut database = BTreeMap::<_, Value>::new();
+        let mut history = History::default();
         for _ in 0..1_000 {
             let request = workload.request(0, &mut random);
             let mut body = request.fields.clone();

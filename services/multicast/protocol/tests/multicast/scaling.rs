@@ -46,7 +46,8 @@ impl Simulation {
 /// Scales at random during faults. Then all nodes run, all but the initial members leave at once
 /// during partitions, and an initial member crashes.
 fn scale_at_random(group: &mut Simulation) {
-    (group.size, group.idleness) = (SIZE, 0.995);
+    group.size = SIZE;
+    group.idleness = 0.995;
     for _ in 0..8 {
         let size = group.simulator.random().random_range(0..=10).clamp(group.initial_members, SIZE);
         group.scale(size);
@@ -95,7 +96,8 @@ fn one_view_is_primary_while_nodes_join_and_all_may_crash() {
 /// second.
 fn grown(keeps_majority: bool) -> Simulation {
     let mut group = Simulation::new(0, FaultProfile::reliable(), keeps_majority);
-    (group.size, group.idleness) = (SIZE, 0.99);
+    group.size = SIZE;
+    group.idleness = 0.99;
     group.scale(SIZE);
     group.recover(ms(2_000));
     group

@@ -39,7 +39,8 @@ impl Scenario for Script {
         if name == "leave" {
             return Ok(Request::Leave);
         }
-        let (sequence, text) = (word()?.parse()?, word()?);
+        let sequence = word()?.parse()?;
+        let text = word()?;
         let author = name.bytes().map(u64::from).sum();
         Ok(Request::Send(Post { author, sequence, name, texts: vec![text] }))
     }
@@ -58,9 +59,10 @@ impl Scenario for Script {
         let is_message =
             |line: &str| ["Packet(", "View(", "Change("].iter().any(|m| line.contains(m));
         let lines = trace.lines().filter(|line| {
-            let is_shown = match is_message(line) {
-                true => self.shows_messages && line.contains("> to "),
-                false => line.contains("> notify") || line.contains(" ! "),
+            let is_shown = if is_message(line) {
+                self.shows_messages && line.contains("> to ")
+            } else {
+                line.contains("> notify") || line.contains(" ! ")
             };
             is_shown && !line.contains("Heartbeat(")
         });

@@ -173,7 +173,8 @@ impl Simulation {
                             assert!(Some(view) >= author.primary, "two primary views: {view:?}");
                             self.primary = self.primary.max(view);
                         }
-                        (author.confirmed, author.attempt) = (sequence, None);
+                        author.confirmed = sequence;
+                        author.attempt = None;
                         *self.totals.entry("confirmed").or_default() += 1;
                     }
                 }
@@ -223,7 +224,8 @@ impl Simulation {
                 "after {previous:?} {node} delivers {batch:?}, and {disagree:?} {known:?}"
             );
             *self.totals.entry("lost").or_default() += 1;
-            (*known, *delivered_by) = (batch, [].into());
+            *known = batch;
+            *delivered_by = [].into();
         }
         delivered_by.insert(me);
         self.latest = self.latest.max(process.last);
@@ -249,9 +251,10 @@ impl Simulation {
             if author.sent == author.confirmed {
                 author.primary = Some(self.primary);
             }
-            (author.sent, author.attempt) =
-                (author.confirmed + 1, Some((node, now + RETRY_TIMEOUT)));
-            let (sequence, texts) = (author.sent, vec!["x".repeat(100)]);
+            author.sent = author.confirmed + 1;
+            author.attempt = Some((node, now + RETRY_TIMEOUT));
+            let sequence = author.sent;
+            let texts = vec!["x".repeat(100)];
             let post = Post { author: id as u64, sequence, name: "a".into(), texts };
             self.simulator.request(node, Request::Send(post));
         }

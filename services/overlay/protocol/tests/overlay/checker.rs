@@ -228,7 +228,8 @@ impl Checker<'_> {
     fn check_subtrees_cover_the_parts(&self, done: &[Range]) {
         let mut subtrees = self.report.subtrees.iter();
         for part in done {
-            let (mut at, end) = (part.offset, part.offset + part.length);
+            let mut at = part.offset;
+            let end = part.offset + part.length;
             for subtree in subtrees.by_ref() {
                 assert_eq!(subtree.range.offset, at, "subtrees are adjacent");
                 assert_eq!(subtree.value, value(subtree.range, self.bytes(subtree.range)));

@@ -16,14 +16,17 @@ const C: NodeId = NodeId(3);
 const E: NodeId = NodeId(5);
 
 fn process(me: NodeId, topology: Topology) -> Overlay {
-    let (heartbeat, failure_timeout) = (ms(500), ms(2_000));
+    let heartbeat = ms(500);
+    let failure_timeout = ms(2_000);
     let config = Config { me, active_limit: 100, queue_limit: 200, heartbeat, failure_timeout };
     Overlay::new(config, topology, &mut StdRng::seed_from_u64(7))
 }
 
 fn task(operation: Operation) -> Task {
     let part = Part::whole(b"three short words"[..].into());
-    let (teams, timeout, trace) = (Teams::BOTH, ms(1_000), Trace::default());
+    let teams = Teams::BOTH;
+    let timeout = ms(1_000);
+    let trace = Trace::default();
     Task { operation, teams, detour: true, part, timeout, trace }
 }
 

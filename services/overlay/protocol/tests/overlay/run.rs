@@ -191,7 +191,9 @@ impl Run {
             }
         }
         let paused = self.paused_time.keys().copied().filter(|id| self.simulator.is_paused(*id));
-        (self.last_step_at, self.pauses, self.paused) = (now, pauses, paused.collect());
+        self.last_step_at = now;
+        self.pauses = pauses;
+        self.paused = paused.collect();
     }
 
     fn count(&mut self, outcome: &'static str, number: u64) {

@@ -45,8 +45,10 @@ impl<const ACTIVE: usize, const QUEUE: usize> Scenario for OverlayScenario<ACTIV
     type Protocol = Overlay;
 
     fn create(me: NodeId, _: Vec<std::convert::Infallible>, seed: u64) -> Overlay {
-        let (heartbeat, failure_timeout) = (ms(500), ms(2_000));
-        let (active_limit, queue_limit) = (ACTIVE, QUEUE);
+        let heartbeat = ms(500);
+        let failure_timeout = ms(2_000);
+        let active_limit = ACTIVE;
+        let queue_limit = QUEUE;
         let config = Config { me, active_limit, queue_limit, heartbeat, failure_timeout };
         Overlay::new(config, Topology::two_hosts(), &mut StdRng::seed_from_u64(seed))
     }

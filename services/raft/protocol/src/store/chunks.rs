@@ -240,7 +240,8 @@ impl Store {
             };
             found.map(Some).ok_or("an event refers to a missing item")
         };
-        let (item, previous) = (find(item)?, find(previous)?);
+        let item = find(item)?;
+        let previous = find(previous)?;
         self.history.push(Arc::new(Event { revision, key, item, previous }));
         Ok(())
     }

@@ -40,7 +40,8 @@ pub struct Command {
 
 impl<A: Into<Action>> From<A> for Command {
     fn from(action: A) -> Self {
-        let (action, trace) = (action.into(), Trace::default());
+        let action = action.into();
+        let trace = Trace::default();
         Self { action, session_sequence: None, quota_bytes: 0, is_legacy: false, trace }
     }
 }

@@ -146,8 +146,10 @@ impl Debug for Event {
 
 impl Debug for Store {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        let (keys, leases) = (self.items.len(), self.leases.by_id.len());
-        let (sessions, time) = (self.sessions.by_id.len(), self.head.time);
+        let keys = self.items.len();
+        let leases = self.leases.by_id.len();
+        let sessions = self.sessions.by_id.len();
+        let time = self.head.time;
         write!(f, "{keys} keys, {leases} leases and {sessions} sessions at {time:?}")
     }
 }

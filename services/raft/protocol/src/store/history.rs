@@ -55,12 +55,14 @@ impl History {
 
     /// The first revision from which on the events have at most `limit` bytes, or else the last.
     pub(super) fn start_within(&self, limit: u64) -> Revision {
-        let (mut remaining, mut revision) = (self.bytes, 0);
+        let mut remaining = self.bytes;
+        let mut revision = 0;
         for event in self.from(0) {
             if revision != event.revision && remaining <= limit {
                 return event.revision;
             }
-            (remaining, revision) = (remaining - event_bytes(event), event.revision);
+            remaining -= event_bytes(event);
+            revision = event.revision;
         }
         revision
     }

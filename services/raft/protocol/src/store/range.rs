@@ -57,9 +57,10 @@ impl Store {
     /// Reads at a revision that [`Self::check_revision`] accepts.
     pub(super) fn range(&self, range: &Range) -> RangeOutput {
         // Counting takes two searches, and a single key needs only one.
-        let mut count = match range.keys.end.is_empty() {
-            true => usize::from(self.get(&range.keys.start).is_some()),
-            false => self.count(&range.keys),
+        let mut count = if range.keys.end.is_empty() {
+            usize::from(self.get(&range.keys.start).is_some())
+        } else {
+            self.count(&range.keys)
         };
         // The keys that have changed since the revision, as they were then.
         let mut undone = BTreeMap::new();
@@ -132,7 +133,8 @@ fn merge<'a>(
     one: impl Iterator<Item = (&'a Key, &'a Item)>,
     other: impl Iterator<Item = (&'a Key, &'a Item)>,
 ) -> impl Iterator<Item = (&'a Key, &'a Item)> {
-    let (mut one, mut other) = (one.peekable(), other.peekable());
+    let mut one = one.peekable();
+    let mut other = other.peekable();
     std::iter::from_fn(move || {
         let next = other.peek().map(|(key, _)| *key);
         one.next_if(|(key, _)| next.is_none_or(|next| *key < next)).or_else(|| other.next())

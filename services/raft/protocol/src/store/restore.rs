@@ -49,7 +49,8 @@ impl Store {
     /// including one that waits for the very next revision.
     pub fn skip_to(&mut self, revision: Revision) {
         self.head.revision = revision.max(self.head.revision + 2);
-        (self.head.compacted, self.head.is_legacy) = (self.head.revision, false);
+        self.head.compacted = self.head.revision;
+        self.head.is_legacy = false;
         self.history = <_>::default();
     }
 }

@@ -142,9 +142,10 @@ impl Sessions {
         }
         let before = session.bytes();
         let is_too_large = RESPONSE_BYTES_LIMIT < value_bytes(response);
-        let kept = match is_too_large {
-            true => StoreResponse { outcome: Err(StoreError::ResponseDiscarded), ..*response },
-            false => response.clone(),
+        let kept = if is_too_large {
+            StoreResponse { outcome: Err(StoreError::ResponseDiscarded), ..*response }
+        } else {
+            response.clone()
         };
         session.record_response(session_sequence.sequence, kept);
         self.bytes = self.bytes - before + session.bytes();

@@ -153,7 +153,8 @@ impl Store {
         let item = self.items.remove(key).expect("the key was just listed");
         self.item_bytes -= item_bytes(key, &item);
         self.leases.detach(item.lease, key);
-        let (key, previous) = (key.clone(), Some(item.clone()));
+        let key = key.clone();
+        let previous = Some(item.clone());
         self.record(Event { revision, key, item: None, previous }, batch);
         item
     }

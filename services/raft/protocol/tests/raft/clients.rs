@@ -157,8 +157,10 @@ impl Clients {
         now: Duration,
         node: NodeId,
     ) -> [(RequestId, Request); 2] {
-        let (key, name) = (key(0), 1_000 + node.0);
-        let (put, read) = (self.request_id(), self.request_id());
+        let key = key(0);
+        let name = 1_000 + node.0;
+        let put = self.request_id();
+        let read = self.request_id();
         let input = Input::Put(self.value(), Condition::Always);
         let requests = [
             (put, Request::Propose(put, operation(&key, &input).into(), Route::Forward)),
@@ -237,7 +239,8 @@ impl Clients {
 
     fn random_lease_request(&mut self, number: usize, random: &mut StdRng) -> (Kind, Action) {
         // The serial number is that of the request, so it is unique.
-        let (client, new_lease) = (&mut self.clients[number], LeaseId(self.serial.cast_signed()));
+        let client = &mut self.clients[number];
+        let new_lease = LeaseId(self.serial.cast_signed());
         let Some(lease) = client.lease else {
             let ttl = ms(random.random_range(100..1_000));
             return (Kind::Grant(ttl), Action::Grant(new_lease, ttl));
@@ -288,11 +291,13 @@ impl Clients {
             (2, _) => Condition::Absent,
             _ => Condition::Always,
         };
-        let input = match random.random_bool(0.2) {
-            true => Input::Delete(condition),
-            false => Input::Put(self.value(), condition),
+        let input = if random.random_bool(0.2) {
+            Input::Delete(condition)
+        } else {
+            Input::Put(self.value(), condition)
         };
-        let (name, action) = (self.clients[number].name, operation(&key, &input).into());
+        let name = self.clients[number].name;
+        let action = operation(&key, &input).into();
         (key.clone(), self.history.invoke(name, now, key, input), action)
     }
 
@@ -306,7 +311,8 @@ impl Clients {
         self.counts.add("responses", 1);
         self.revision = self.revision.max(response.revision);
         let client = &mut self.clients[pending.client];
-        (client.pending, client.due) = (None, now + ms(5));
+        client.pending = None;
+        client.due = now + ms(5);
         match pending.kind {
             Kind::Get(id, key) | Kind::SingleKey(id, key) => {
                 self.record_response(pending.client, (id, key), response);
@@ -388,7 +394,8 @@ impl Clients {
     fn fail_request(&mut self, request_id: RequestId, now: Duration, had_no_effect: bool) {
         let Some(pending) = self.pending.remove(&request_id) else { return };
         let client = &mut self.clients[pending.client];
-        (client.pending, client.due) = (None, now + ms(20));
+        client.pending = None;
+        client.due = now + ms(20);
         match pending.kind {
             Kind::Get(id, _) => self.history.reject(id),
             Kind::SingleKey(id, _) if had_no_effect => self.history.reject(id),
@@ -396,7 +403,8 @@ impl Clients {
             Kind::InSession => {
                 if client.retried.as_ref().is_some_and(|retried| MAX_ATTEMPTS < retried.attempts) {
                     // The client gives up and opens a new session.
-                    (client.retried, client.session) = (None, None);
+                    client.retried = None;
+                    client.session = None;
                 }
             }
             Kind::SingleKey(..)

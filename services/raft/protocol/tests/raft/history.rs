@@ -65,11 +65,13 @@ impl History {
 
 /// The request for an operation of the model. One with a condition is a transaction.
 pub(crate) fn operation(key: &Key, input: &Input) -> real::Operation {
-    let (keys, with_previous) = (KeyRange::single(key.clone()), true);
+    let keys = KeyRange::single(key.clone());
+    let with_previous = true;
     let (write, condition) = match input {
         Input::Get => return real::Operation::get(key.clone()),
         Input::Put(value, condition) => {
-            let (key, value) = (key.clone(), value[..].into());
+            let key = key.clone();
+            let value = value[..].into();
             (
                 real::Operation::Put(real::Put { key, value, with_previous, ..<_>::default() }),
                 condition,
@@ -115,7 +117,7 @@ pub(crate) fn output(response: &StoreResponse) -> Output {
 }
 
 pub(crate) fn model_item(item: &Item) -> store::Item {
-    let (version, created) =
-        (item.mod_revision.cast_unsigned(), item.create_revision.cast_unsigned());
+    let version = item.mod_revision.cast_unsigned();
+    let created = item.create_revision.cast_unsigned();
     store::Item { value: item.value.clone().into(), version, created }
 }

@@ -140,8 +140,9 @@ impl InvariantChecker {
             return;
         }
         let stats = observer.raft.stats();
-        (server.incarnation, server.applied, server.reported) =
-            (observer.incarnation, stats.applied, observer.raft.state().revision());
+        server.incarnation = observer.incarnation;
+        server.applied = stats.applied;
+        server.reported = observer.raft.state().revision();
         if self.committed.len() as u64 <= stats.applied.0 {
             // It crashed after it wrote the snapshot and before it reported the applied entries.
             self.check_applied(simulator, node, stats.applied, stats.term);

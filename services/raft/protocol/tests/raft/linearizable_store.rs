@@ -291,7 +291,9 @@ fn corrupt(random: &mut StdRng, operations: &mut [Operation]) -> bool {
 
 #[test]
 fn correct_histories_pass_and_corrupted_ones_fail() {
-    let (mut took_effect, mut corrupted, mut failed) = (0, 0, 0);
+    let mut took_effect = 0;
+    let mut corrupted = 0;
+    let mut failed = 0;
     for seed in 0..2_000 {
         let random = &mut StdRng::seed_from_u64(seed);
         let parameters = Parameters {
@@ -376,7 +378,9 @@ impl<'a> BruteForce<'a> {
 
 #[test]
 fn short_histories_match_a_brute_force_search() {
-    let (mut passed, mut failed, mut missed) = (0, 0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
+    let mut missed = 0;
     for seed in 0..20_000 {
         let random = &mut StdRng::seed_from_u64(seed);
         let parameters = Parameters {

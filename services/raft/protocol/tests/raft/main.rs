@@ -170,7 +170,10 @@ fn stale_read(drift_ppm: u32) -> Option<u64> {
     let has_stale_read = |seed: &u64| {
         let faults = FaultProfile { drift_ppm, ..FaultProfile::reliable() };
         let scenario = Scenario::generate(*seed, faults.clone());
-        let (voters, clients, election, pending_limit) = (3, 16, ms(150), 100);
+        let voters = 3;
+        let clients = 16;
+        let election = ms(150);
+        let pending_limit = 100;
         let scenario = Scenario {
             voters,
             clients,
@@ -218,7 +221,8 @@ fn restarted_server_respects_a_possible_lease() {
         let mut raft: Raft = Raft::new(config, simulation::initial_members(3), Vec::new(), random);
         let mut out = Outbox::default();
         raft.step(Duration::ZERO, Input::Start, &mut out);
-        let (term, last_log) = (Term(1), EntryId::default());
+        let term = Term(1);
+        let last_log = EntryId::default();
         let request =
             Message::RequestVote(RequestVote { term, last_log, pre_vote: true, transfer: false });
         raft.step(ms(now), Input::Message(NodeId(2), request), &mut out);

@@ -191,7 +191,8 @@ fn follower_with_an_older_copy_catches_up_under_the_same_leader() {
         let mut cluster = Cluster::new(seed, 3, true);
         let (leader, follower) = cluster.elect();
         cluster.write(follower, Operation::put("old", ""));
-        let (kept, before) = (cluster.simulator.records(follower).len(), cluster.leader());
+        let kept = cluster.simulator.records(follower).len();
+        let before = cluster.leader();
         for key in ["a", "b", "new"] {
             cluster.write(follower, Operation::put(key, ""));
         }
@@ -271,7 +272,8 @@ fn lease_on_an_idle_store_counts_down_at_every_server() {
 
 #[test]
 fn changes_of_the_leader_extend_a_lease_only_by_the_time_without_one() {
-    let (ttl, heartbeat) = (ms(10_000), Config::new(NodeId(1)).heartbeat_interval);
+    let ttl = ms(10_000);
+    let heartbeat = Config::new(NodeId(1)).heartbeat_interval;
     for seed in 0..10 {
         let mut cluster = Cluster::new(seed, 3, true);
         let granted_at = cluster.grant(ttl);
@@ -293,7 +295,8 @@ fn changes_of_the_leader_extend_a_lease_only_by_the_time_without_one() {
 
 #[test]
 fn restart_of_all_servers_extends_a_lease_only_since_its_last_checkpoint() {
-    let (mut cluster, ttl) = (Cluster::new(0, 3, true), 4 * CHECKPOINT_INTERVAL);
+    let mut cluster = Cluster::new(0, 3, true);
+    let ttl = 4 * CHECKPOINT_INTERVAL;
     let granted_at = cluster.grant(ttl);
     cluster.run(ttl - ms(1_000));
     (1..=3).for_each(|id| cluster.simulator.crash(NodeId(id)));

@@ -228,7 +228,8 @@ fn put(key: &str, value: &[u8]) -> Action {
 
 fn session_sequence(word: &str) -> Outcome<SessionSequence> {
     let (session, sequence) = word.split_once('/').ok_or("invalid session: write 5/1")?;
-    let (session, sequence) = (SessionId(session.parse()?), sequence.parse()?);
+    let session = SessionId(session.parse()?);
+    let sequence = sequence.parse()?;
     Ok(SessionSequence { session, sequence, acknowledged: 0 })
 }
 

@@ -158,7 +158,8 @@ pub(crate) fn initial_members(voters: u64) -> Configuration {
 impl Simulation {
     pub(crate) fn new(seed: u64, scenario: Scenario) -> Self {
         let observations = Arc::new(Mutex::default());
-        let (config, initial_members) = (scenario.config(), initial_members(scenario.voters));
+        let config = scenario.config();
+        let initial_members = initial_members(scenario.voters);
         let invariants = InvariantChecker::new(config.clone(), observations.clone());
         let make = move |me: NodeId, records, seed| {
             let is_initial = initial_members.members.contains_key(&me);
@@ -378,8 +379,8 @@ impl Simulation {
     /// Crashes a random server, possibly while it votes, and restarts it soon.
     fn crash_random_server(&mut self, candidate: NodeId, now: Duration) {
         let random = self.simulator.random();
-        let (voter, kept) =
-            (*self.servers.choose(random).expect("some"), random.random_range(1..5));
+        let voter = *self.servers.choose(random).expect("some");
+        let kept = random.random_range(1..5);
         if voter != candidate && random.random_bool(0.5) {
             self.simulator.crash_after(voter, kept);
             self.restarts.push((now + ms(12), voter));
@@ -412,7 +413,8 @@ impl Simulation {
         let healthy =
             FaultProfile { latency, duplication, sync, drift_ppm, ..FaultProfile::reliable() };
         self.simulator.set_fault_profile(healthy);
-        (self.scenario.changes_members, self.scenario.adversarial) = (false, false);
+        self.scenario.changes_members = false;
+        self.scenario.adversarial = false;
         self.isolation = None;
         let until = FAULTS_DURATION + MAX_DELAY + RECOVERY_TIME;
         self.run_clients_for(RECOVERY_TIME, ms(4));
@@ -460,7 +462,8 @@ impl Simulation {
         for (node, role) in members {
             assert_ne!(role, MemberRole::Joining, "{node} has joined");
             let raft = &self.simulator.node(node).expect("all servers run").raft;
-            let (view, stats) = (raft.view(), raft.stats());
+            let view = raft.view();
+            let stats = raft.stats();
             assert_eq!(view.leader, Some(leader), "{node} follows");
             assert_eq!(
                 (view.applied, view.term),

@@ -14,7 +14,8 @@ use crate::ms;
 use crate::simulation::initial_members;
 
 fn start() -> Raft {
-    let (config, random) = (Config::new(NodeId(1)), StdRng::seed_from_u64(1));
+    let config = Config::new(NodeId(1));
+    let random = StdRng::seed_from_u64(1);
     let mut raft = Raft::new(config, initial_members(3), Vec::new(), random);
     step(&mut raft, 0, Input::Start);
     raft
@@ -39,10 +40,13 @@ fn win_election(raft: &mut Raft, now_ms: u64) {
 
 /// A heartbeat of a leader whose clock shows `time`, or the first entry of the log.
 fn append(from: u64, term: u64, time: u64, has_entry: bool) -> Input<Raft> {
-    let (index, term, time) = (Index(1), Term(term), Time(time));
+    let index = Index(1);
+    let term = Term(term);
+    let time = Time(time);
     let entry = Entry { index, term, time, forwarded_by: None, payload: Payload::Noop };
     let entries = has_entry.then(|| Arc::new(entry)).into_iter().collect();
-    let (prev_log, leader_commit) = (EntryId::default(), Index(0));
+    let prev_log = EntryId::default();
+    let leader_commit = Index(0);
     let request = AppendEntries { term, prev_log, entries, leader_commit, round: 1, time };
     Input::Message(NodeId(from), Message::AppendEntries(request))
 }

@@ -110,7 +110,8 @@ fn transaction(
     comparisons: impl Into<Vec<Comparison>>,
     success: impl Into<Vec<Operation>>,
 ) -> Operation {
-    let (comparisons, success) = (comparisons.into(), success.into());
+    let comparisons = comparisons.into();
+    let success = success.into();
     Operation::Transaction(Transaction { comparisons, success, failure: Vec::new() })
 }
 

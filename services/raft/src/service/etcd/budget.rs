@@ -39,7 +39,8 @@ impl ResponseBudget {
 
     /// Waits until this much memory is free.
     pub(super) async fn reserve(&self, bytes: usize) -> Result<LargeResponse, Status> {
-        let (mib, total) = (bytes >> 20, self.total_mib);
+        let mib = bytes >> 20;
+        let total = self.total_mib;
         let error = |reason: String| {
             let message =
                 format!("the response needs {mib} MiB, {reason}; read fewer keys at once");

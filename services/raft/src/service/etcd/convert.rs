@@ -199,7 +199,8 @@ pub(in crate::service) fn event(event: &Event, with_previous: bool) -> mvccpb::E
     let (kind, current) = match &event.item {
         Some(item) => (EventType::Put, key_value(&event.key, item)),
         None => {
-            let (key, mod_revision) = (Bytes::from_owner(event.key.clone()), event.revision);
+            let key = Bytes::from_owner(event.key.clone());
+            let mod_revision = event.revision;
             (EventType::Delete, mvccpb::KeyValue { key, mod_revision, ..Default::default() })
         }
     };

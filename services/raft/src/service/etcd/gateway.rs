@@ -219,7 +219,8 @@ fn parse<I: Message + Default>(
 }
 
 async fn read_body(body: Body) -> Result<Bytes, Status> {
-    let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+    let mut chunks = body.into_data_stream();
+    let mut bytes = Vec::new();
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|error| Status::from_error(error.into_inner()))?;
         if BODY_LIMIT < bytes.len() + chunk.len() {
@@ -248,7 +249,8 @@ fn to_json(message: &impl Message, descriptor: MessageDescriptor) -> String {
 }
 
 fn error_response(status: &Status) -> Response {
-    let (code, message) = (status.code() as i32, status.message());
+    let code = status.code() as i32;
+    let message = status.message();
     let body = json!({ "error": message, "code": code, "message": message });
     let mut response = (http_status(status.code()), JSON, body.to_string()).into_response();
     // A removed node closes the connection.
@@ -259,7 +261,8 @@ fn error_response(status: &Status) -> Response {
 
 /// The last line of a stream that fails. It has the fields of both versions of grpc-gateway.
 fn error_line(status: &Status) -> String {
-    let (code, http_code) = (status.code() as i32, http_status(status.code()).as_u16());
+    let code = status.code() as i32;
+    let http_code = http_status(status.code()).as_u16();
     let message = status.message();
     let error =
         json!({ "code": code, "grpc_code": code, "http_code": http_code, "message": message });

@@ -29,7 +29,8 @@ impl Service {
         + Unpin
         + 'static,
     ) -> ResponseStream<pb::LeaseKeepAliveResponse> {
-        let (service, routing) = (self.clone(), Routing::of(metadata));
+        let service = self.clone();
+        let routing = Routing::of(metadata);
         let is_leader_required = requires_leader(metadata);
         let (sender, renewals) = mpsc::channel(RENEWALS_LIMIT);
         tokio::spawn(async move {
@@ -45,8 +46,9 @@ impl Service {
                     () = sender.closed() => None,
                 };
                 let Some(request) = request else { return };
-                let (is_last, service, routing) =
-                    (request.is_err(), service.clone(), routing.clone());
+                let is_last = request.is_err();
+                let service = service.clone();
+                let routing = routing.clone();
                 slot.send(tokio::spawn(async move { service.renew(request?.id, routing?).await }));
                 if is_last {
                     return;
@@ -96,7 +98,8 @@ impl Lease for Service {
         let (revision, Output::Granted(LeaseId(id), ttl)) = unpack(response)? else {
             return Err(unexpected_response());
         };
-        let (header, ttl) = (Some(self.header(revision)), seconds(ttl));
+        let header = Some(self.header(revision));
+        let ttl = seconds(ttl);
         Ok(Response::new(pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
     }
 
@@ -135,7 +138,8 @@ impl Lease for Service {
             return Err(unexpected_response());
         };
         let keys = lease.keys.into_iter().map(bytes::Bytes::from_owner).collect();
-        let (ttl, granted_ttl) = (seconds(lease.left), seconds(lease.ttl));
+        let ttl = seconds(lease.left);
+        let granted_ttl = seconds(lease.ttl);
         Ok(Response::new(pb::LeaseTimeToLiveResponse { ttl, granted_ttl, keys, ..missing }))
     }
 

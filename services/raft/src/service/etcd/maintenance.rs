@@ -49,7 +49,8 @@ impl Maintenance for Service {
         request: Request<pb::AlarmRequest>,
     ) -> Result<Response<pb::AlarmResponse>, Status> {
         let options = CallOptions::of(request.metadata())?;
-        let (action, alarm) = (request.get_ref().action(), request.get_ref().alarm());
+        let action = request.get_ref().action();
+        let alarm = request.get_ref().alarm();
         let response = match (action, alarm) {
             (AlarmAction::Activate | AlarmAction::Deactivate, pb::AlarmType::Nospace) => {
                 self.propose(Action::SetAlarm(action == AlarmAction::Activate), options).await?

@@ -102,7 +102,8 @@ impl EventLog {
             }
             events.iter().for_each(|event| index.wake(&event.key, event.revision));
             log.events.extend(events);
-            (log.revision, log.compacted) = (revision, compacted);
+            log.revision = revision;
+            log.compacted = compacted;
             // Notifying takes several locks, even without receivers.
             self.events.receiver_count() > 0
         });
@@ -130,7 +131,8 @@ impl Watcher {
             return Err(log.compacted);
         }
         let start = log.events.partition_point(|event| event.revision < self.next);
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (scanned, event) in log.events.range(start..).enumerate() {
             if self.next <= event.revision {
                 if RESPONSE_BYTES <= bytes || SCAN_LIMIT <= scanned {
@@ -219,8 +221,8 @@ impl WatchStream {
             _ => "",
         };
         if !problem.is_empty() {
-            let (cancel_reason, response) =
-                (problem.to_owned(), self.response(NO_WATCH, self.revision()));
+            let cancel_reason = problem.to_owned();
+            let response = self.response(NO_WATCH, self.revision());
             let rejection =
                 pb::WatchResponse { created: true, canceled: true, cancel_reason, ..response };
             return self.send(rejection).await;
@@ -230,7 +232,8 @@ impl WatchStream {
             self.service.query(Query::Revision, Some(self.routing)).await?;
         }
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
-        let (revision, compacted) = (self.revision(), self.log.borrow().compacted);
+        let revision = self.revision();
+        let compacted = self.log.borrow().compacted;
         let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
         self.send(pb::WatchResponse { created: true, ..self.response(id, revision) }).await?;
         if next < compacted {
@@ -296,7 +299,8 @@ impl WatchStream {
                 let log = self.log.borrow();
                 (watcher.read(&log), watcher.next <= log.revision)
             };
-            let (read_until, with_previous) = (watcher.next - 1, watcher.with_previous);
+            let read_until = watcher.next - 1;
+            let with_previous = watcher.with_previous;
             if is_behind {
                 self.awake.insert(id);
             }
@@ -387,7 +391,8 @@ impl Service {
             Ok(routing) => routing,
             Err(status) => return Box::pin(tokio_stream::once(Err(status))),
         };
-        let (service, is_leader_required) = (self.clone(), requires_leader(metadata));
+        let service = self.clone();
+        let is_leader_required = requires_leader(metadata);
         let (responses, receiver) = mpsc::channel(QUEUE_LIMIT);
         let mut stream = WatchStream {
             service: self.clone(),

@@ -15,7 +15,8 @@ const RESTRICTION: &str = "A node votes only for a log that ends in a later term
 const LIVE_LEADER: &str = "A node that has just heard from a leader votes for no other (§6)";
 
 pub(super) fn on_timeout(step: &Step) -> Sentence {
-    let (me, view) = (step.node, step.after);
+    let me = step.node;
+    let view = step.after;
     let next = view.term.0 + 1;
     match (step.before.role, view.role) {
         (_, "leader") => Sentence::new(
@@ -49,7 +50,9 @@ pub(super) fn on_timeout(step: &Step) -> Sentence {
 }
 
 pub(super) fn on_request_vote(step: &Step, from: NodeId, request: RequestVote) -> Sentence {
-    let (me, before, term) = (step.node, step.before, request.term.0);
+    let me = step.node;
+    let before = step.before;
+    let term = request.term.0;
     let is_granted = step.sent().any(|(_, message)| {
         matches!(
             message,
@@ -68,7 +71,8 @@ pub(super) fn on_request_vote(step: &Step, from: NodeId, request: RequestVote) -
         }
         (false, _) => (),
     }
-    let (own, theirs) = (step.protocol.last_entry(), request.last_log);
+    let own = step.protocol.last_entry();
+    let theirs = request.last_log;
     let vote = before.vote.filter(|vote| before.term == request.term && *vote != from);
     let (reason, rule) =
         if request.term < before.term || (request.pre_vote && request.term == before.term) {
@@ -104,8 +108,11 @@ fn is_behind(theirs: EntryId, own: EntryId) -> Option<String> {
 }
 
 pub(super) fn on_response(step: &Step, from: NodeId, response: RequestVoteResponse) -> Sentence {
-    let (me, before, after) = (step.node, step.before, step.after);
-    let (term, voters) = (after.term.0, voters(after));
+    let me = step.node;
+    let before = step.before;
+    let after = step.after;
+    let term = after.term.0;
+    let voters = voters(after);
     let mut votes = before.votes.clone();
     votes.insert(from);
     match (before.role, after.role) {

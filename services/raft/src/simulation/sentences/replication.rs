@@ -59,7 +59,9 @@ fn stored(step: &Step) -> Option<(u64, u64)> {
 }
 
 pub(super) fn on_append_entries(step: &Step, from: NodeId, request: &AppendEntries) -> Sentence {
-    let (me, before, after) = (step.node, step.before, step.after);
+    let me = step.node;
+    let before = step.before;
+    let after = step.after;
     if request.term < before.term {
         let text = format!(
             "{me} rejects {from}, whose term {} is over: it is in term {}",
@@ -67,8 +69,8 @@ pub(super) fn on_append_entries(step: &Step, from: NodeId, request: &AppendEntri
         );
         return Sentence::new(text, "A node rejects requests of an earlier term (§5.1)");
     }
-    let (mut clauses, mut rule) =
-        (Vec::new(), "A message of the leader resets the election timer (§5.2)");
+    let mut clauses = Vec::new();
+    let mut rule = "A message of the leader resets the election timer (§5.2)";
     if before.leader != after.leader || before.term != after.term {
         let verb = if before.role == "leader" { "steps down, accepts" } else { "accepts" };
         clauses.push(format!("{verb} {from} as the leader of term {}", after.term.0));
@@ -78,7 +80,8 @@ pub(super) fn on_append_entries(step: &Step, from: NodeId, request: &AppendEntri
         response.outcome.err()
     });
     if let Some(mismatch) = mismatch {
-        let (index, term) = (request.prev_log.index.0, request.prev_log.term.0);
+        let index = request.prev_log.index.0;
+        let term = request.prev_log.term.0;
         clauses.push(match mismatch.conflict_term {
             Some(own) => format!(
                 "rejects the AppendEntries of {from}: its entry {index} is of term {}, not {term}",
@@ -115,7 +118,9 @@ pub(super) fn on_append_entries(step: &Step, from: NodeId, request: &AppendEntri
 }
 
 pub(super) fn on_response(step: &Step, from: NodeId, response: AppendEntriesResponse) -> Sentence {
-    let (me, before, after) = (step.node, step.before, step.after);
+    let me = step.node;
+    let before = step.before;
+    let after = step.after;
     if before.term < after.term {
         return on_later_term(step, from);
     }
@@ -127,13 +132,10 @@ pub(super) fn on_response(step: &Step, from: NodeId, response: AppendEntriesResp
     let role = |view| member(view, from).map(|it| it.role);
     if before.commit < after.commit {
         let new = entries(before.commit.0 + 1, after.commit.0);
-        let count = match after.role == "leader" && matched == after.commit {
-            true => format!(
-                ", which is now on {} of {} voters,",
-                holders(after, matched),
-                voters(after)
-            ),
-            false => String::new(),
+        let count = if after.role == "leader" && matched == after.commit {
+            format!(", which is now on {} of {} voters,", holders(after, matched), voters(after))
+        } else {
+            String::new()
         };
         return Sentence::new(format!("{has}{count} and commits {new}"), COMMIT);
     }
@@ -150,11 +152,13 @@ pub(super) fn on_response(step: &Step, from: NodeId, response: AppendEntriesResp
     if member(before, from).and_then(|it| it.matched).is_none_or(|known| matched <= known) {
         return Sentence::routine(format!("{me} hears from {from} that nothing has changed"), "");
     }
-    let (holders, voters) = (holders(after, matched), voters(after));
+    let holders = holders(after, matched);
+    let voters = voters(after);
     let count = format!("{has}, which is now on {holders} of {voters} voters");
     match step.protocol.entry(matched).filter(|_| after.commit < matched) {
         Some(entry) if voters < 2 * holders => {
-            let (its_term, term) = (entry.term.0, after.term.0);
+            let its_term = entry.term.0;
+            let term = after.term.0;
             let text = format!(
                 "{count}, but does not commit it: the entry is of term {its_term}, and {me} leads \
                  term {term}"

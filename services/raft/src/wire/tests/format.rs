@@ -53,7 +53,8 @@ fn every_operation() -> Vec<Operation> {
         (Relation::NotEqual, Operand::Value("v".into()), Field::Value),
         (Relation::Equal, Operand::Lease(4), Field::Key),
     ] {
-        let (keys, sort) = (KeyRange::single("k"), Sort { field, is_descending: None });
+        let keys = KeyRange::single("k");
+        let sort = Sort { field, is_descending: None };
         operations.push(Operation::Transaction(Transaction {
             comparisons: vec![Comparison { keys: keys.clone(), relation, operand }],
             success: vec![Operation::delete("k")],
@@ -131,7 +132,8 @@ fn full_store() -> Store {
     let responses = (2..).zip(every_response()).collect();
     let session = Session { id: SessionId(3), used: Time(4), discarded: 1, responses };
     store.add_chunk(StoreChunk::Sessions(vec![session])).unwrap();
-    let (time, restore) = (Time(4), Some(6));
+    let time = Time(4);
+    let restore = Some(6);
     let head = Head { time, revision: 4, compacted: 2, is_full: true, restore, is_legacy: false };
     store.add_chunk(StoreChunk::Head(head)).unwrap();
     store

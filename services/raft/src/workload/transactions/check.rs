@@ -48,15 +48,17 @@ pub(in crate::workload) fn check(history: &History) -> CheckResult {
     if !steps.iter().any(|step| step.changed) {
         return result.inconclusive("no transfer took effect");
     }
-    match history.succeeded("audit").any(|(_, audit, _)| !audit.input["at"].is_null()) {
-        true => result,
-        false => result.inconclusive("no old revision was read"),
+    if history.succeeded("audit").any(|(_, audit, _)| !audit.input["at"].is_null()) {
+        result
+    } else {
+        result.inconclusive("no old revision was read")
     }
 }
 
 /// Returns the steps in the order of their revisions. A change precedes the reads of its revision.
 fn steps(history: &History) -> Vec<Step> {
-    let (mut steps, mut seen) = (Vec::new(), BTreeMap::new());
+    let mut steps = Vec::new();
+    let mut seen = BTreeMap::new();
     for (index, call, response) in
         history.succeeded("transfer_money").chain(history.succeeded("audit"))
     {
@@ -65,7 +67,8 @@ fn steps(history: &History) -> Vec<Step> {
         seen.extend(accounts.values().map(|account| (account.value.clone(), account.revision)));
         let read = Some((accounts, call.input["at"].as_i64().unwrap_or(revision)));
         let transfer = Transfer::deserialize(&call.input).ok();
-        let (began_us, ended_us) = (call.began_us, call.ended_us);
+        let began_us = call.began_us;
+        let ended_us = call.ended_us;
         steps.push(Step { index, began_us, ended_us, revision, changed, transfer, read });
     }
     for (index, call) in history.of("transfer_money") {
@@ -73,7 +76,9 @@ fn steps(history: &History) -> Vec<Step> {
             && let Ok(transfer) = Transfer::deserialize(&call.input)
             && let Some(&revision) = transfer.writes.values().flatten().find_map(|it| seen.get(it))
         {
-            let (began_us, ended_us, transfer) = (call.began_us, u64::MAX, Some(transfer));
+            let began_us = call.began_us;
+            let ended_us = u64::MAX;
+            let transfer = Some(transfer);
             steps.push(Step {
                 index,
                 began_us,
@@ -119,7 +124,8 @@ fn against_real_time(steps: &[Step]) -> Option<Violation> {
 
 /// Executes the transfers that have taken effect, one after another.
 fn execute(steps: &[Step]) -> Result<States, Violation> {
-    let (mut states, mut accounts) = (States::new(), Accounts::new());
+    let mut states = States::new();
+    let mut accounts = Accounts::new();
     for step in steps.iter().filter(|step| step.changed) {
         let (revision, Some(transfer)) = (step.revision, &step.transfer) else { continue };
         let before = states.last_key_value().map(|(_, (_, index))| *index);
@@ -158,7 +164,8 @@ impl Step {
 
     /// Compares the response with the accounts that the transfers up to its revision have left.
     fn differs(&self, states: &States) -> Option<Violation> {
-        let ((found, at), none) = (self.read.as_ref()?, Accounts::new());
+        let (found, at) = self.read.as_ref()?;
+        let none = Accounts::new();
         let state = states.range(..=at).next_back().map(|(_, state)| state);
         let expected = state.map_or(&none, |(accounts, _)| accounts);
         let operations = Vec::from_iter(state.map(|it| it.1).into_iter().chain([self.index]));

@@ -34,7 +34,8 @@ struct Writes<'a> {
 
 impl<'a> Writes<'a> {
     fn new(history: &'a History) -> Self {
-        let (mut acknowledged, mut unknown) = (BTreeMap::new(), BTreeMap::new());
+        let mut acknowledged = BTreeMap::new();
+        let mut unknown = BTreeMap::new();
         for (index, call) in history.operations.iter().enumerate() {
             let text = |value: &Value| value.as_str().map(str::to_owned);
             let (content, revision) = match call.name {
@@ -146,7 +147,8 @@ impl Watch<'_> {
     }
 
     fn out_of_order(&self) -> Option<Violation> {
-        let (mut seen, mut last) = (BTreeSet::new(), (0, 0));
+        let mut seen = BTreeSet::new();
+        let mut last = (0, 0);
         self.events().find_map(|(index, Event { revision, key, .. })| {
             let (before, its_index) = std::mem::replace(&mut last, (*revision, index));
             let problem = if *revision < before {
@@ -210,7 +212,8 @@ impl Watch<'_> {
 
     /// Finds a revision in which this replay differs from a long watch that has covered it.
     fn difference(&self, long: &BTreeMap<u64, (usize, Vec<&Event>)>) -> Option<Violation> {
-        let (own, (index, ..)) = (self.revisions(), self.responses.first()?);
+        let own = self.revisions();
+        let (index, ..) = self.responses.first()?;
         let first = self.start?.max(*long.first_key_value()?.0);
         let reached = self.responses.iter().map(|(.., response)| response.reached()).max()?;
         let last = reached.min(*long.last_key_value()?.0);
@@ -224,7 +227,8 @@ impl Watch<'_> {
     }
 
     fn early_event(&self) -> Option<Violation> {
-        let (start, (index, Event { revision, .. })) = (self.start?, self.events().next()?);
+        let start = self.start?;
+        let (index, Event { revision, .. }) = self.events().next()?;
         let reason = || format!("a watch from revision {start} returned revision {revision}");
         (*revision < start).then(|| violation(reason(), [index]))
     }
@@ -253,7 +257,8 @@ impl Watch<'_> {
                 (Response::Events(_), None) => (),
             }
         }
-        let ((progress, index), returned) = (announced?, self.revisions());
+        let (progress, index) = announced?;
+        let returned = self.revisions();
         let mut required = self.required(writes, progress);
         let (revision, write, _) = required.find(|it| !returned.contains_key(&it.0))?;
         Some(violation(reason(progress, revision), [write, index]))
@@ -262,7 +267,8 @@ impl Watch<'_> {
 
 /// Checks that each long watch returns the changes in order, without gaps, and with their content.
 pub(in crate::workload) fn check_order(history: &History) -> CheckResult {
-    let (writes, watches) = (Writes::new(history), long_watches(history));
+    let writes = Writes::new(history);
+    let watches = long_watches(history);
     let found = watches.iter().find_map(|watch| watch.wrong_events(&writes));
     let checked = watches.iter().map(|watch| watch.events().count()).sum();
     let title =
@@ -290,7 +296,9 @@ pub(in crate::workload) fn check_atomicity(history: &History) -> CheckResult {
 
 /// Checks that each replay returns what the long watches have returned for the same revisions.
 pub(in crate::workload) fn check_resumption(history: &History) -> CheckResult {
-    let (writes, long, replays) = (Writes::new(history), long_watches(history), replays(history));
+    let writes = Writes::new(history);
+    let long = long_watches(history);
+    let replays = replays(history);
     let long: Vec<_> = long.iter().map(Watch::revisions).collect();
     let found = replays.iter().find_map(|replay| {
         let found = replay.early_event().or_else(|| replay.wrong_events(&writes));
@@ -303,7 +311,8 @@ pub(in crate::workload) fn check_resumption(history: &History) -> CheckResult {
 
 /// Checks that a progress notification never overtakes a change.
 pub(in crate::workload) fn check_notifications(history: &History) -> CheckResult {
-    let (writes, watches) = (Writes::new(history), all_watches(history));
+    let writes = Writes::new(history);
+    let watches = all_watches(history);
     let found = watches.iter().find_map(|watch| watch.early_notification(&writes));
     let responses = watches.iter().flat_map(|watch| &watch.responses);
     let checked = responses.filter(|(.., it)| matches!(it, Response::Progress(_))).count();
@@ -318,10 +327,12 @@ pub(in crate::workload) fn check_delay(history: &History) -> CheckResult {
     let has_ended = history.succeeded("end_watches").next().is_some();
     let compacted = history.of("close_watch").filter(|(_, close)| close.response().is_none());
     let compacted: BTreeSet<_> = compacted.map(|(_, close)| close.client).collect();
-    let (writes, mut watches) = (Writes::new(history), long_watches(history));
+    let writes = Writes::new(history);
+    let mut watches = long_watches(history);
     watches.retain(|watch| !compacted.contains(&watch.open.client));
     let found = watches.iter().find_map(|watch| {
-        let (client, mut responses) = (watch.open.client, watch.responses.iter().peekable());
+        let client = watch.open.client;
+        let mut responses = watch.responses.iter().peekable();
         watch.required(&writes, u64::MAX).find_map(|(revision, write, change)| {
             while responses.next_if(|(.., response)| response.reached() < revision).is_some() {}
             let Some((index, at_us, _)) = responses.peek() else {

@@ -182,7 +182,8 @@ impl Fake {
 
     pub(crate) async fn restart(&mut self, id: u64) {
         let server = self.servers.get_mut(&id).expect("a node");
-        let (shared, connections) = (self.shared.clone(), server.connections.clone());
+        let shared = self.shared.clone();
+        let connections = server.connections.clone();
         let node = Node { id, shared, connections };
         let services = tonic::transport::Server::builder()
             .add_service(KvServer::new(node.clone()))

@@ -160,7 +160,9 @@ impl Cluster {
     /// Removes a member. Retries while the leader or the members change. "Does not exist" counts as
     /// success if an earlier attempt may have been executed.
     pub(crate) async fn remove(&self, id: u64) {
-        let (client, started, mut may_be_executed) = (self.client(), Instant::now(), false);
+        let client = self.client();
+        let started = Instant::now();
+        let mut may_be_executed = false;
         while let Err(error) = client.send(pb::RemoveMemberRequest { id }).await {
             if may_be_executed && error.to_string().contains("does not exist") {
                 return;

@@ -52,7 +52,8 @@ async fn node_without_its_data_must_rejoin_as_a_new_member() {
     for _ in 0..2 {
         cluster.wipe(victim);
         cluster.run(victim);
-        let (node, remedy) = (&cluster.nodes[&victim], format!("member remove {victim}"));
+        let node = &cluster.nodes[&victim];
+        let remedy = format!("member remove {victim}");
         until(node, async || node.log().contains(&remedy).then_some(())).await;
         load.progress(50).await;
         cluster.remove(victim).await;
@@ -79,7 +80,8 @@ async fn new_member_catches_up_by_snapshot() {
     cluster.remove(3).await;
     cluster.run(3);
     // A heartbeat from before the removal may still be queued for it.
-    let (term, leader_id) = (cluster.status(3).await.term, joined.leader.unwrap_or(1));
+    let term = cluster.status(3).await.term;
+    let leader_id = joined.leader.unwrap_or(1);
     let heartbeat = pb::AppendEntriesRequest { term, leader_id, ..<_>::default() };
     let _ = PeerServiceClient::new(cluster.channel(3).await).append_entries(heartbeat).await;
     cluster.wait_for_voter(3).await;
@@ -88,7 +90,8 @@ async fn new_member_catches_up_by_snapshot() {
 #[tokio::test]
 async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
     let cluster = Cluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
-    let (connector, mut session) = (Connector::new(None), cluster.client().session());
+    let connector = Connector::new(None);
+    let mut session = cluster.client().session();
     // If only its responses are lost, the node still receives heartbeats and knows a leader.
     for direction in [Direction::Both, Direction::Out] {
         let address = cluster.address(cluster.leader_and_follower().await.1);
@@ -204,7 +207,8 @@ async fn idle_stream_of_renewals_ends_when_the_leader_is_gone() {
 async fn stream_above_the_limit_of_a_connection_gets_an_error() {
     let cluster = Cluster::start(1, &[]).await;
     let channel = cluster.channel(1).await;
-    let (mut leases, mut streams) = (LeaseClient::new(channel.clone()), Vec::new());
+    let mut leases = LeaseClient::new(channel.clone());
+    let mut streams = Vec::new();
     let status = loop {
         let opening = leases.lease_keep_alive(tokio_stream::pending());
         match tokio::time::timeout(TEST_TIMEOUT, opening).await.expect("no call hangs") {

@@ -27,7 +27,8 @@ fn write_certificates<const N: usize>(root: &Path, names: [&str; N]) -> [PathBuf
     names.map(|name| {
         let mut params = CertificateParams::new(["localhost".into(), "127.0.0.1".into()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
-        let (key, directory) = (KeyPair::generate().unwrap(), root.join(name));
+        let key = KeyPair::generate().unwrap();
+        let directory = root.join(name);
         let certificate = params.signed_by(&key, &issuer).unwrap();
         fs::create_dir(&directory).unwrap();
         fs::write(directory.join("tls.key"), key.serialize_pem()).unwrap();

@@ -34,7 +34,8 @@ async fn lease_counts_down_on_an_idle_store_and_under_the_next_leader() {
 #[tokio::test]
 async fn lease_expires_although_the_leader_changes_all_the_time() {
     let cluster = Cluster::start(3, &[]).await;
-    let (client, started) = (cluster.client(), Instant::now());
+    let client = cluster.client();
+    let started = Instant::now();
     let mut session = client.session();
     let lease = session.send(grant(3)).await.unwrap().id;
     session.send(etcd::PutRequest { lease, ..put("k", "1") }).await.unwrap();
@@ -53,7 +54,8 @@ async fn full_store_accepts_only_deletions_until_its_alarm_is_cleared() {
     let client = cluster.client();
     let mut session = client.session();
     let alarms = async |action: AlarmAction| {
-        let (action, alarm) = (action.into(), AlarmType::Nospace.into());
+        let action = action.into();
+        let alarm = AlarmType::Nospace.into();
         let response = client.send(etcd::AlarmRequest { action, member_id: 0, alarm }).await;
         response.unwrap().alarms.iter().map(etcd::AlarmMember::alarm).collect::<Vec<_>>()
     };
@@ -69,7 +71,8 @@ async fn full_store_accepts_only_deletions_until_its_alarm_is_cleared() {
     cluster.kill(leader);
     assert!(alarms(AlarmAction::Get).await.contains(&AlarmType::Nospace));
     assert_eq!(client.send(get("k0")).await.unwrap().count, 1);
-    let (key, range_end) = ("k".into(), prefix_end(b"k"));
+    let key = "k".into();
+    let range_end = prefix_end(b"k");
     let deletion = etcd::DeleteRangeRequest { key, range_end, prev_kv: false };
     assert_eq!(session.send(deletion).await.unwrap().deleted, 3);
     assert_eq!(session.send(put("small", "")).await.unwrap_err(), full);

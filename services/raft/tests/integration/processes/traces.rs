@@ -25,7 +25,8 @@ async fn write_through_a_follower_is_traced_on_all_members() {
     let connector = Connector::new(None);
     let channel = connector.connect(cluster.address(follower), TEST_TIMEOUT).await.unwrap();
     let span = Span::from_trace(decode_trace(&[&[7; 24][..], &[1]].concat()).expect("a trace"));
-    let (trace, root) = ("07".repeat(16), "07".repeat(8));
+    let trace = "07".repeat(16);
+    let root = "07".repeat(8);
     let mut client = KvClient::new(channel);
     span.scope(client.put(put("k", "v"))).await.unwrap();
     let all = |spans: &[_]| (spans.len() >= 5).then_some(());
@@ -59,7 +60,8 @@ async fn trace_load(requests: usize, sampler: &str) -> (usize, usize) {
         let address = cluster.address(cluster.ids()[0]);
         KvClient::new(Connector::new(None).connect(address, TEST_TIMEOUT).await.unwrap())
     };
-    let (client, mut load) = (connect().await, JoinSet::new());
+    let client = connect().await;
+    let mut load = JoinSet::new();
     for mut client in vec![client; requests] {
         load.spawn(async move {
             client.delete_range(DeleteRangeRequest { key: "k".into(), ..<_>::default() }).await

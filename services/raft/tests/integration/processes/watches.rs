@@ -68,7 +68,8 @@ impl Stream {
 
 /// A watch of the keys with this prefix.
 pub(crate) fn watch_of(prefix: &'static str) -> WatchCreateRequest {
-    let (key, range_end) = (prefix.into(), prefix_end(prefix.as_bytes()));
+    let key = prefix.into();
+    let range_end = prefix_end(prefix.as_bytes());
     WatchCreateRequest { key, range_end, ..<_>::default() }
 }
 
@@ -79,9 +80,11 @@ fn revision(response: &WatchResponse) -> i64 {
 /// Each event as `watch: TYPE key@revision`, with the previous value if there is one.
 fn describe(response: &WatchResponse) -> impl Iterator<Item = String> {
     response.events.iter().map(|event| {
-        let (kind, item) = (event.r#type().as_str_name(), event.kv.as_ref().unwrap());
+        let kind = event.r#type().as_str_name();
+        let item = event.kv.as_ref().unwrap();
         let previous = event.prev_kv.as_ref().map(|it| format!(" was {}", it.value.escape_ascii()));
-        let (key, previous) = (item.key.escape_ascii(), previous.unwrap_or_default());
+        let key = item.key.escape_ascii();
+        let previous = previous.unwrap_or_default();
         format!("{}: {kind} {key}@{}{previous}", response.watch_id, item.mod_revision)
     })
 }

@@ -10,9 +10,11 @@ use super::model::{Model, Workload, copy, files, open, put, snapshot, written};
 async fn torn_write_keeps_all_durable_records() {
     let original = tempfile::tempdir().unwrap();
     let (storage, _) = open(original.path());
-    let (mut model, mut workload) = (Model::default(), Workload::new(3));
+    let mut model = Model::default();
+    let mut workload = Workload::new(3);
     let log = &files(original.path(), "log-")[0];
-    let (mut states, mut ends) = (vec![model.clone()], vec![written(log)]);
+    let mut states = vec![model.clone()];
+    let mut ends = vec![written(log)];
     for index in 1..=60 {
         let value = vec![7; usize::try_from(workload.random_below(600)).unwrap()];
         let mut records = vec![Record::Append(vec![put(index, 1, &value)])];

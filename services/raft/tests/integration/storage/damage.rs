@@ -95,7 +95,8 @@ async fn zeroed_frames_before_the_last_segment_are_rejected() {
     let original = tempfile::tempdir().unwrap();
     fill(original.path()).await;
     let used = used_segments(original.path());
-    let (full, next) = (&used[used.len() - 2], &used[used.len() - 1]);
+    let full = &used[used.len() - 2];
+    let next = &used[used.len() - 1];
     let bytes = fs::read(full).unwrap();
     // A frame contains its length after its number.
     let length = |at: usize| u32::from_le_bytes(bytes[at + 8..at + 12].try_into().unwrap());
@@ -114,7 +115,8 @@ async fn zeroed_frames_before_the_last_segment_are_rejected() {
 
 #[tokio::test]
 async fn file_of_another_node_is_rejected() {
-    let (original, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let original = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     fill(original.path()).await;
     fill(other.path()).await;
     for prefix in ["log-", "snapshot-"] {

@@ -9,7 +9,8 @@ use super::child::{self, run};
 use super::model::{Model, Recovered, Workload, open};
 
 fn state_after(seed: u64, batches: u64) -> (Model, Workload) {
-    let (mut model, mut workload) = (Model::default(), Workload::new(seed));
+    let mut model = Model::default();
+    let mut workload = Workload::new(seed);
     workload.max_value_bytes = 20_000;
     for _ in 0..batches {
         workload.batch(&mut model);
@@ -21,7 +22,8 @@ fn state_after(seed: u64, batches: u64) -> (Model, Workload) {
 /// progress.
 fn write_until_killed(argument: &str) {
     let [path, seed, batches] = &argument.split('|').collect::<Vec<_>>()[..] else { panic!() };
-    let (seed, mut batches) = (seed.parse().unwrap(), batches.parse::<u64>().unwrap());
+    let seed = seed.parse().unwrap();
+    let mut batches = batches.parse::<u64>().unwrap();
     run(async {
         let (mut model, mut workload) = state_after(seed, batches);
         let (storage, _) = open(path.as_ref());

@@ -32,7 +32,9 @@ pub(crate) fn put(index: u64, term: u64, value: &[u8]) -> Arc<Entry> {
     let key = format!("key {}", index % 50).into_bytes();
     let payload = Payload::Command(Operation::put(key, value).into());
     let forwarded_by = index.is_multiple_of(3).then_some((NodeId(1), RequestId(index)));
-    let (index, term, time) = (Index(index), Term(term), Time(index));
+    let term = Term(term);
+    let time = Time(index);
+    let index = Index(index);
     Arc::new(Entry { index, term, time, forwarded_by, payload })
 }
 

@@ -42,7 +42,8 @@ async fn recovered_node_is_the_only_voter_and_has_its_whole_log() {
     storage.close().await.unwrap();
 
     // The second run is the one after a crash.
-    let (mut identities, mut revision) = (vec![storage.identity()], 1_000_000_000);
+    let mut identities = vec![storage.identity()];
+    let mut revision = 1_000_000_000;
     for (index, term) in [(9, 5), (10, 6)] {
         let recovered = recover(directory.path()).await.unwrap();
         assert_eq!((recovered.node, recovered.keys), (NodeId(2), 3));

@@ -25,7 +25,8 @@ fn stored(name: &str) -> tempfile::TempDir {
 fn open(directory: &Path) -> (Storage, Snapshot) {
     let owner = Owner { initial_members: [NodeId(2)].into(), ..owner() };
     let (storage, records) = Storage::open(directory, &owner).unwrap();
-    let (config, random) = (Config::new(owner.node), StdRng::seed_from_u64(0));
+    let config = Config::new(owner.node);
+    let random = StdRng::seed_from_u64(0);
     let raft = Raft::new(config, Configuration::default(), records, random);
     (storage, raft.into_snapshot_of_log())
 }
@@ -34,7 +35,8 @@ fn assert_has_old_keys(store: &Store) {
     for (key, value, create_revision, mod_revision, lease) in
         [("a", "2", 3, 6, None), ("c", "6", 27, 27, None), ("leased", "5", 15, 18, Some(12))]
     {
-        let (value, lease) = (value.into(), lease.map(LeaseId));
+        let value = value.into();
+        let lease = lease.map(LeaseId);
         let item = Item { value, create_revision, mod_revision, version: 1, lease };
         assert_eq!(store.get(&key.into()), Some(&item), "{key}");
     }
@@ -73,7 +75,8 @@ async fn directory_of_format_2_keeps_its_keys_leases_and_history() {
     for (key, value, create_revision, mod_revision, version, lease) in
         [("a", "2", 2, 3, 2, None), ("c", "6", 6, 6, 1, None), ("leased", "5", 5, 5, 1, Some(12))]
     {
-        let (value, lease) = (value.into(), lease.map(LeaseId));
+        let value = value.into();
+        let lease = lease.map(LeaseId);
         let item = Item { value, create_revision, mod_revision, version, lease };
         assert_eq!(state.get(&key.into()), Some(&item), "{key}");
     }

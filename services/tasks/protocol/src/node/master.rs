@@ -112,18 +112,16 @@ pub(crate) struct Master {
 
 impl Master {
     pub(crate) fn new(config: Config, records: Vec<Record>) -> Self {
-        let (tasks, sessions, ended, connected) = Default::default();
-        let (detector, last_check, changes, messages) = Default::default();
         let mut master = Self {
             config,
-            tasks,
-            sessions,
-            ended,
-            connected,
-            detector,
-            last_check,
-            changes,
-            messages,
+            tasks: Default::default(),
+            sessions: Default::default(),
+            ended: Default::default(),
+            connected: Default::default(),
+            detector: Default::default(),
+            last_check: Default::default(),
+            changes: Default::default(),
+            messages: Default::default(),
         };
         for record in records {
             if let Record::Transaction(changes) = record {
@@ -217,7 +215,8 @@ impl Master {
             let row = self.tasks.get(&attempt.task).filter(|row| row.attempt == attempt);
             if let Some(&row @ Row { state: State::Lost, .. }) = row {
                 // The worker has returned with the task.
-                let (state, session) = (State::Running, Some(session));
+                let state = State::Running;
+                let session = Some(session);
                 self.change(Change::Task(Row { state, session, ..row }));
             }
         }
@@ -280,7 +279,8 @@ impl Master {
         let session = |(session, lease): (&Session, &Duration)| {
             let left =
                 self.detector.expires_at(session).map(|at| at.saturating_sub(self.last_check));
-            let (lease_ms, expires_ms) = (lease.as_millis(), left.map(|it| it.as_millis()));
+            let lease_ms = lease.as_millis();
+            let expires_ms = left.map(|it| it.as_millis());
             SessionView { worker: session.worker, lease_ms, expires_ms }
         };
         let task = |row: &Row| TaskView {

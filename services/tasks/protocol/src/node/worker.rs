@@ -37,7 +37,8 @@ pub(crate) struct Worker {
 impl Worker {
     pub(crate) fn new(me: NodeId, config: Config, records: &[Record]) -> Self {
         let number = if let Some(Record::Session(number)) = records.last() { *number } else { 0 };
-        let (session, lease) = (Session { worker: me, number }, Lease::new(config.lease));
+        let session = Session { worker: me, number };
+        let lease = Lease::new(config.lease);
         Self { session, lease, running: BTreeMap::new(), ended: BTreeMap::new() }
     }
 

@@ -68,7 +68,9 @@ fn guarantees_hold_with_harsh_faults() {
 fn long_faults() -> FaultProfile {
     let rate =
         |interval, duration| Some(FaultRate { interval: ms(interval), duration: ms(duration) });
-    let (partitions, pauses, crashes) = (rate(1_200, 1_500), rate(3_000, 1_200), rate(2_500, 50));
+    let partitions = rate(1_200, 1_500);
+    let pauses = rate(3_000, 1_200);
+    let crashes = rate(2_500, 50);
     let mild = FaultProfile { drift_ppm: 10_000, max_latency: ms(2_000), ..FaultProfile::mild() };
     FaultProfile { partitions, pauses, crashes, ..mild }
 }
@@ -80,8 +82,8 @@ fn guarantees_hold_with_long_partitions_and_pauses() {
 
 #[test]
 fn guarantees_hold_while_nodes_join_and_leave() {
-    let (profiles, mut all) =
-        ([FaultProfile::mild(), FaultProfile::harsh(), long_faults()], Outcomes::new());
+    let profiles = [FaultProfile::mild(), FaultProfile::harsh(), long_faults()];
+    let mut all = Outcomes::new();
     for seed in selected_seeds().unwrap_or(0..SEEDS) {
         let mut run = Simulation::scaling(seed, profiles[seed as usize % 3].clone(), None);
         run.run_with_faults();

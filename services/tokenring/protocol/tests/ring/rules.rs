@@ -98,7 +98,8 @@ fn lock_takes_one_round_trip_and_no_sync() {
     // Meanwhile the other nodes let their leases run down.
     ring.keep(1, grant);
     ring.call(1, Request::Unlock(RequestId(3), grant.fencing_token)).unwrap();
-    let (began, records) = (ring.0.now(), ring.0.records(NodeId(4)).len());
+    let began = ring.0.now();
+    let records = ring.0.records(NodeId(4)).len();
     ring.lock(4).unwrap();
     assert_eq!((ring.0.now() - began, ring.0.records(NodeId(4)).len()), (ms(2), records));
 }
@@ -186,7 +187,8 @@ fn broken_link_starves_no_client_and_loses_no_token() {
             Request::Lock(RequestId(1), lock)
         };
         (1..=3).for_each(|node| simulator.request(NodeId(node), lock()));
-        let (mut grants, mut rounds) = ([0; 3], std::collections::BTreeSet::new());
+        let mut grants = [0; 3];
+        let mut rounds = std::collections::BTreeSet::new();
         simulator.run_until(simulator.now() + ms(60_000), |simulator, step| {
             for notification in step.notifications {
                 let Notification::Response(_, outcome) = notification else { continue };

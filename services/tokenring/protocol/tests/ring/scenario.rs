@@ -46,7 +46,8 @@ impl Scenario for Script {
         match verb {
             "leave" => Ok(Request::Leave(request_id)),
             "lock" | "try" => {
-                let (lease, is_try) = (Duration::from_secs(5), verb == "try");
+                let lease = Duration::from_secs(5);
+                let is_try = verb == "try";
                 Ok(Request::Lock(request_id, Lock { label: "script".into(), lease, is_try }))
             }
             "renew" => Ok(Request::Renew(request_id, self.latest)),

@@ -343,7 +343,8 @@ impl Simulation {
     /// Checks that the client is the only holder. It then unlocks, renews or vanishes.
     fn hold(&mut self, node: NodeId, grant: Grant, sent_at: Duration) {
         let Grant { fencing_token, waited, left } = grant;
-        let (now, until) = (self.simulator.now(), sent_at + (waited + left) * 100 / 99);
+        let now = self.simulator.now();
+        let until = sent_at + (waited + left) * 100 / 99;
         let highest = self.highest.values().next_back().copied().unwrap_or_default();
         self.highest.insert(now, highest.max(fencing_token));
         if until <= now {

@@ -42,7 +42,9 @@ impl Setup {
     pub(crate) fn put(size: u64) -> Self {
         let attributes = Attributes::default();
         let action = Action::Put { name: "a.txt".into(), size, attributes, resume: true };
-        let (bottleneck, mtus, rate_limit) = (None, Vec::new(), None);
+        let bottleneck = None;
+        let mtus = Vec::new();
+        let rate_limit = None;
         Self {
             action,
             size,
@@ -155,7 +157,8 @@ impl Node {
                 DiskRecord::Deleted(client) => _ = files.remove(&client),
             }
         }
-        let (connections, queue) = (BTreeMap::new(), VecDeque::new());
+        let connections = BTreeMap::new();
+        let queue = VecDeque::new();
         Self { id, setup, connections, files, stored, last_id: seed >> 1, queue }
     }
 
@@ -217,9 +220,11 @@ impl Node {
             (Some(local_id), _) => self.drive(now, local_id, Input::Message(from, packet), out),
             (None, Message::ClientHello(client_hello)) if !self.setup.is_legacy => {
                 self.last_id += 1;
-                let (connection_id, size) = (self.last_id, self.setup.size);
+                let connection_id = self.last_id;
+                let size = self.setup.size;
                 let progress = self.files.get(&from).map_or(0, |file| file.progress);
-                let (attributes, rate_limit) = (Attributes::default(), client_hello.rate_limit);
+                let attributes = Attributes::default();
+                let rate_limit = client_hello.rate_limit;
                 let server_hello =
                     ServerHello { connection_id, size, attributes, from: progress, rate_limit };
                 let is_receiver = matches!(client_hello.action, Action::Put { .. });

@@ -71,7 +71,8 @@ impl Shim {
         let (parent_end, shim_end) = UnixStream::pair()?;
         parent_end.set_nonblocking(true)?;
         let (results, requests) = tokio::net::UnixStream::from_std(parent_end)?.into_split();
-        let ((output, output_end), (error, error_end)) = (io::pipe()?, io::pipe()?);
+        let (output, output_end) = io::pipe()?;
+        let (error, error_end) = io::pipe()?;
         let receiver = pipe::Receiver::from_owned_fd;
         let pipes = [receiver(output.into())?, receiver(error.into())?];
         let mut command = super::command(own_program()?);
@@ -235,7 +236,8 @@ fn serve(current: Current) -> io::Result<()> {
     adopt_orphans();
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let (commands, receiver) = sync_channel(1);
-    let (current, requests) = (Arc::new(current), socket.try_clone()?);
+    let current = Arc::new(current);
+    let requests = socket.try_clone()?;
     let controlled = current.clone();
     thread::Builder::new().spawn(move || controlled.control(requests, &commands))?;
     current.serve(socket, &receiver)
@@ -288,7 +290,8 @@ impl State {
         let now = clock_ms();
         if self.lease_end <= now && self.stopped != Some(Cause::Lease) {
             // Another worker may get the task soon, so there is no grace period.
-            (self.stopped, self.kill_at) = (Some(Cause::Lease), Some(now));
+            self.stopped = Some(Cause::Lease);
+            self.kill_at = Some(now);
         } else if self.warn_at.is_some_and(|at| at <= now) && self.stopped.is_none() {
             self.stop(Cause::Lease, self.lease_end - now);
         } else if self.time_limit_end.is_some_and(|end| end <= now) && self.stopped.is_none() {
@@ -310,7 +313,8 @@ impl State {
     /// Sets the end of the lease. With `warns`, the grace period is its last part, at most a fifth.
     fn set_lease(&mut self, end: u64, warns: bool) {
         let grace_ms = self.grace_ms.min(end.saturating_sub(clock_ms()) / 5);
-        (self.lease_end, self.warn_at) = (end, warns.then_some(end - grace_ms));
+        self.lease_end = end;
+        self.warn_at = warns.then_some(end - grace_ms);
     }
 
     fn signal(&self, signal: Signal) {
@@ -341,7 +345,8 @@ impl Current {
     /// Executes requests until the parent closes the socket, and then stops the command.
     fn control(&self, requests: UnixStream, commands: &SyncSender<Started>) {
         let mut requests = BufReader::new(requests);
-        let (mut line, mut read_timeout) = (Vec::new(), None);
+        let mut line = Vec::new();
+        let mut read_timeout = None;
         // Fails only beyond the limit of pending signals. The shim then works unless it is paused.
         #[cfg(target_os = "linux")]
         let mut alarm = alarm::Alarm::new();

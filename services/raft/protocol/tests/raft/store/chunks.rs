@@ -18,7 +18,8 @@ fn large_store() -> Store {
             // Some keys are written twice, so that the history has values of its own.
             let key = format!("key {number} {}", sequence % 3).as_str().into();
             let size = if number % 100 == 0 { 2 * CHUNK_BYTES } else { 300 };
-            let (value, lease) = (vec![sequence as u8; size].into(), Some(LeaseId(number)));
+            let value = vec![sequence as u8; size].into();
+            let lease = Some(LeaseId(number));
             let put = Operation::Put(Put { key, value, lease, ..Put::default() });
             fixture.run(in_session(session, (sequence, sequence / 3), put));
         }

@@ -114,16 +114,19 @@ impl Generator {
     fn operation(&mut self, store: &Reference, depth: u32) -> Operation {
         match self.random.random_range(0..if depth < 3 { 20 } else { 15 }) {
             0..11 => {
-                let (keeps_value, keeps_lease) = (self.sometimes(), self.sometimes());
+                let keeps_value = self.sometimes();
+                let keeps_lease = self.sometimes();
                 let value = if keeps_value { Value::default() } else { self.value() };
                 let has_lease = !keeps_lease && self.random.random_bool(0.3);
-                let (key, lease) = (self.key(), has_lease.then(|| self.lease(store)));
+                let key = self.key();
+                let lease = has_lease.then(|| self.lease(store));
                 let with_previous = self.random.random();
                 Operation::Put(Put { key, value, lease, keeps_value, keeps_lease, with_previous })
             }
             11..13 => {
                 let is_wide = self.random.random_bool(0.02);
-                let (keys, with_previous) = (self.keys(is_wide), self.random.random());
+                let keys = self.keys(is_wide);
+                let with_previous = self.random.random();
                 Operation::Delete(Delete { keys, with_previous })
             }
             13..15 => self.range(store),
@@ -200,9 +203,11 @@ fn name(response: &StoreResponse) -> String {
 /// Returns the kinds of responses and the limits that were reached.
 fn run(seed: u64, steps: u64) -> BTreeSet<String> {
     let mut generator = Generator::new(seed);
-    let (mut store, mut reference) = (Store::default(), Reference::default());
+    let mut store = Store::default();
+    let mut reference = Reference::default();
     let mut copies = Vec::new();
-    let (mut time, mut covered) = (Time(0), BTreeSet::new());
+    let mut time = Time(0);
+    let mut covered = BTreeSet::new();
     for index in (1..=steps).map(Index) {
         time = generator.time(time);
         let command = generator.command(&reference);

@@ -72,7 +72,8 @@ fn full_store_only_shrinks_until_the_alarm_is_cleared() {
 #[test]
 fn history_is_compacted_by_whole_revisions_beyond_its_share_of_the_quota() {
     let mut fixture = Fixture { quota_bytes: QUOTA_BYTES, ..Fixture::default() };
-    let (share, items) = (QUOTA_BYTES / HISTORY_DIVISOR, 2 * 201);
+    let share = QUOTA_BYTES / HISTORY_DIVISOR;
+    let items = 2 * 201;
     for _ in 0..500 {
         let revision = fixture.run(transaction([], [put_bytes("a", 100), put_bytes("b", 100)]));
         let Changes { events, compacted, .. } = fixture.store.changes();

@@ -37,7 +37,8 @@ impl Reference {
         command: Option<&Command>,
     ) -> (Option<StoreResponse>, Option<Changes>) {
         self.time = self.time.max(time);
-        let (known, compacted) = (self.events.len(), self.compacted);
+        let known = self.events.len();
+        let compacted = self.compacted;
         let mut due: Vec<_> = self.leases.iter().map(|(id, lease)| (lease.1, *id)).collect();
         due.retain(|(deadline, _)| *deadline <= self.time);
         due.sort();
@@ -135,7 +136,8 @@ impl Reference {
             }
             Action::Revoke(id) => Err(StoreError::NoLease(*id)),
             Action::OpenSession => {
-                let (id, responses) = (SessionId(index.0), BTreeMap::new());
+                let id = SessionId(index.0);
+                let responses = BTreeMap::new();
                 self.sessions.insert(id, Session { id, used: self.time, discarded: 0, responses });
                 Ok(Output::Opened(id))
             }
@@ -147,7 +149,9 @@ impl Reference {
     }
 
     fn execute(&mut self, operation: &Operation) -> Outcome {
-        let (known, before, mut errors) = (self.events.len(), self.revision(), Vec::new());
+        let known = self.events.len();
+        let before = self.revision();
+        let mut errors = Vec::new();
         let output = self.run(operation, before, &mut errors);
         // etcd checks the puts before the reads.
         let is_of_read = |error: &&StoreError| {
@@ -290,7 +294,8 @@ impl Reference {
     }
 
     fn write(&mut self, key: &Key, item: Option<Item>, revision: Revision) {
-        let (key, previous) = (key.clone(), self.item(key, revision));
+        let previous = self.item(key, revision);
+        let key = key.clone();
         self.versions.entry(key.clone()).or_default().insert(revision, item.clone());
         self.events.push(Arc::new(Event { revision, key, item, previous }));
     }
@@ -313,7 +318,8 @@ impl Reference {
 
     pub(crate) fn lease(&self, id: LeaseId) -> Outcome {
         let (ttl, deadline) = *self.leases.get(&id).ok_or(StoreError::NoLease(id))?;
-        let (left, keys) = (deadline.since(self.time), self.keys_of(id));
+        let left = deadline.since(self.time);
+        let keys = self.keys_of(id);
         Ok(Output::Lease(LeaseState { ttl, left, keys }))
     }
 
@@ -328,7 +334,8 @@ impl Reference {
     }
 
     pub(crate) fn counts(&self) -> Counts {
-        let (items, events) = (self.items(&all_keys(), Revision::MAX), self.history().events);
+        let items = self.items(&all_keys(), Revision::MAX);
+        let events = self.history().events;
         let previous = |event: &Event| event.previous.as_ref().map_or(0, |item| item.value.len());
         let history: usize = events.iter().map(|it| 160 + it.key.len() + previous(it)).sum();
         Counts {

@@ -10,7 +10,8 @@ fn begin(id: u64, replace: bool) -> Action {
 
 /// Loads a key of revision 50, with a lease of one second.
 fn load(id: u64, key: &str) -> Action {
-    let (leases, lease) = (vec![(LeaseId(7), Duration::from_secs(1))], Some(LeaseId(7)));
+    let leases = vec![(LeaseId(7), Duration::from_secs(1))];
+    let lease = Some(LeaseId(7));
     let item =
         Item { value: "old".into(), create_revision: 40, mod_revision: 50, version: 3, lease };
     Action::Restore(id, RestoreStep::Load { leases, items: vec![(key.into(), item)] })

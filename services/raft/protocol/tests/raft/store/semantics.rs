@@ -66,8 +66,8 @@ fn count_ignores_the_limit_and_the_bounds() {
         let Output::Range(RangeOutput { more, count, .. }) = output else { panic!("{output:?}") };
         (pairs(&output).join(" "), more, count)
     };
-    let (all, newest) =
-        (Range::default, Sort { field: Field::ModRevision, is_descending: Some(true) });
+    let all = Range::default;
+    let newest = Sort { field: Field::ModRevision, is_descending: Some(true) };
     assert_eq!(read(Range { limit: 1, ..all() }), ("a=2".into(), true, 2));
     assert_eq!(read(Range { limit: 1, sort: newest, ..all() }), ("c=1".into(), true, 2));
     assert_eq!(read(Range { limit: 2, revision: 3, ..all() }), ("a=1 b=1".into(), false, 2));
@@ -163,7 +163,8 @@ fn each_expired_lease_and_the_command_have_their_own_revisions() {
 
 #[test]
 fn lease_counts_down_between_entries_and_ends_at_its_deadline() {
-    let (mut fixture, id) = (Fixture::default(), LeaseId(-7));
+    let mut fixture = Fixture::default();
+    let id = LeaseId(-7);
     fixture.run(grant(id.0, 1_000));
     assert_eq!(fixture.apply(grant(id.0, 5)).outcome, Err(StoreError::LeaseExists(id)));
     for key in ["kept", "released"] {
@@ -172,7 +173,8 @@ fn lease_counts_down_between_entries_and_ends_at_its_deadline() {
     fixture.run(Operation::put("released", ""));
     fixture.run(Operation::Put(Put { key: "kept".into(), keeps_lease: true, ..Put::default() }));
     fixture.time = Time(400);
-    let (ttl, left) = (Duration::from_millis(1_000), Duration::from_millis(600));
+    let ttl = Duration::from_millis(1_000);
+    let left = Duration::from_millis(600);
     let state = LeaseState { ttl, left, keys: vec!["kept".into()] };
     assert_eq!(fixture.query(Query::Lease { id, with_keys: true }), Ok(Output::Lease(state)));
     fixture.run(Action::KeepAlive(id));

@@ -24,9 +24,10 @@ pub(crate) fn run(input: &[u8]) -> Option<()> {
             _ => return None,
         };
         let operation = convert::decode(request).ok()?;
-        let response = match operation.is_read_only() {
-            true => store.query(&Query::Operation(operation), Time(0)),
-            false => store.apply(Index(index), Time(0), Some(&operation.into())).response?,
+        let response = if operation.is_read_only() {
+            store.query(&Query::Operation(operation), Time(0))
+        } else {
+            store.apply(Index(index), Time(0), Some(&operation.into())).response?
         };
         let response = convert::encode(response.outcome.ok()?, &pb::ResponseHeader::default());
         if let Some(pb::response_op::Response::ResponseTxn(response)) = response {

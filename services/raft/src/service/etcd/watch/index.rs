@@ -95,7 +95,8 @@ fn wake(watches: &Watches, revision: Revision) {
 
 /// A prefix of all keys in the range.
 fn prefix(keys: &KeyRange) -> &[u8] {
-    let (start, end) = (&keys.start[..], &keys.end[..]);
+    let start = &keys.start[..];
+    let end = &keys.end[..];
     let length = match end {
         // One key.
         [] => start.len(),
@@ -117,7 +118,8 @@ mod tests {
         let pairs = words[1..].iter().flat_map(|start| words.map(|end| (*start, end)));
         let ranges: Vec<_> =
             pairs.map(|(start, end)| KeyRange { start: start.into(), end: end.into() }).collect();
-        let (mut index, mailbox) = (Index::default(), Arc::<Mailbox>::default());
+        let mut index = Index::default();
+        let mailbox = Arc::<Mailbox>::default();
         (0..).zip(&ranges).for_each(|(id, keys)| index.insert(keys, &mailbox, id));
         for key in &words[1..] {
             index.wake(key, 5);

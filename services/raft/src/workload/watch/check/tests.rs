@@ -31,8 +31,8 @@ fn transfer() -> Response {
 fn timed(responses: impl IntoIterator<Item = (u64, Response)>) -> History {
     let input = |revision: u64| json!({ "key": "k", "value": revision.to_string() });
     let puts = (1..=15).map(|it| ok(it * 1_000, "put", input(it), json!({ "version": it })));
-    let (writes, statement) =
-        (json!({ "writes": { "a": "1", "b": "1" } }), json!({ "revision": 20, "changed": true }));
+    let writes = json!({ "writes": { "a": "1", "b": "1" } });
+    let statement = json!({ "revision": 20, "changed": true });
     let others = [
         ok(0, "open_watch", json!({}), json!({})),
         unknown(16_000, "put", input(16)),

@@ -95,8 +95,8 @@ impl TerminalShim {
 
 /// The standard input of a shim or a gate is a socket, so that of the command is sent through it.
 fn send_stdin(socket: &UnixStream, stdin: impl AsFd) -> io::Result<()> {
-    let (files, mut space) =
-        ([stdin.as_fd()], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let files = [stdin.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&files));
     sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
@@ -127,7 +127,8 @@ pub fn run_if_terminal_shim() -> Option<ExitCode> {
 }
 
 fn run_shim() -> io::Result<()> {
-    let (stdin, caller) = (receive_stdin()?, getpgid(getppid())?);
+    let stdin = receive_stdin()?;
+    let caller = getpgid(getppid())?;
     let (gate, gate_end) = UnixStream::pair()?;
     gate.set_nonblocking(true)?;
     let device = File::open("/dev/tty").ok();
