@@ -10,8 +10,8 @@ use fault_test::{Mutation, SharedObserver, Steppable};
 use protocol::{NodeId, Protocol as _, RequestId};
 use raft_protocol::store::{Operation, Query};
 use raft_protocol::{
-    ConfChange, Config, Configuration, Member, MemberRole, Message, Raft, Record, Request, Route,
-    Timer, View,
+    ConfChange, Config, Configuration, Member, MemberRole, Message, Raft, Record, Request,
+    RoleView, Route, Timer, View,
 };
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -186,7 +186,7 @@ fn change_members(
     change: ConfChange,
     states: &States<SimulatedRaft>,
 ) -> Option<(NodeId, Request)> {
-    let receiver = states.values().max_by_key(|view| (view.role == "leader", view.term))?;
+    let receiver = states.values().max_by_key(|view| (view.role == RoleView::Leader, view.term))?;
     Some((receiver.id, Request::ConfChange(id, change, Route::Forward)))
 }
 

@@ -98,7 +98,7 @@ use self::snapshot_transfer::IncomingSnapshot;
 pub use self::state_machine::{Applied, StateMachine};
 use self::store::Store;
 pub use self::types::{EntryId, Index, Term, Time};
-pub use self::view::{ElectionView, EntryView, MemberView, Stats, View};
+pub use self::view::{ElectionView, EntryView, MemberView, RoleView, Stats, View};
 
 /// The largest accepted increase of the term in one message. It equals twenty years of constant
 /// elections.

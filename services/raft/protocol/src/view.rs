@@ -1,6 +1,7 @@
 //! The state of a server as the console and other observers see it.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use protocol::NodeId;
@@ -24,8 +25,8 @@ const TAIL_LIMIT: u64 = 12;
 pub struct View<Summary = Counts> {
     /// The id of the server.
     pub id: NodeId,
-    /// `follower`, `pre_candidate`, `candidate` or `leader`.
-    pub role: &'static str,
+    /// Its role in the current term.
+    pub role: RoleView,
     /// Its current term.
     pub term: Term,
     /// The leader, if known.
@@ -58,6 +59,27 @@ pub struct View<Summary = Counts> {
     pub change_pending: bool,
     /// The number of invalid messages that were ignored.
     pub ignored: u64,
+}
+
+/// The role of a server (figure 4), without the state that belongs to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RoleView {
+    /// It responds to candidates and to the leader.
+    Follower,
+    /// It asks whether it could win an election, before it starts one.
+    PreCandidate,
+    /// It asks for votes.
+    Candidate,
+    /// It replicates its log.
+    Leader,
+}
+
+impl fmt::Display for RoleView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The same word as in JSON.
+        self.serialize(f)
+    }
 }
 
 /// An entry of the log.
@@ -190,10 +212,10 @@ impl<S: StateMachine> Raft<S> {
         View {
             id: self.config.me,
             role: match self.role {
-                Role::Follower => "follower",
-                Role::PreCandidate(_) => "pre_candidate",
-                Role::Candidate(_) => "candidate",
-                Role::Leader(_) => "leader",
+                Role::Follower => RoleView::Follower,
+                Role::PreCandidate(_) => RoleView::PreCandidate,
+                Role::Candidate(_) => RoleView::Candidate,
+                Role::Leader(_) => RoleView::Leader,
             },
             term: self.current_term,
             leader: self.leader,
@@ -296,6 +318,6 @@ mod tests {
         assert_eq!(shown, [0, 100, 100, 150, 950, 1_000, 1_000, 2_000]);
         let now = last + ms(2_000);
         raft.step(now, Input::Timeout(Timer::Election), &mut Outbox::default());
-        assert_eq!((raft.view_at(now).role, elapsed(&raft, now)), ("pre_candidate", 0));
+        assert_eq!((raft.view_at(now).role, elapsed(&raft, now)), (RoleView::PreCandidate, 0));
     }
 }

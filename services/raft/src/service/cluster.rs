@@ -25,7 +25,7 @@ impl Service {
         pb::GetStatusResponse {
             id: view.id.0,
             cluster: self.0.node.owner.cluster.clone(),
-            role: view.role.into(),
+            role: view.role.to_string(),
             term: view.term.0,
             leader: view.leader.map(|leader| leader.0),
             first_index: view.first.0,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::{NodeId, RequestId};
 use raft_protocol::store::{Output, Revision, StoreResponse};
-use raft_protocol::{Entry, EntryId, Index, Notification, Raft, Term, View};
+use raft_protocol::{Entry, EntryId, Index, Notification, Raft, RoleView, Term, View};
 use stepper::{Observation, Violation};
 
 use super::SimulatedRaft;
@@ -48,7 +48,7 @@ pub(super) struct Invariants {
     /// The committed entries, with the term in which they were first known to be.
     committed: BTreeMap<Index, Seen<(Entry, Term)>>,
     /// The term, role, last entry and commit index of each node when it was last checked.
-    checked: BTreeMap<NodeId, (Term, &'static str, Option<EntryId>, Index)>,
+    checked: BTreeMap<NodeId, (Term, RoleView, Option<EntryId>, Index)>,
     /// The key of each write.
     writes: BTreeMap<RequestId, String>,
     /// The last acknowledged write of each key.
@@ -83,7 +83,7 @@ impl Invariants {
         if self.checked.insert(step.node, summary) == Some(summary) {
             return Ok(());
         }
-        if view.role == "leader" {
+        if view.role == RoleView::Leader {
             self.check_leader(step, raft, view)?;
         }
         self.check_log(step, raft, view)

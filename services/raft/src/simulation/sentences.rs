@@ -6,7 +6,7 @@ mod replication;
 
 use protocol::NodeId;
 use raft_protocol::store::Output;
-use raft_protocol::{Error, Message, Notification, Record, ServerEvent, Timer};
+use raft_protocol::{Error, Message, Notification, Record, RoleView, ServerEvent, Timer};
 use stepper::{Sentence, Trigger};
 
 use super::SimulatedRaft;
@@ -70,7 +70,7 @@ fn on_timeout(step: &Step, timer: Timer) -> Sentence {
     let me = step.node;
     match timer {
         Timer::Election => elections::on_timeout(step),
-        Timer::Heartbeat if step.after.role != "leader" => Sentence::new(
+        Timer::Heartbeat if step.after.role != RoleView::Leader => Sentence::new(
             format!(
                 "{me} steps down, because it has not heard from a majority for an election timeout"
             ),
@@ -240,7 +240,8 @@ fn describe_error(error: &Error) -> String {
 fn on_later_term(step: &Step, from: NodeId) -> Sentence {
     let me = step.node;
     let term = step.after.term.0;
-    let change = if step.before.role == "follower" { "adopts it" } else { "becomes a follower" };
+    let change =
+        if step.before.role == RoleView::Follower { "adopts it" } else { "becomes a follower" };
     Sentence::new(
         format!("{me} sees the later term {term} in the response of {from}, and {change}"),
         LATER_TERM,

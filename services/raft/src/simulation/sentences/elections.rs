@@ -1,7 +1,9 @@
 //! The sentences of an election.
 
 use protocol::NodeId;
-use raft_protocol::{EntryId, MemberRole, Message, RequestVote, RequestVoteResponse, View};
+use raft_protocol::{
+    EntryId, MemberRole, Message, RequestVote, RequestVoteResponse, RoleView, View,
+};
 use stepper::{Sentence, list};
 
 use super::{Step, on_later_term};
@@ -19,15 +21,17 @@ pub(super) fn on_timeout(step: &Step) -> Sentence {
     let view = step.after;
     let next = view.term.0 + 1;
     match (step.before.role, view.role) {
-        (_, "leader") => Sentence::new(
+        (_, RoleView::Leader) => Sentence::new(
             format!(
                 "{me} times out, is a majority by itself, and becomes leader of term {}",
                 view.term.0
             ),
             MAJORITY,
         ),
-        (_, "follower") => Sentence::routine(format!("{me} times out, but is no voter"), ""),
-        ("candidate", _) => Sentence::new(
+        (_, RoleView::Follower) => {
+            Sentence::routine(format!("{me} times out, but is no voter"), "")
+        }
+        (RoleView::Candidate, _) => Sentence::new(
             format!(
                 "{me} times out without a majority in term {}, and asks the others whether they \
                  would vote for it in term {next}",
@@ -35,7 +39,7 @@ pub(super) fn on_timeout(step: &Step) -> Sentence {
             ),
             "After a split vote, random timeouts let one candidate go first (§5.2)",
         ),
-        ("pre_candidate", _) => Sentence::routine(
+        (RoleView::PreCandidate, _) => Sentence::routine(
             format!("{me} times out again, and repeats its pre-vote for term {next}"),
             PRE_VOTE,
         ),
@@ -85,7 +89,7 @@ pub(super) fn on_request_vote(step: &Step, from: NodeId, request: RequestVote) -
             (format!("it has already voted for {candidate} in term {term}"), ONE_VOTE)
         } else if let Some(reason) = is_behind(theirs, own) {
             (reason, RESTRICTION)
-        } else if before.role == "leader" {
+        } else if before.role == RoleView::Leader {
             ("it leads itself".to_owned(), LIVE_LEADER)
         } else {
             ("it has just heard from a leader".to_owned(), LIVE_LEADER)
@@ -116,7 +120,7 @@ pub(super) fn on_response(step: &Step, from: NodeId, response: RequestVoteRespon
     let mut votes = before.votes.clone();
     votes.insert(from);
     match (before.role, after.role) {
-        ("candidate", "leader") => Sentence::new(
+        (RoleView::Candidate, RoleView::Leader) => Sentence::new(
             format!(
                 "{me} has the votes of {}, a majority of {voters}, and becomes leader of term \
                  {term}",
@@ -124,7 +128,7 @@ pub(super) fn on_response(step: &Step, from: NodeId, response: RequestVoteRespon
             ),
             MAJORITY,
         ),
-        ("pre_candidate", "candidate") => Sentence::new(
+        (RoleView::PreCandidate, RoleView::Candidate) => Sentence::new(
             format!(
                 "{me} could win, so it starts term {term} as a candidate, votes for itself, and \
                  requests votes"
@@ -132,7 +136,7 @@ pub(super) fn on_response(step: &Step, from: NodeId, response: RequestVoteRespon
             "A candidate raises its term and votes for itself (§5.2)",
         ),
         _ if before.term < after.term => on_later_term(step, from),
-        (_, "candidate") if before.votes.len() < after.votes.len() => Sentence::new(
+        (_, RoleView::Candidate) if before.votes.len() < after.votes.len() => Sentence::new(
             format!("{me} gets the vote of {from}, and has {} of {voters}", votes.len()),
             MAJORITY,
         ),

@@ -2,7 +2,8 @@
 
 use protocol::{Effect, NodeId};
 use raft_protocol::{
-    AppendEntries, AppendEntriesResponse, Index, MemberRole, MemberView, Message, Record, View,
+    AppendEntries, AppendEntriesResponse, Index, MemberRole, MemberView, Message, Record, RoleView,
+    View,
 };
 use stepper::{Sentence, list};
 
@@ -21,7 +22,7 @@ pub(super) fn on_flush(step: &Step) -> Sentence {
     let me = step.node;
     let Some((first, last)) = stored(step) else {
         return match step.after.role {
-            "leader" => Sentence::routine(
+            RoleView::Leader => Sentence::routine(
                 format!("{me} sends heartbeats to confirm that it still leads"),
                 READ_INDEX,
             ),
@@ -72,7 +73,7 @@ pub(super) fn on_append_entries(step: &Step, from: NodeId, request: &AppendEntri
     let mut clauses = Vec::new();
     let mut rule = "A message of the leader resets the election timer (§5.2)";
     if before.leader != after.leader || before.term != after.term {
-        let verb = if before.role == "leader" { "steps down, accepts" } else { "accepts" };
+        let verb = if before.role == RoleView::Leader { "steps down, accepts" } else { "accepts" };
         clauses.push(format!("{verb} {from} as the leader of term {}", after.term.0));
     }
     let mismatch = step.sent().find_map(|(_, message)| {
@@ -124,7 +125,7 @@ pub(super) fn on_response(step: &Step, from: NodeId, response: AppendEntriesResp
     if before.term < after.term {
         return on_later_term(step, from);
     }
-    if before.role != "leader" || response.term < before.term {
+    if before.role != RoleView::Leader || response.term < before.term {
         return Sentence::routine(format!("{me} ignores a late response of {from}"), "");
     }
     let Ok(matched) = response.outcome else { return on_mismatch(step, from) };
@@ -132,7 +133,7 @@ pub(super) fn on_response(step: &Step, from: NodeId, response: AppendEntriesResp
     let role = |view| member(view, from).map(|it| it.role);
     if before.commit < after.commit {
         let new = entries(before.commit.0 + 1, after.commit.0);
-        let count = if after.role == "leader" && matched == after.commit {
+        let count = if after.role == RoleView::Leader && matched == after.commit {
             format!(", which is now on {} of {} voters,", holders(after, matched), voters(after))
         } else {
             String::new()
