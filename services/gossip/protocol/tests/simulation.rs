@@ -11,7 +11,7 @@ use gossip_protocol::{
     State,
 };
 use protocol::{NodeId, Protocol as _, RequestId};
-use simulator::script::Scenario;
+use simulator::golden::Scenario;
 use simulator::{FaultProfile, Simulator};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -470,7 +470,7 @@ impl Scenario for Publishing {
 
 #[test]
 fn scripts_produce_expected_traces() {
-    simulator::script::run_scripts::<Publishing>("tests/scripts");
+    simulator::golden::run_scripts::<Publishing>("tests/scripts");
 }
 
 #[test]

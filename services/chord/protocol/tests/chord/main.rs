@@ -135,5 +135,5 @@ fn simulation_is_deterministic() {
 
 #[test]
 fn golden_scripts_match() {
-    simulator::script::run_scripts::<scenarios::ChordScript>("tests/scripts");
+    simulator::golden::run_scripts::<scenarios::ChordScript>("tests/scripts");
 }

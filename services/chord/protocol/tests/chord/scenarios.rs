@@ -29,7 +29,7 @@ use protocol::{NodeId, Protocol as _, RequestId};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use simulator::Simulator;
-use simulator::script::Scenario;
+use simulator::golden::Scenario;
 
 use crate::{ms, operation, peer};
 

@@ -132,5 +132,5 @@ fn same_seed_produces_same_trace() {
 
 #[test]
 fn scripts_produce_expected_traces() {
-    simulator::script::run_scripts::<scripts::Script>("tests/scripts");
+    simulator::golden::run_scripts::<scripts::Script>("tests/scripts");
 }

@@ -15,7 +15,7 @@ use goldenscript::ArgumentConsumer;
 use multicast_protocol::{Multicast, Post, Request};
 use protocol::NodeId;
 use simulator::Simulator;
-use simulator::script::Scenario;
+use simulator::golden::Scenario;
 
 use crate::simulation::config;
 

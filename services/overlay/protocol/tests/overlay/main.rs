@@ -67,12 +67,12 @@ fn same_seed_produces_same_trace() {
 
 #[test]
 fn scripts_produce_expected_traces() {
-    simulator::script::run_scripts::<scenarios::OverlayScenario<100, 200>>("tests/scripts/overlay");
+    simulator::golden::run_scripts::<scenarios::OverlayScenario<100, 200>>("tests/scripts/overlay");
 }
 
 #[test]
 fn scripts_with_low_limits_produce_expected_traces() {
-    simulator::script::run_scripts::<scenarios::OverlayScenario<1, 2>>(
+    simulator::golden::run_scripts::<scenarios::OverlayScenario<1, 2>>(
         "tests/scripts/overlay-overload",
     );
 }

@@ -23,7 +23,7 @@ use overlay_protocol::{
 use protocol::{NodeId, RequestId, Trace};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use simulator::script::Scenario;
+use simulator::golden::Scenario;
 use simulator::{Simulator, Step};
 
 use crate::ms;

@@ -259,15 +259,15 @@ fn same_seed_produces_the_same_trace() {
 
 #[test]
 fn scripts_with_three_servers() {
-    simulator::script::run_scripts::<scripts::Script<3>>("tests/scripts/raft-three");
+    simulator::golden::run_scripts::<scripts::Script<3>>("tests/scripts/raft-three");
 }
 
 #[test]
 fn scripts_with_two_servers() {
-    simulator::script::run_scripts::<scripts::Script<2>>("tests/scripts/raft-two");
+    simulator::golden::run_scripts::<scripts::Script<2>>("tests/scripts/raft-two");
 }
 
 #[test]
 fn scripts_with_five_servers() {
-    simulator::script::run_scripts::<scripts::Script<5>>("tests/scripts/raft-five");
+    simulator::golden::run_scripts::<scripts::Script<5>>("tests/scripts/raft-five");
 }

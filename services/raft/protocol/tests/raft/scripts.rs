@@ -33,7 +33,7 @@ use rand::{Rng as _, SeedableRng as _};
 use simulator::Simulator;
 
 use crate::simulation::initial_members;
-use simulator::script::Scenario;
+use simulator::golden::Scenario;
 
 /// The request ids of the command `fill`, which are never shown.
 const FILL_REQUEST_IDS: u64 = 9_000_000;

@@ -135,5 +135,5 @@ fn nodes_send_nothing_to_themselves() {
 
 #[test]
 fn scripts_produce_expected_traces() {
-    simulator::script::run_scripts::<scenario::Script>("tests/scripts");
+    simulator::golden::run_scripts::<scenario::Script>("tests/scripts");
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 use protocol::{NodeId, RequestId};
-use simulator::script::Scenario;
+use simulator::golden::Scenario;
 use simulator::{Simulator, Step};
 use tokenring_protocol::{FencingToken, Lock, Notification, Record, Request, TokenRing};
 

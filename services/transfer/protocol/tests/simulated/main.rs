@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 use protocol::{NodeId, Protocol as _};
-use simulator::script::{Scenario, run_scripts};
+use simulator::golden::{Scenario, run_scripts};
 use simulator::{FaultProfile, FaultRate, Simulator};
 use transfer_protocol::{Action, Notification};
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use rand::Rng;
 use rand::seq::IndexedRandom;
 
-use crate::member::{Arrival, Crash, CrashPoint, Incarnation, Member, ScheduledCrash};
-use crate::{Change, Event, FaultProfile, FaultRate, NodeStatus, Simulator, Step};
+use super::member::{Arrival, Crash, CrashPoint, Incarnation, Member, ScheduledCrash};
+use super::{Change, Event, FaultProfile, FaultRate, NodeStatus, Simulator, Step};
 use protocol::{Effect, NodeId, Outbox, Protocol};
 
 #[derive(Clone, Copy, Debug)]

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use protocol::{NodeId, Protocol};
 
-use crate::envelope::{Envelope, MessageId};
-use crate::member::Arrival;
-use crate::{Event, Simulator};
+use super::envelope::{Envelope, MessageId};
+use super::member::Arrival;
+use super::{Event, Simulator};
 
 /// Why a message does not reach its receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

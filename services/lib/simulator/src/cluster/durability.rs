@@ -4,9 +4,9 @@ use protocol::{Effect, NodeId, Protocol};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::disk::{Disk, Sync};
-use crate::member::{Arrival, Crash, CrashPoint, ScheduledCrash};
-use crate::{Change, Event, Simulator, Step};
+use super::disk::{Disk, Sync};
+use super::member::{Arrival, Crash, CrashPoint, ScheduledCrash};
+use super::{Change, Event, Simulator, Step};
 
 impl<P: Protocol> Simulator<P> {
     /// Enables torn writes: after a crash, `tear` returns the remains of the first lost record.

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use protocol::{NodeId, Protocol, TRANSFER_HINT_INTERVAL};
 
-use crate::member::Arrival;
-use crate::{Event, Simulator};
+use super::member::Arrival;
+use super::{Event, Simulator};
 
 pub(super) struct Bandwidth<P: Protocol> {
     bits_per_second: u64,

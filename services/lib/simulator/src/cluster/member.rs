@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::clock::Clock;
-use crate::disk::Disk;
-use crate::envelope::Envelope;
+use super::clock::Clock;
+use super::disk::Disk;
+use super::envelope::Envelope;
 use protocol::{NodeId, Protocol};
 
 /// A node across its restarts.

@@ -1,0 +1,560 @@
+//! Runs protocols in virtual time with simulated faults. All randomness comes from one seed.
+//!
+//! ```
+//! # use protocol::{NodeId, Protocol};
+//! # use simulator::{Simulator, FaultProfile};
+//! # use std::time::Duration;
+//! # fn survives<P: Protocol>(seed: u64, make: fn(NodeId, Vec<P::Record>, u64) -> P) {
+//! let mut simulator = Simulator::new(seed, (1..=3).map(NodeId), make);
+//! simulator.set_fault_profile(FaultProfile::harsh());
+//! while let Some(step) = simulator.step_until(Duration::from_secs(10)) {
+//!     // Handle `step.notifications`, send requests with `simulator.request(..)`, and check the
+//!     // invariants of all `simulator.nodes()`.
+//! }
+//! simulator.heal();
+//! while let Some(step) = simulator.step_until(Duration::from_secs(20)) {
+//!     // All requests must be completed by then.
+//! }
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! The same seed, members, fault profile and calls produce the same run, with an identical
+//! [trace](Simulator::trace). If a test panics, the simulator prints its seed and time.
+//!
+//! - **Messages** may be lost, duplicated, delayed and reordered, but not altered or forged. They
+//!   may arrive after a crash of their sender, and at a later incarnation of their receiver.
+//! - **A slow link** carries one message at a time ([`set_bandwidth`](Simulator::set_bandwidth)).
+//! - **A partition** blocks each direction of a link separately, including messages in flight.
+//! - **A crash** happens between two effects of a step: the effects before it are performed, the
+//!   others are not. Timers, memory and queued inputs are lost. The next incarnation gets the
+//!   durable records in order, and a new seed.
+//! - **A slow disk** delays records and all later effects except timers until a sync ends. The node
+//!   continues to process inputs, and their records share the next sync. After a crash, any prefix
+//!   of the unsynced records may survive, and with [`set_torn_write`](Simulator::set_torn_write) a
+//!   part of the next one.
+//! - **A paused node** receives everything late, after it resumes. Timers may then fire before
+//!   earlier messages are processed. Until it resumes, a crash may lose the records of a running
+//!   sync.
+//! - **A node's clock** starts at zero with each start and drifts as the fault profile allows.
+//!
+//! # Limits
+//!
+//! The simulator does not model:
+//!
+//! - Full or corrupt disks, and disks that lose synced records or reorder writes. Records are never
+//!   deleted, so compaction cannot be tested.
+//! - Processing time. Nodes are never overloaded, and inboxes are unlimited.
+//! - The batches of the real driver, which persist records earlier and accept no input during a
+//!   sync. The simulated order is at least as dangerous.
+//! - Connections and their congestion control. Links do not preserve the order of messages, unless
+//!   the latency is constant.
+//! - Byzantine nodes, clocks that jump, and two simultaneous incarnations of a node.
+//! - Remote callers. A request reaches its node or is dropped, and every performed
+//!   notification is delivered.
+//!
+//! # Files
+//!
+//! - `cluster.rs`, `envelope.rs`, `bandwidth.rs`: the event queue and the network.
+//! - `fault_profile.rs`, `faults.rs`: which faults happen, and how they are injected.
+//! - `member.rs`, `clock.rs`, `disk.rs`: the state of a node.
+//! - `durability.rs`: syncs, and the loss of records in a crash.
+//! - `counts.rs`: statistics.
+//! - `journal.rs`: what has happened, as values; control over single messages and timers.
+
+mod bandwidth;
+mod clock;
+mod counts;
+mod disk;
+mod durability;
+mod envelope;
+mod fault_profile;
+mod faults;
+mod journal;
+mod member;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use self::bandwidth::Bandwidth;
+use self::clock::Clock;
+pub use self::counts::Counts;
+pub use self::envelope::{Envelope, MessageId};
+pub use self::fault_profile::{FaultProfile, FaultRate};
+use self::faults::Fault;
+pub use self::journal::{Change, DropReason, NodeStatus};
+use self::member::{Arrival, Crash, Incarnation, Member};
+use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace};
+
+/// Detects protocols that arm zero-delay timers forever.
+const STEPS_WITHOUT_TIME_LIMIT: u32 = 100_000;
+
+/// A system of nodes that run one protocol, with a simulated network.
+pub struct Simulator<P: Protocol> {
+    seed: u64,
+    random: StdRng,
+    now: Duration,
+    /// Steps since the simulation time last advanced.
+    steps_without_time: u32,
+    serial: u64,
+    /// Future events by time and serial number. Boxed, because each change moves its neighbours.
+    events: BTreeMap<(Duration, u64), Box<Event<P>>>,
+    members: BTreeMap<NodeId, Member<P>>,
+    create: Box<Factory<P>>,
+    profile: FaultProfile,
+    /// Incremented with each fault profile. Scheduled faults of an older profile are ignored.
+    profile_number: u64,
+    /// Partitioned links as `(from, to)`, with the serial number of the partition.
+    partitions: BTreeMap<(NodeId, NodeId), u64>,
+    bandwidth: Option<Bandwidth<P>>,
+    counts: Counts,
+    tear: Option<TornWrite<P>>,
+    trace: Option<String>,
+    journal: Option<Vec<(Duration, Change<P>)>>,
+    last_message_id: u64,
+    /// Reused between steps to avoid allocations.
+    outbox: Outbox<P>,
+}
+
+/// Creates the next incarnation of a node from its id, its records and a seed.
+type Factory<P> = dyn FnMut(NodeId, Vec<<P as Protocol>::Record>, u64) -> P;
+
+/// Returns the remains of a record that was being written during a crash.
+type TornWrite<P> = fn(&<P as Protocol>::Record, &mut StdRng) -> Option<<P as Protocol>::Record>;
+
+enum Event<P: Protocol> {
+    /// An input or the end of a sync arrives at a node.
+    Arrive(NodeId, Arrival<P>),
+    /// A node starts, if its state has not changed since.
+    Start(NodeId, u64),
+    /// A paused node resumes, if its state has not changed since.
+    Resume(NodeId, u64),
+    /// The partition with this serial number heals.
+    Heal(u64),
+    /// A random fault happens, if the fault profile has not changed since.
+    Fault(Fault, u64),
+}
+
+/// The result of one input or of a completed sync.
+#[derive(Debug)]
+pub struct Step<P: Protocol> {
+    /// Time since the simulation started.
+    pub now: Duration,
+    /// The node that processed the input.
+    pub node: NodeId,
+    /// Notifications for local callers, in order.
+    pub notifications: Vec<P::Notification>,
+    /// Whether the node crashed. `notifications` happened before that.
+    pub crashed: bool,
+}
+
+impl<P: Protocol> Simulator<P> {
+    /// Creates a system whose `members` all start at time zero, without faults.
+    ///
+    /// `create` creates the next incarnation of a node from its id, its durable records in order,
+    /// and a seed.
+    pub fn new(
+        seed: u64,
+        members: impl IntoIterator<Item = NodeId>,
+        create: impl FnMut(NodeId, Vec<P::Record>, u64) -> P + 'static,
+    ) -> Self {
+        let mut simulator = Self {
+            seed,
+            random: StdRng::seed_from_u64(seed),
+            now: Duration::ZERO,
+            steps_without_time: 0,
+            serial: 0,
+            events: BTreeMap::new(),
+            members: BTreeMap::new(),
+            create: Box::new(create),
+            profile: FaultProfile::reliable(),
+            profile_number: 0,
+            partitions: BTreeMap::new(),
+            bandwidth: None,
+            counts: Counts::default(),
+            tear: None,
+            trace: None,
+            journal: None,
+            last_message_id: 0,
+            outbox: Outbox::default(),
+        };
+        for node in members {
+            simulator.start(node);
+        }
+        simulator
+    }
+
+    /// Advances the simulation until a node processes an input or completes a sync. Returns `None`
+    /// when the time `until` is reached.
+    pub fn step_until(&mut self, until: Duration) -> Option<Step<P>> {
+        let step = self.next(until);
+        if step.is_none() {
+            self.advance_to(self.now.max(until));
+        }
+        step
+    }
+
+    /// Runs until the time `until` (inclusive) and passes each step to `on_step`, which can inspect
+    /// nodes, send requests and inject faults.
+    pub fn run_until(&mut self, until: Duration, mut on_step: impl FnMut(&mut Self, Step<P>)) {
+        while let Some(step) = self.step_until(until) {
+            on_step(self, step);
+        }
+    }
+
+    /// Sends a request to `node` now. It is lost if the node is down, and delayed if it is paused.
+    pub fn request(&mut self, node: NodeId, request: P::Request) {
+        self.request_at(self.now, node, request);
+    }
+
+    /// Sends a request to `node` at the time `at`, or now if that has passed.
+    pub fn request_at(&mut self, at: Duration, node: NodeId, request: P::Request) {
+        self.schedule(at, Event::Arrive(node, Arrival::Request(request)));
+    }
+
+    /// Returns the time since the simulation started.
+    pub fn now(&self) -> Duration {
+        self.now
+    }
+
+    /// Returns the random number generator of the simulation, so that the workload depends on the
+    /// same seed.
+    pub fn random(&mut self) -> &mut StdRng {
+        &mut self.random
+    }
+
+    /// Returns the statistics so far.
+    pub fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    /// Returns the protocol of a node, or `None` if the node is down or unknown.
+    pub fn node(&self, node: NodeId) -> Option<&P> {
+        let incarnation = self.members.get(&node)?.incarnation.as_ref()?;
+        Some(&incarnation.protocol)
+    }
+
+    /// Returns all running nodes, including paused ones.
+    pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &P)> {
+        self.members.iter().filter_map(|(node, member)| {
+            let incarnation = member.incarnation.as_ref()?;
+            Some((*node, &incarnation.protocol))
+        })
+    }
+
+    /// Returns the durable records of a node in order.
+    pub fn records(&self, node: NodeId) -> &[P::Record] {
+        self.members.get(&node).map_or(&[], |member| &member.records)
+    }
+
+    /// Enables the trace.
+    pub fn start_trace(&mut self) {
+        self.trace.get_or_insert_default();
+    }
+
+    /// Returns the trace, with one line per input, effect or fault.
+    pub fn trace(&self) -> &str {
+        self.trace.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the trace and clears it.
+    pub fn take_trace(&mut self) -> String {
+        self.trace.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Processes events up to and including `until`, until a node takes a step.
+    fn next(&mut self, until: Duration) -> Option<Step<P>> {
+        loop {
+            let entry = self.events.first_entry()?;
+            let (at, _) = *entry.key();
+            if at > until {
+                return None;
+            }
+            let event = *entry.remove();
+            self.advance_to(at);
+            let step = match event {
+                Event::Arrive(node, arrival) => self.arrive(node, arrival),
+                Event::Start(node, epoch) => self.start_incarnation(node, epoch),
+                Event::Resume(node, epoch) => self.resume_scheduled(node, epoch),
+                Event::Heal(serial) => self.heal_scheduled(serial),
+                Event::Fault(fault, profile_number) => self.inject_fault(fault, profile_number),
+            };
+            if step.is_some() {
+                return step;
+            }
+        }
+    }
+
+    fn advance_to(&mut self, now: Duration) {
+        if self.now < now {
+            self.now = now;
+            self.steps_without_time = 0;
+        }
+    }
+
+    /// Delivers an arrival as an input, unless it is obsolete or the node cannot receive it.
+    fn arrive(&mut self, node: NodeId, arrival: Arrival<P>) -> Option<Step<P>> {
+        let member = self.members.get_mut(&node);
+        let Some(incarnation) = member.and_then(|member| member.incarnation.as_mut()) else {
+            return self.drop_arrival(node, arrival);
+        };
+        if let Arrival::Timer(timer, serial) = &arrival
+            && !incarnation.is_armed(*timer, *serial)
+        {
+            return None;
+        }
+        if let Arrival::Synced(serial) = &arrival
+            && !incarnation.disk.is_syncing(*serial)
+        {
+            return None;
+        }
+        if let Some(waiting) = &mut incarnation.waiting {
+            waiting.push(arrival);
+            return None;
+        }
+        let message_id = arrival.envelope().map(|envelope| envelope.id);
+        let input = match arrival {
+            Arrival::Timer(timer, _) => {
+                incarnation.timers.remove(&timer);
+                Input::Timeout(timer)
+            }
+            Arrival::Message(Envelope { id, from, message, .. }) => {
+                if self.partitions.contains_key(&(from, node)) {
+                    self.record(|| Change::Dropped(id, DropReason::Partition));
+                    self.drop_on_partition(from, node, &message);
+                    return None;
+                }
+                Input::Message(from, message)
+            }
+            Arrival::Request(request) => Input::Request(request),
+            Arrival::Unreachable(peer) => Input::Unreachable(peer),
+            Arrival::Transferring(peer) if !self.is_connected(peer, node) => return None,
+            Arrival::Transferring(peer) => Input::Transferring(peer),
+            Arrival::Synced(_) => return Some(self.end_sync(node)),
+        };
+        self.record(|| Change::Step(node, message_id));
+        if let Input::Timeout(timer) = input {
+            self.record(|| Change::Timer(node, timer, None));
+        }
+        Some(self.handle_input(node, input))
+    }
+
+    /// Handles an arrival at a node that is down.
+    fn drop_arrival(&mut self, node: NodeId, arrival: Arrival<P>) -> Option<Step<P>> {
+        match arrival {
+            Arrival::Message(Envelope { id, from, message, .. }) => {
+                self.record(|| Change::Dropped(id, DropReason::NodeDown));
+                self.trace_fault(from, format_args!("dropped (node down) to {node} {message:?}"));
+                self.hint(from, node);
+            }
+            Arrival::Request(request) => {
+                self.trace_fault(node, format_args!("dropped (node down) request {request:?}"));
+            }
+            Arrival::Timer(..)
+            | Arrival::Unreachable(_)
+            | Arrival::Transferring(_)
+            | Arrival::Synced(_) => (),
+        }
+        None
+    }
+
+    fn start_incarnation(&mut self, node: NodeId, epoch: u64) -> Option<Step<P>> {
+        let member = self.members.get_mut(&node)?;
+        if member.epoch != epoch {
+            return None;
+        }
+        member.epoch += 1;
+        let records = member.records.clone();
+        if 0 < epoch {
+            self.trace_fault(node, format_args!("restarted from {} records", records.len()));
+        }
+        let clock = Clock::start(self.now, self.profile.drift_ppm, &mut self.random);
+        let seed = self.random.random();
+        let protocol = (self.create)(node, records, seed);
+        self.member(node).incarnation = Some(Incarnation::new(protocol, clock));
+        self.record(|| Change::Step(node, None));
+        self.record(|| Change::Status(node, NodeStatus::Up));
+        Some(self.handle_input(node, Input::Start))
+    }
+
+    /// Gives a running node an input and performs the effects, up to a crash.
+    fn handle_input(&mut self, node: NodeId, input: Input<P>) -> Step<P> {
+        self.steps_without_time += 1;
+        assert!(
+            self.steps_without_time < STEPS_WITHOUT_TIME_LIMIT,
+            "{node} does not let time advance: {input:?}"
+        );
+        self.counts.steps += 1;
+        if let Some(trace) = &mut self.trace {
+            write_line(trace, trace::input(self.now, node, &input));
+        }
+        let mut outbox = std::mem::take(&mut self.outbox);
+        let now = self.now;
+        let incarnation = self.incarnation(node);
+        incarnation.protocol.step(incarnation.clock.read(now), input, &mut outbox);
+
+        let crash = self.crash_within(node, &outbox);
+        let total = outbox.effects().len();
+        let kept = crash.map_or(total, |crash| crash.kept);
+        let mut notifications = Vec::new();
+        for effect in outbox.drain().take(kept) {
+            self.perform_or_queue(node, effect, &mut notifications);
+        }
+        self.outbox = outbox;
+        self.finish_step(node, notifications, total, crash)
+    }
+
+    /// Applies the crash, or starts a sync if there is none.
+    fn finish_step(
+        &mut self,
+        node: NodeId,
+        notifications: Vec<P::Notification>,
+        total: usize,
+        crash: Option<Crash>,
+    ) -> Step<P> {
+        match crash {
+            Some(Crash { kept, downtime }) => {
+                self.trace_fault(node, format_args!("crashed after {kept} of {total} effects"));
+                self.apply_crash(node, downtime);
+            }
+            None => self.begin_sync(node),
+        }
+        Step { now: self.now, node, notifications, crashed: crash.is_some() }
+    }
+
+    fn perform(
+        &mut self,
+        node: NodeId,
+        effect: Effect<P>,
+        notifications: &mut Vec<P::Notification>,
+    ) {
+        if let Some(trace) = &mut self.trace {
+            write_line(trace, trace::effect(self.now, node, &effect));
+        }
+        match effect {
+            Effect::Arm(timer, after) => {
+                let now = self.now;
+                let due = self.incarnation(node).clock.due(now, after);
+                self.arm(node, timer, due);
+            }
+            Effect::Disarm(timer) => {
+                self.record(|| Change::Timer(node, timer, None));
+                self.incarnation(node).timers.remove(&timer);
+            }
+            Effect::Notify(notification) => notifications.push(notification),
+            Effect::Persist(record) => self.member(node).records.push(record),
+            Effect::Send(to, message) => self.send(node, to, message),
+        }
+    }
+
+    fn arm(&mut self, node: NodeId, timer: P::Timer, due: Duration) {
+        let serial = self.next_serial();
+        self.incarnation(node).timers.insert(timer, serial);
+        self.record(|| Change::Timer(node, timer, Some(due)));
+        self.schedule(due, Event::Arrive(node, Arrival::Timer(timer, serial)));
+    }
+
+    fn send(&mut self, from: NodeId, to: NodeId, message: P::Message) {
+        if self.partitions.contains_key(&(from, to)) {
+            self.drop_on_partition(from, to, &message);
+            return self.record_lost(from, to, message, DropReason::Partition);
+        }
+        if self.chance(self.profile.loss) {
+            self.counts.lost += 1;
+            self.trace_fault(from, format_args!("lost to {to} {message:?}"));
+            return self.record_lost(from, to, message, DropReason::Loss);
+        }
+        if self.chance(self.profile.duplication) {
+            self.trace_fault(from, format_args!("duplicated to {to} {message:?}"));
+            self.transmit(from, to, message.clone());
+        }
+        self.transmit(from, to, message);
+    }
+
+    /// Schedules the arrival of a message.
+    fn transmit(&mut self, from: NodeId, to: NodeId, message: P::Message) {
+        let latency = self.profile.draw_latency(&mut self.random);
+        let arrives = self.occupy_link(from, to, &message, latency).saturating_add(latency);
+        let envelope = Envelope { id: self.next_message_id(), from, to, message };
+        self.record(|| Change::Sent(envelope.clone(), arrives));
+        self.schedule(arrives, Event::Arrive(to, Arrival::Message(envelope)));
+    }
+
+    /// Records a message that is dropped when it is sent.
+    fn record_lost(&mut self, from: NodeId, to: NodeId, message: P::Message, reason: DropReason) {
+        let id = self.next_message_id();
+        let arrives = self.now + *self.profile.latency.start();
+        self.record(|| Change::Sent(Envelope { id, from, to, message }, arrives));
+        self.record(|| Change::Dropped(id, reason));
+    }
+
+    fn next_message_id(&mut self) -> MessageId {
+        self.last_message_id += 1;
+        MessageId(self.last_message_id)
+    }
+
+    fn drop_on_partition(&mut self, from: NodeId, to: NodeId, message: &P::Message) {
+        self.trace_fault(from, format_args!("dropped (partition) to {to} {message:?}"));
+        self.hint(from, to);
+    }
+
+    /// With probability `FaultProfile::hint`, notifies `node` after the usual latency that `peer`
+    /// is unreachable.
+    fn hint(&mut self, node: NodeId, peer: NodeId) {
+        if self.chance(self.profile.hint) {
+            let latency = self.profile.draw_latency(&mut self.random);
+            self.schedule_after(latency, Event::Arrive(node, Arrival::Unreachable(peer)));
+        }
+    }
+
+    fn schedule_after(&mut self, after: Duration, event: Event<P>) {
+        self.schedule(self.now.saturating_add(after), event);
+    }
+
+    fn schedule(&mut self, at: Duration, event: Event<P>) {
+        let serial = self.next_serial();
+        self.events.insert((at.max(self.now), serial), Box::new(event));
+    }
+
+    fn next_serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+
+    fn chance(&mut self, probability: f64) -> bool {
+        0.0 < probability && self.random.random_bool(probability)
+    }
+
+    fn member(&mut self, node: NodeId) -> &mut Member<P> {
+        self.members.get_mut(&node).expect("members are never removed")
+    }
+
+    fn incarnation(&mut self, node: NodeId) -> &mut Incarnation<P> {
+        self.member(node).incarnation.as_mut().expect("a node that takes a step is up")
+    }
+
+    fn trace_fault(&mut self, node: NodeId, fault: impl Display) {
+        if let Some(trace) = &mut self.trace {
+            write_line(trace, trace::fault(self.now, node, fault));
+        }
+    }
+}
+
+fn write_line(trace: &mut String, line: impl Display) {
+    writeln!(trace, "{line}").expect("writing to a string cannot fail");
+}
+
+/// Prints the seed if a test fails.
+impl<P: Protocol> Drop for Simulator<P> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("simulator: seed {} at {:?}", self.seed, self.now);
+        }
+    }
+}
