@@ -89,6 +89,7 @@ pub use self::envelope::{Envelope, MessageId};
 pub use self::fault_profile::{FaultProfile, FaultRate};
 use self::faults::Fault;
 pub use self::journal::{Change, DropReason, NodeStatus};
+pub use self::member::CrashPoint;
 use self::member::{Arrival, Crash, Incarnation, Member};
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace};
 
@@ -99,6 +100,8 @@ const STEPS_WITHOUT_TIME_LIMIT: u32 = 100_000;
 pub struct Simulator<P: Protocol> {
     seed: u64,
     random: StdRng,
+    /// Whether `random` starts anew at each instant.
+    reseeds: bool,
     now: Duration,
     /// Steps since the simulation time last advanced.
     steps_without_time: u32,
@@ -107,6 +110,7 @@ pub struct Simulator<P: Protocol> {
     events: BTreeMap<(Duration, u64), Box<Event<P>>>,
     members: BTreeMap<NodeId, Member<P>>,
     create: Box<Factory<P>>,
+    step_function: Box<StepFunction<P>>,
     profile: FaultProfile,
     /// Incremented with each fault profile. Scheduled faults of an older profile are ignored.
     profile_number: u64,
@@ -124,6 +128,20 @@ pub struct Simulator<P: Protocol> {
 
 /// Creates the next incarnation of a node from its id, its records and a seed.
 type Factory<P> = dyn FnMut(NodeId, Vec<<P as Protocol>::Record>, u64) -> P;
+
+/// Lets a node take a step.
+type StepFunction<P> = dyn FnMut(PendingStep<'_, P>);
+
+/// The arguments of [`Protocol::step`], and where and when it is called.
+pub(crate) struct PendingStep<'a, P: Protocol> {
+    pub(crate) now: Duration,
+    pub(crate) node: NodeId,
+    /// The time on the node's own clock.
+    pub(crate) clock: Duration,
+    pub(crate) protocol: &'a mut P,
+    pub(crate) input: Input<P>,
+    pub(crate) outbox: &'a mut Outbox<P>,
+}
 
 /// Returns the remains of a record that was being written during a crash.
 type TornWrite<P> = fn(&<P as Protocol>::Record, &mut StdRng) -> Option<<P as Protocol>::Record>;
@@ -167,12 +185,14 @@ impl<P: Protocol> Simulator<P> {
         let mut simulator = Self {
             seed,
             random: StdRng::seed_from_u64(seed),
+            reseeds: false,
             now: Duration::ZERO,
             steps_without_time: 0,
             serial: 0,
             events: BTreeMap::new(),
             members: BTreeMap::new(),
             create: Box::new(create),
+            step_function: Box::new(|step| step.protocol.step(step.clock, step.input, step.outbox)),
             profile: FaultProfile::reliable(),
             profile_number: 0,
             partitions: BTreeMap::new(),
@@ -188,6 +208,17 @@ impl<P: Protocol> Simulator<P> {
             simulator.start(node);
         }
         simulator
+    }
+
+    /// Replaces the call of [`Protocol::step`], so that a run can see and change each step.
+    pub(crate) fn set_step_function(&mut self, step: impl FnMut(PendingStep<'_, P>) + 'static) {
+        self.step_function = Box::new(step);
+    }
+
+    /// Derives the random numbers of each instant from the seed and the time alone. A change to a
+    /// run then leaves the latencies of all messages that are still sent at the same time.
+    pub(crate) fn reseed_at_each_instant(&mut self) {
+        self.reseeds = true;
     }
 
     /// Advances the simulation until a node processes an input or completes a sync. Returns `None`
@@ -218,6 +249,11 @@ impl<P: Protocol> Simulator<P> {
         self.schedule(at, Event::Arrive(node, Arrival::Request(request)));
     }
 
+    /// Whether something happens before the time advances.
+    pub(crate) fn has_due_event(&self) -> bool {
+        self.events.first_key_value().is_some_and(|((at, _), _)| *at <= self.now)
+    }
+
     /// Returns the time since the simulation started.
     pub fn now(&self) -> Duration {
         self.now
@@ -227,6 +263,11 @@ impl<P: Protocol> Simulator<P> {
     /// same seed.
     pub fn random(&mut self) -> &mut StdRng {
         &mut self.random
+    }
+
+    /// Returns the present behaviour of the network, the clocks and the disks.
+    pub fn fault_profile(&self) -> &FaultProfile {
+        &self.profile
     }
 
     /// Returns the statistics so far.
@@ -295,6 +336,12 @@ impl<P: Protocol> Simulator<P> {
         if self.now < now {
             self.now = now;
             self.steps_without_time = 0;
+            if self.reseeds {
+                let mut seed = [0; 32];
+                seed[..8].copy_from_slice(&self.seed.to_le_bytes());
+                seed[16..].copy_from_slice(&now.as_nanos().to_le_bytes());
+                self.random = StdRng::from_seed(seed);
+            }
         }
     }
 
@@ -396,8 +443,17 @@ impl<P: Protocol> Simulator<P> {
         }
         let mut outbox = std::mem::take(&mut self.outbox);
         let now = self.now;
-        let incarnation = self.incarnation(node);
-        incarnation.protocol.step(incarnation.clock.read(now), input, &mut outbox);
+        let member = self.members.get_mut(&node).and_then(|member| member.incarnation.as_mut());
+        let Incarnation { protocol, clock, .. } = member.expect("a node that takes a step is up");
+        let clock = clock.read(now);
+        (self.step_function)(PendingStep {
+            now,
+            node,
+            clock,
+            protocol,
+            input,
+            outbox: &mut outbox,
+        });
 
         let crash = self.crash_within(node, &outbox);
         let total = outbox.effects().len();

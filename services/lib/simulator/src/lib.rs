@@ -1,9 +1,282 @@
-//! Runs protocols in virtual time with simulated faults. All randomness comes from one seed.
+//! Runs an algorithm in virtual time with simulated faults, and checks its invariants.
+//!
+//! An algorithm has one [`Model`]: its nodes, requests, invariants, injected bugs and sentences. A
+//! run is a script: a setup, and a list of commands. The simulator is deterministic, so nothing
+//! else is stored. One engine, [`Run`], executes all scripts:
+//!
+//! - A **lesson** or a **golden script** is a file with a script and the sentences of its run.
+//! - A **random test** writes its script while it runs. If it violates an invariant, the script is
+//!   shrunk, and becomes a [`Counterexample`]. So does a test with an injected [`Bug`].
+//! - The **page** plays the [`Event`]s of a script. When its user acts, it cuts the script at that
+//!   event and appends a command.
+//!
+//! `docs/simulator.md` lists the commands, and `docs/models.md` shows how to write a model.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `lib.rs` | the trait [`Model`] |
+//! | `invariant`, `bug`, `sentence` | the parts of a model |
+//! | `setup`, `script`, `lesson` | the script language |
+//! | `run` | the engine: executes commands, and checks the invariants after each step |
+//! | `random_test`, `nemesis` | write scripts with random requests and faults |
+//! | `shrink` | makes a failing script short |
+//! | `recorder`, `event` | turn a run into the JSON that the page receives |
+//! | `simulation` | a model without its types, for lists of models |
+//! | `testing` | the tests that every model has; the only file that does I/O |
+//! | `cluster` | the [`Simulator`] below the engine: virtual time, the network and the disks |
 
+mod bug;
 mod cluster;
+mod event;
 pub mod golden;
+mod invariant;
+mod lesson;
+mod nemesis;
+mod random_test;
+mod recorder;
+mod run;
+mod script;
+mod sentence;
+mod setup;
+mod shrink;
+mod simulation;
+pub mod testing;
+mod words;
 
+use std::fmt::Debug;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use protocol::{NodeId, Protocol, RequestId};
+use rand::rngs::StdRng;
+use serde::Serialize;
+
+pub use self::bug::{Bug, Mutation, persist_last};
 pub use self::cluster::{
-    Change, Counts, DropReason, Envelope, FaultProfile, FaultRate, MessageId, NodeStatus,
-    Simulator, Step,
+    Change, Counts, CrashPoint, DropReason, Envelope, FaultProfile, FaultRate, MessageId,
+    NodeStatus, Simulator, Step,
 };
+pub use self::event::{Event, Recording, ViolationReport};
+pub use self::invariant::{Invariant, Observation, Transition, Violation};
+pub use self::lesson::{Chapter, Lesson};
+pub use self::nemesis::Nemesis;
+pub use self::random_test::{EventCounts, Generator, RandomTest};
+pub use self::run::{Run, Stop};
+pub use self::sentence::{Label, NarratedStep, Sentence, Trigger};
+pub use self::setup::{HARSH_NETWORK, MILD_NETWORK, Parameter, Setup};
+pub use self::simulation::{BugSummary, Counterexample, Simulation, TestSummary};
+pub use self::words::list;
+
+type Message<M> = <<M as Model>::Protocol as Protocol>::Message;
+type Notification<M> = <<M as Model>::Protocol as Protocol>::Notification;
+type Record<M> = <<M as Model>::Protocol as Protocol>::Record;
+type Request<M> = <<M as Model>::Protocol as Protocol>::Request;
+type Timer<M> = <<M as Model>::Protocol as Protocol>::Timer;
+
+/// Everything that the simulator knows about an algorithm. One value exists for each run. It
+/// remembers what the clients and the invariants need, and it must be deterministic.
+///
+/// The required items come first. All after [`Self::check`] have defaults.
+pub trait Model: Sized + 'static {
+    /// The protocol that also runs in production.
+    type Protocol: Protocol;
+
+    /// What the page draws of a node, usually the protocol's view.
+    type State: Clone + Debug + PartialEq + Serialize;
+
+    /// The name on the command line, such as `raft`.
+    const NAME: &'static str;
+
+    /// The name on the page, such as `Raft`.
+    const TITLE: &'static str;
+
+    /// What a setup can choose, beside the seed and the network. One parameter is `nodes`.
+    const PARAMETERS: &'static [Parameter];
+
+    /// Examples of the requests that [`Self::request`] reads, such as `put x 1`.
+    const REQUESTS: &'static [&'static str];
+
+    /// The invariants that the model checks.
+    const INVARIANTS: &'static [Invariant];
+
+    /// The random tests, which `cargo test` and the soak run.
+    const TESTS: &'static [RandomTest<Self>];
+
+    /// Begins a run. Each parameter of the setup is within its range.
+    ///
+    /// # Errors
+    ///
+    /// The parameters contradict each other.
+    fn new(setup: &Setup) -> Result<Self>;
+
+    /// The nodes that the setup starts, in the order in which they start.
+    fn nodes(&self) -> Vec<NodeId>;
+
+    /// Creates the next incarnation of a node from its durable records and a seed.
+    fn create(&mut self, node: NodeId, records: Vec<Record<Self>>, seed: u64) -> Self::Protocol;
+
+    /// Reads the words after `request n1`. The node runs, and receives the request at once.
+    ///
+    /// # Errors
+    ///
+    /// They are no request. The error says how to write one, and the model is unchanged.
+    fn request(&mut self, call: Call, words: &[&str]) -> Result<Request<Self>>;
+
+    /// The state of a node.
+    fn state(protocol: &Self::Protocol) -> Self::State;
+
+    /// Checks the invariants after each step, when its effects have been performed.
+    ///
+    /// # Errors
+    ///
+    /// The violation, which ends the run.
+    fn check(&mut self, observation: &Observation<'_, Self::Protocol>) -> Result<(), Violation>;
+
+    /// The bugs that a setup can inject, to show that the invariants can fail.
+    const BUGS: &'static [Bug<Self::Protocol>] = &[];
+
+    /// The lessons in the order in which to take them: see [`lessons`].
+    const LESSONS: &'static [(&'static str, &'static str)] = &[];
+
+    /// The default time that a message takes, in milliseconds.
+    const LATENCY_MS: u64 = 20;
+
+    /// Examples of the commands that [`Self::act`] executes.
+    const ACTIONS: &'static [&'static str] = &[];
+
+    /// Checks the invariants that need the input or the effects of a step. It is called before
+    /// [`Self::check`], and a crash may still prevent the effects.
+    ///
+    /// # Errors
+    ///
+    /// The violation, which ends the run.
+    fn check_transition(&mut self, _: &Transition<'_, Self::Protocol>) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    /// Checks progress, for the command `recover`: lets the nodes run until they must have
+    /// recovered, and checks that they have. Losses, partitions and pauses have just ended.
+    ///
+    /// # Errors
+    ///
+    /// A violation.
+    fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
+        run.start_all();
+        run.run_for(Duration::ZERO)
+    }
+
+    /// Executes a command that only this model has, and returns its sentence. The first word is
+    /// that of one of [`Self::ACTIONS`].
+    ///
+    /// # Errors
+    ///
+    /// The command is invalid and has changed nothing, or it has led to a violation.
+    fn act(_run: &mut Run<Self>, _words: &[&str]) -> Result<String, Stop> {
+        Err(anyhow!("the model does not implement this command").into())
+    }
+
+    /// A node has stopped, and has lost its memory and its pending requests.
+    fn on_down(&mut self, _node: NodeId, _now: Duration) {}
+
+    /// How often notable events have happened in this run, for [`RandomTest::covers`].
+    fn counts(&self) -> EventCounts {
+        EventCounts::default()
+    }
+
+    /// The nodes that the commands `add` and `start` can start later.
+    fn spare_nodes(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// How the nodes start before the first command.
+    fn warm_up(&self) -> WarmUp {
+        WarmUp::default()
+    }
+
+    /// For the command `add`: the request that makes a new node a member, and its receiver.
+    fn join(
+        &mut self,
+        _call: Call,
+        _cluster: &Simulator<Self::Protocol>,
+    ) -> Option<(NodeId, Request<Self>)> {
+        None
+    }
+
+    /// For the command `remove`: the request that removes a member, and its receiver. Without one,
+    /// the node is killed.
+    fn leave(
+        &mut self,
+        _call: Call,
+        _cluster: &Simulator<Self::Protocol>,
+    ) -> Option<(NodeId, Request<Self>)> {
+        None
+    }
+
+    /// Whether the process of a node exits after this notification.
+    fn exits_after(&self, _notification: &Notification<Self>) -> bool {
+        false
+    }
+
+    /// Returns what remains of a record that was being written during a crash.
+    fn tear(_record: &Record<Self>, _random: &mut StdRng) -> Option<Record<Self>> {
+        None
+    }
+
+    /// The name of a node in scripts and on the page.
+    fn name(node: NodeId) -> String {
+        node.to_string()
+    }
+
+    /// Says what a node has done in one step, and by which rule. Random tests do not call it.
+    fn explain(&self, step: &NarratedStep<'_, Self>) -> Sentence {
+        step.default_sentence()
+    }
+
+    /// A request in words, such as `put x=1`.
+    fn describe_request(request: &Request<Self>) -> String {
+        format!("{request:?}")
+    }
+
+    /// A node in words, for the command `view`.
+    fn describe_node(protocol: &Self::Protocol) -> String {
+        format!("{:?}", Self::state(protocol))
+    }
+
+    /// How a message is drawn.
+    fn label(message: &Message<Self>) -> Label {
+        Label::from_debug(message)
+    }
+
+    /// Whether a timer is drawn as an arc around its node. The page lists all timers.
+    fn is_drawn(_timer: Timer<Self>) -> bool {
+        true
+    }
+}
+
+/// The circumstances of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Call {
+    /// A new id. The first of a run is 1.
+    pub id: RequestId,
+    /// The node that the command names.
+    pub node: NodeId,
+    /// The time since the start of the run.
+    pub now: Duration,
+}
+
+/// The time before the first command of a run, in which the nodes find each other.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WarmUp {
+    /// The time between the starts of two nodes.
+    pub between_starts: Duration,
+    /// The time after the last start.
+    pub after_starts: Duration,
+}
+
+/// The value of [`Model::LESSONS`]: these files in the directory `lessons` of the package.
+#[macro_export]
+macro_rules! lessons {
+    ($($name:literal),* $(,)?) => {
+        &[$(($name, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/lessons/", $name)))),*]
+    };
+}

@@ -155,6 +155,14 @@ fn draw(
 }
 
 impl FaultRate {
+    /// A rate with its mean interval and its mean duration in milliseconds.
+    pub const fn ms(interval: u64, duration: u64) -> Self {
+        Self {
+            interval: Duration::from_millis(interval),
+            duration: Duration::from_millis(duration),
+        }
+    }
+
     pub(super) fn draw_interval(&self, random: &mut StdRng) -> Duration {
         assert!(!self.interval.is_zero(), "the interval between faults must not be zero");
         uniform(self.interval, random)

@@ -46,6 +46,18 @@ impl<P: Protocol> Simulator<P> {
         }
     }
 
+    /// Ends all losses, partitions and pauses, and cancels the scheduled crashes.
+    pub(crate) fn end_faults(&mut self) {
+        self.set_fault_profile(self.profile.healed());
+        self.heal_all_links();
+        for node in self.members() {
+            if let Some(incarnation) = self.running_mut(node) {
+                incarnation.scheduled_crash = None;
+            }
+            self.resume(node);
+        }
+    }
+
     /// Starts a node that is down, or adds a new one.
     pub fn start(&mut self, node: NodeId) {
         let member = self.members.entry(node).or_insert_with(Member::new);
@@ -66,9 +78,21 @@ impl<P: Protocol> Simulator<P> {
     /// Crashes a node in its next step, after at most `kept` effects. Effects that wait for the
     /// disk are lost. The node stays down until [`Self::start`] or [`Self::heal`].
     pub fn crash_after(&mut self, node: NodeId, kept: usize) {
+        self.crash_at(node, CrashPoint::After(kept));
+    }
+
+    /// Crashes a node in one of its next steps. It stays down until [`Self::start`].
+    pub fn crash_at(&mut self, node: NodeId, point: CrashPoint) {
         if let Some(incarnation) = self.running_mut(node) {
-            incarnation.scheduled_crash =
-                Some(ScheduledCrash { point: CrashPoint::After(kept), downtime: None });
+            incarnation.scheduled_crash = Some(ScheduledCrash { point, downtime: None });
+        }
+    }
+
+    /// Deletes all records of a node that is down.
+    pub fn wipe(&mut self, node: NodeId) {
+        if let Some(member) = self.members.get_mut(&node).filter(|it| it.incarnation.is_none()) {
+            member.records.clear();
+            self.trace_fault(node, "wiped");
         }
     }
 
@@ -124,6 +148,16 @@ impl<P: Protocol> Simulator<P> {
         let group = group.into_iter().collect();
         let serial = self.next_serial();
         self.partition_group(&group, serial);
+    }
+
+    /// Heals the links between `group` and the other nodes, in both directions.
+    pub fn heal_group(&mut self, group: impl IntoIterator<Item = NodeId>) {
+        let group: BTreeSet<_> = group.into_iter().collect();
+        for (from, to) in self.partitions.keys().copied().collect::<Vec<_>>() {
+            if group.contains(&from) != group.contains(&to) {
+                self.heal_one_way(from, to);
+            }
+        }
     }
 
     /// Heals all links.
@@ -313,7 +347,8 @@ impl<P: Protocol> Simulator<P> {
         self.members.get_mut(&node)?.incarnation.as_mut()
     }
 
-    fn members(&self) -> Vec<NodeId> {
+    /// Returns all nodes that were ever started.
+    pub fn members(&self) -> Vec<NodeId> {
         self.members.keys().copied().collect()
     }
 

@@ -89,8 +89,8 @@ pub(super) struct ScheduledCrash {
 }
 
 /// When a scheduled crash happens.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum CrashPoint {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CrashPoint {
     /// In the next step, after this many effects.
     After(usize),
     /// In the next step, after a random number of effects.

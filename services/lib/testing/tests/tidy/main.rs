@@ -31,6 +31,8 @@ const PROTOCOL_DEPENDENCIES: [&str; 9] = [
     "serde",
     "simulator",
 ];
+/// What a model and the simulator may use in addition, beside the protocol of their system.
+const MODEL_DEPENDENCIES: [&str; 2] = ["anyhow", "serde_json"];
 /// Signs of code for one operating system.
 const PLATFORM_CODE: [&str; 5] = ["(unix)", "(windows)", "target_os", "std::os::", "\"/proc/"];
 
@@ -161,7 +163,8 @@ fn text_files(directory: &Path, found: &mut Vec<(String, String)>) {
 /// The code, its tests and the documents.
 fn all_files() -> Vec<(String, String)> {
     let mut found = Vec::new();
-    for directory in ["docker", "docs", "k8s", "proto", "scripts", "services", "tests"] {
+    for directory in ["docker", "docs", "examples", "k8s", "proto", "scripts", "services", "tests"]
+    {
         text_files(&root().join(directory), &mut found);
     }
     for name in ["CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md", "compose.yaml"] {
@@ -233,16 +236,21 @@ fn links_in_documents_lead_somewhere() {
 }
 
 #[test]
-fn protocols_do_no_input_and_output() {
+fn protocols_and_models_do_no_input_and_output() {
     let mut violations = Vec::new();
     for package in PACKAGES.iter() {
         let name = text(&package["name"]);
         if VAGUE_NAMES.contains(&name) {
             violations.push(format!("the package name {name} does not tell what it contains"));
         }
-        if name == "simulator" || name == "protocol" || name.ends_with("-protocol") {
+        let is_model = name == "simulator" || name.ends_with("-model");
+        if is_model || name == "protocol" || name.ends_with("-protocol") {
             let names = dependencies(package).map(|dependency| text(&dependency["name"]));
-            let forbidden = names.filter(|name| !PROTOCOL_DEPENDENCIES.contains(name));
+            let is_for_models =
+                |it: &str| MODEL_DEPENDENCIES.contains(&it) || it.ends_with("-protocol");
+            let forbidden = names.filter(|it| {
+                !(PROTOCOL_DEPENDENCIES.contains(it) || is_model && is_for_models(it))
+            });
             violations.extend(forbidden.map(|it| format!("{name}: must not depend on {it}")));
             // The standard library has clocks and sockets too, which these lints forbid.
             if !Path::new(text(&package["manifest_path"])).with_file_name(".clippy.toml").exists() {

@@ -1,0 +1,109 @@
+//! Lessons and golden scripts: scripts with narration. Each is a test, because its file contains
+//! the sentences of its run.
+//!
+//! ```text
+//! # The title
+//!
+//! # The narration of a chapter. If it ends with a question mark, the page asks for a prediction.
+//! setup nodes=3
+//! until becomes leader
+//! ---
+//!    201 ms  n3 has the votes of n1 and n3, a majority, and becomes leader of term 1.
+//!
+//! # The last chapter may have no commands.
+//! ```
+//!
+//! `UPDATE_GOLDENFILES=1 cargo test` replaces the sentences by the actual ones.
+
+use std::fmt::Write as _;
+
+use serde::Serialize;
+
+use crate::event::Recording;
+
+/// A script in chapters.
+#[derive(Clone, Debug, Serialize)]
+pub struct Lesson {
+    /// The name of its file.
+    pub name: String,
+    /// Its first line.
+    pub title: String,
+    /// Its chapters. The first command is the setup.
+    pub chapters: Vec<Chapter>,
+}
+
+/// Some narration, and the commands that run after it.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Chapter {
+    /// The lines of the narration.
+    pub narration: Vec<String>,
+    /// The commands.
+    pub commands: Vec<String>,
+}
+
+impl Lesson {
+    /// Reads a lesson, or a script without narration. Chapters are separated by empty lines.
+    pub fn parse(name: &str, text: &str) -> Self {
+        let mut chapters = vec![Chapter::default()];
+        let mut is_output = false;
+        for line in text.lines().map(str::trim) {
+            let chapter = chapters.last_mut().expect("there is a chapter");
+            if line.is_empty() {
+                is_output = false;
+                chapters.push(Chapter::default());
+            } else if is_output || line == "---" {
+                is_output = true;
+            } else if let Some(narration) = line.strip_prefix('#') {
+                chapter.narration.push(narration.trim().to_owned());
+            } else {
+                let commands = line.split(';').map(str::trim).filter(|it| !it.is_empty());
+                chapter.commands.extend(commands.map(str::to_owned));
+            }
+        }
+        chapters.retain(|chapter| !chapter.narration.is_empty() || !chapter.commands.is_empty());
+        let has_title = chapters.first().is_some_and(|first| first.commands.is_empty());
+        let title = if has_title { chapters.remove(0).narration.join(" ") } else { String::new() };
+        Self { name: name.to_owned(), title, chapters }
+    }
+
+    /// The commands of all chapters.
+    pub fn script(&self) -> String {
+        let commands = self.chapters.iter().flat_map(|chapter| &chapter.commands);
+        commands.map(String::as_str).collect::<Vec<_>>().join(";")
+    }
+
+    /// The text of the lesson with the sentences of each chapter.
+    pub(crate) fn transcript(&self, recording: &Recording, has_routine: bool) -> String {
+        let Recording { events, violation, .. } = recording;
+        let mut blocks =
+            Vec::from_iter((!self.title.is_empty()).then(|| format!("# {}\n", self.title)));
+        let mut rest = &events[..];
+        let mut commands = 0;
+        for chapter in &self.chapters {
+            let mut block = String::new();
+            let narration = chapter.narration.iter().map(|line| format!("# {line}"));
+            for line in narration.chain(chapter.commands.iter().cloned()) {
+                let _ = writeln!(block, "{}", line.trim_end());
+            }
+            commands += chapter.commands.len();
+            let own = rest.split_off(..rest.partition_point(|it| it.position.command < commands));
+            let own = own.unwrap_or_default();
+            if !chapter.commands.is_empty() {
+                block.push_str("---\n");
+            }
+            for event in own.iter().filter(|event| has_routine || event.is_shown) {
+                let _ = writeln!(block, "{:>6} ms  {}", event.time().as_millis(), event.sentence());
+                for effect in &event.effects {
+                    let _ = writeln!(block, "{:13}{effect}", "");
+                }
+            }
+            if let Some(violation) =
+                violation.as_ref().filter(|_| rest.is_empty() && !own.is_empty())
+            {
+                let _ = writeln!(block, "Violated: {}. {}.", violation.invariant, violation.reason);
+            }
+            blocks.push(block);
+        }
+        blocks.join("\n")
+    }
+}

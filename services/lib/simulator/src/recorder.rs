@@ -1,0 +1,427 @@
+//! Turns the journal of the simulator into events, and remembers which event has caused which.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+use std::ops::Range;
+use std::time::Duration;
+
+use protocol::{NodeId, Protocol};
+use serde_json::value::to_raw_value;
+
+use crate::cluster::{Change, DropReason, Envelope, MessageId, NodeStatus};
+use crate::event::{Event, Position, SentMessage, TimerChange};
+use crate::script::Detail;
+use crate::sentence::Sentence;
+use crate::words::list;
+use crate::{Message, Model, Timer};
+
+/// The maximum number of events of a run, which the page keeps in memory.
+const EVENTS_LIMIT: usize = 200_000;
+/// The maximum number of steps and commands, including those of the warm-up and of `skip`.
+const STEPS_LIMIT: u64 = 1_000_000;
+/// The approximate size of the events of one response.
+const BYTES_LIMIT: usize = 16 << 20;
+/// A timer that fires this soon only continues the step that has armed it.
+const CONTINUATION_TIME: Duration = Duration::from_millis(5);
+/// How many causes of an event are marked, and how many steps in which the bug has struck.
+const CAUSES_LIMIT: usize = 4;
+const BUG_STEPS_LIMIT: usize = 3;
+
+type Journal<M> = Vec<(Duration, Change<<M as Model>::Protocol>)>;
+
+/// The description of one step.
+pub(crate) struct Narration<M: Model> {
+    pub(crate) sentence: Sentence,
+    /// What the injected bug has done.
+    pub(crate) bug: Option<String>,
+    /// The state of the node, if the step has changed it.
+    pub(crate) state: Option<M::State>,
+    /// The effects, after `show effects`.
+    pub(crate) effects: Vec<String>,
+}
+
+impl<M: Model> From<Sentence> for Narration<M> {
+    fn from(sentence: Sentence) -> Self {
+        Self { sentence, bug: None, state: None, effects: Vec::new() }
+    }
+}
+
+struct Sent<M: Model> {
+    envelope: Envelope<Message<M>>,
+    at: Duration,
+    arrives: Duration,
+    dropped: Option<DropReason>,
+}
+
+/// The changes since the last event.
+struct Changes<M: Model> {
+    states: BTreeMap<NodeId, M::State>,
+    statuses: BTreeMap<NodeId, NodeStatus>,
+    sent: BTreeMap<MessageId, Sent<M>>,
+    ended: Vec<(MessageId, Option<DropReason>)>,
+    rescheduled: Vec<(MessageId, Duration)>,
+    /// When each timer was armed, and when it is due.
+    timers: BTreeMap<(NodeId, Timer<M>), (Duration, Option<Duration>)>,
+    /// Whether each link is partitioned.
+    links: BTreeMap<(NodeId, NodeId), bool>,
+}
+
+impl<M: Model> Default for Changes<M> {
+    fn default() -> Self {
+        Self {
+            states: BTreeMap::new(),
+            statuses: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            ended: Vec::new(),
+            rescheduled: Vec::new(),
+            timers: BTreeMap::new(),
+            links: BTreeMap::new(),
+        }
+    }
+}
+
+/// What is kept of every event, to find the causes of a violation.
+struct Outline {
+    is_step: bool,
+    is_routine: bool,
+    has_bug: bool,
+    /// The event that has sent its message, or that it continues.
+    cause: Option<usize>,
+}
+
+pub(crate) struct Recorder<M: Model> {
+    wanted: Range<usize>,
+    /// The wanted events so far.
+    pub(crate) events: Vec<Event>,
+    bytes: usize,
+    bytes_limit: usize,
+    steps: u64,
+    is_late: Box<dyn Fn() -> bool>,
+    outlines: Vec<Outline>,
+    changes: Changes<M>,
+    /// The sender, the receiver and the event of each message on its way.
+    messages: BTreeMap<MessageId, (NodeId, NodeId, usize)>,
+    continuations: BTreeMap<(NodeId, Timer<M>), usize>,
+    /// The last step of each node that was not routine. A sync of its disk continues that step.
+    last_steps: BTreeMap<NodeId, usize>,
+    /// Whether changes are collected for one event, instead of one event for each step.
+    pub(crate) is_skipping: bool,
+    pub(crate) detail: Detail,
+    position: Position,
+    /// The sentence of the last step.
+    pub(crate) last_text: String,
+}
+
+impl<M: Model> Recorder<M> {
+    pub(crate) fn new(wanted: Range<usize>, is_late: Box<dyn Fn() -> bool>) -> Self {
+        Self {
+            wanted,
+            events: Vec::new(),
+            bytes: 0,
+            bytes_limit: BYTES_LIMIT,
+            steps: 0,
+            is_late,
+            detail: Detail::default(),
+            outlines: Vec::new(),
+            changes: Changes::default(),
+            messages: BTreeMap::new(),
+            continuations: BTreeMap::new(),
+            last_steps: BTreeMap::new(),
+            is_skipping: false,
+            position: Position::default(),
+            last_text: String::new(),
+        }
+    }
+
+    /// A recorder for a transcript, which is not sent to a page.
+    pub(crate) fn of_all_events() -> Self {
+        Self { bytes_limit: usize::MAX, ..Self::new(0..usize::MAX, Box::new(|| false)) }
+    }
+
+    /// The number of events so far, wanted or not.
+    pub(crate) fn len(&self) -> usize {
+        self.outlines.len()
+    }
+
+    pub(crate) fn has_enough(&self) -> bool {
+        self.wanted.end <= self.len() || self.bytes_limit < self.bytes
+    }
+
+    /// Counts a step or a command, and returns the limit that the run has reached, if any.
+    pub(crate) fn exceeded_limit(&mut self) -> Option<String> {
+        self.steps += 1;
+        if EVENTS_LIMIT <= self.len() {
+            Some(format!("{EVENTS_LIMIT} events"))
+        } else if STEPS_LIMIT < self.steps {
+            Some(format!("{STEPS_LIMIT} steps"))
+        } else {
+            (self.is_late)().then(|| "time for computing".to_owned())
+        }
+    }
+
+    /// The next events belong to the command with this index.
+    pub(crate) fn begin_command(&mut self, index: usize) {
+        self.position = Position { command: index, done: index, steps: 0 };
+    }
+
+    /// Adds the one event of the present command.
+    pub(crate) fn finish_command(&mut self, now: Duration, journal: Journal<M>, text: String) {
+        let command = self.position.command;
+        self.position = Position { command, done: command + 1, steps: 0 };
+        self.add_action(now, journal, text);
+    }
+
+    /// Adds one event that is no step.
+    pub(crate) fn add_action(&mut self, now: Duration, journal: Journal<M>, text: String) {
+        journal.into_iter().for_each(|(at, change)| self.collect(at, change));
+        self.emit(now, None, Sentence::new(text, "").into(), None);
+    }
+
+    /// Adds the events of a journal: faults and losses, and at most one step. Returns the index of
+    /// the step's event.
+    pub(crate) fn add(
+        &mut self,
+        journal: Journal<M>,
+        mut narration: Option<Narration<M>>,
+    ) -> usize {
+        let mut journal = journal.into_iter().peekable();
+        let mut step_index = self.len();
+        while let Some((at, change)) = journal.next() {
+            let Change::Step(node, message) = change else {
+                // The links of one partition change together.
+                let is_same_fault = |(time, next): &(_, Change<_>)| {
+                    *time == at && is_link(&change) && discriminant(next) == discriminant(&change)
+                };
+                let more: Vec<_> = std::iter::from_fn(|| journal.next_if(is_same_fault)).collect();
+                let changes: Vec<_> = [(at, change)].into_iter().chain(more).collect();
+                self.add_fault(at, changes);
+                continue;
+            };
+            let cause = match (message, journal.peek()) {
+                (Some(id), _) => self.messages.get(&id).map(|(_, _, event)| *event),
+                (None, Some((_, Change::Timer(_, timer, None)))) => {
+                    self.continuations.get(&(node, *timer)).copied()
+                }
+                (None, _) if narration.is_none() => self.last_steps.get(&node).copied(),
+                (None, _) => None,
+            };
+            self.collect(at, change);
+            // A crash in the step is an event of its own.
+            let is_effect = |(_, it): &(_, _)| !matches!(it, Change::Status(_, NodeStatus::Down));
+            while let Some((at, change)) = journal.next_if(is_effect) {
+                self.collect(at, change);
+            }
+            let mut narration = narration.take().unwrap_or_else(|| {
+                let text = format!("The disk of {} has synced its records", M::name(node));
+                Sentence::routine(text, "").into()
+            });
+            self.changes.states.extend(narration.state.take().map(|state| (node, state)));
+            self.position.steps += 1;
+            self.last_text.clone_from(&narration.sentence.text);
+            step_index = self.len();
+            if !narration.sentence.is_routine {
+                self.last_steps.insert(node, step_index);
+            }
+            self.emit(at, Some(node), narration, cause);
+        }
+        step_index
+    }
+
+    /// Adds an event for changes outside a step: of one message, one node, or several links.
+    fn add_fault(&mut self, at: Duration, changes: Journal<M>) {
+        let links = || {
+            list(changes.iter().filter_map(|(_, change)| {
+                let (Change::Partitioned(from, to) | Change::Healed(from, to)) = change else {
+                    return None;
+                };
+                Some(format!("{} → {}", M::name(*from), M::name(*to)))
+            }))
+        };
+        let sentence = match &changes[0].1 {
+            Change::Dropped(id, reason) => {
+                let (from, to, _) = self.messages[id];
+                let from = M::name(from);
+                let to = M::name(to);
+                let reason = describe(*reason);
+                Sentence::routine(format!("A message from {from} to {to} is dropped: {reason}"), "")
+            }
+            Change::Status(node, status) => {
+                let verb = match status {
+                    NodeStatus::Up => "is resumed",
+                    NodeStatus::Paused => "is paused",
+                    NodeStatus::Down => "is killed",
+                };
+                Sentence::new(format!("{} {verb}", M::name(*node)), "")
+            }
+            Change::Partitioned(..) => Sentence::new(format!("A partition blocks {}", links()), ""),
+            Change::Healed(..) => Sentence::new(format!("The network heals {}", links()), ""),
+            Change::Step(..) | Change::Sent(..) | Change::Rescheduled(..) | Change::Timer(..) => {
+                unreachable!("only steps and actions have these changes")
+            }
+        };
+        changes.into_iter().for_each(|(at, change)| self.collect(at, change));
+        self.emit(at, None, sentence.into(), None);
+    }
+
+    fn collect(&mut self, at: Duration, change: Change<M::Protocol>) {
+        match change {
+            Change::Step(_, None) => (),
+            Change::Step(_, Some(id)) => self.end_message(id, None),
+            Change::Dropped(id, reason) => self.end_message(id, Some(reason)),
+            Change::Sent(envelope, arrives) => {
+                self.messages.insert(envelope.id, (envelope.from, envelope.to, self.len()));
+                self.changes
+                    .sent
+                    .insert(envelope.id, Sent { envelope, at, arrives, dropped: None });
+            }
+            Change::Rescheduled(id, arrives) => self.changes.rescheduled.push((id, arrives)),
+            Change::Timer(node, timer, due) => {
+                if due.is_some_and(|due| due <= at + CONTINUATION_TIME) {
+                    self.continuations.insert((node, timer), self.len())
+                } else {
+                    self.continuations.remove(&(node, timer))
+                };
+                self.changes.timers.insert((node, timer), (at, due));
+            }
+            Change::Status(node, status) => {
+                if status == NodeStatus::Down {
+                    let timers = self.changes.timers.iter_mut().filter(|((it, _), _)| *it == node);
+                    timers.for_each(|(_, (_, due))| *due = None);
+                }
+                self.changes.statuses.insert(node, status);
+            }
+            Change::Partitioned(from, to) => _ = self.changes.links.insert((from, to), true),
+            Change::Healed(from, to) => _ = self.changes.links.insert((from, to), false),
+        }
+    }
+
+    fn end_message(&mut self, id: MessageId, dropped: Option<DropReason>) {
+        self.messages.remove(&id);
+        match self.changes.sent.get_mut(&id) {
+            Some(_) if self.is_skipping => _ = self.changes.sent.remove(&id),
+            Some(sent) => sent.dropped = dropped,
+            None => self.changes.ended.push((id, dropped)),
+        }
+    }
+
+    fn emit(
+        &mut self,
+        at: Duration,
+        node: Option<NodeId>,
+        Narration { sentence, bug, effects, .. }: Narration<M>,
+        cause: Option<usize>,
+    ) {
+        if self.is_skipping {
+            return;
+        }
+        let changes = std::mem::take(&mut self.changes);
+        let index = self.len();
+        let Sentence { text, rule, tag, is_routine } = sentence;
+        let is_step = node.is_some();
+        let has_bug = bug.is_some();
+        let is_routine = is_routine && !has_bug;
+        self.outlines.push(Outline { is_step, is_routine, has_bug, cause });
+        if index < self.wanted.start {
+            return;
+        }
+        let is_shown = match self.detail {
+            Detail::Actions => !is_step && !is_routine,
+            Detail::Sentences | Detail::Effects => !is_routine,
+            Detail::Routine => true,
+        };
+        let event = Event {
+            at: microseconds(at),
+            node: node.map(M::name),
+            text,
+            rule,
+            tag,
+            is_routine,
+            bug,
+            is_shown,
+            effects,
+            position: self.position,
+            ..changes.into()
+        };
+        self.bytes += event.states.values().map(|state| state.get().len()).sum::<usize>();
+        self.bytes += 300 * (1 + event.sent.len()) + 80 * (event.timers.len() + event.links.len());
+        self.events.push(event);
+    }
+
+    /// The events that have led to these: the chain of messages to each, the last steps in which
+    /// the bug has struck, and the faults and actions since then.
+    pub(crate) fn causes_of(&self, events: &[usize]) -> Vec<usize> {
+        let chain = |event: &usize| {
+            std::iter::successors(Some(*event), |it| self.outlines.get(*it)?.cause)
+                .take(CAUSES_LIMIT)
+        };
+        let bugs = (0..self.len()).rev().filter(|event| self.outlines[*event].has_bug);
+        let mut marked: BTreeSet<_> = events.iter().flat_map(chain).collect();
+        marked.extend(bugs.take(BUG_STEPS_LIMIT));
+        let first = marked.first().copied().unwrap_or_default();
+        marked.extend((first..self.len()).filter(|event| !self.outlines[*event].is_step));
+        marked.retain(|event| {
+            self.outlines.get(*event).is_some_and(|it| !it.is_routine || events.contains(event))
+        });
+        marked.into_iter().collect()
+    }
+}
+
+impl<M: Model> From<Changes<M>> for Event {
+    fn from(changes: Changes<M>) -> Self {
+        let state = |(node, state)| (M::name(node), to_raw_value(&state).expect("a state is JSON"));
+        let status = |(node, status)| match status {
+            NodeStatus::Up => (M::name(node), "up"),
+            NodeStatus::Paused => (M::name(node), "paused"),
+            NodeStatus::Down => (M::name(node), "down"),
+        };
+        let sent = |Sent::<M> { envelope, at, arrives, dropped }| SentMessage {
+            id: envelope.id.0,
+            from: M::name(envelope.from),
+            to: M::name(envelope.to),
+            sent: microseconds(at),
+            arrives: microseconds(arrives),
+            dropped: dropped.map(describe),
+            label: M::label(&envelope.message),
+        };
+        let timer = |((node, timer), (armed, due)): (_, (_, Option<_>))| TimerChange {
+            node: M::name(node),
+            name: timer_name(timer),
+            armed: microseconds(armed),
+            due: due.map(microseconds),
+            is_drawn: M::is_drawn(timer),
+        };
+        let link = |((from, to), is_partitioned)| (M::name(from), M::name(to), is_partitioned);
+        let Changes { states, statuses, ended, rescheduled, timers, links, .. } = changes;
+        Self {
+            states: states.into_iter().map(state).collect(),
+            statuses: statuses.into_iter().map(status).collect(),
+            sent: changes.sent.into_values().map(sent).collect(),
+            ended: ended.into_iter().map(|(id, why)| (id.0, why.map(describe))).collect(),
+            rescheduled: rescheduled.into_iter().map(|(id, at)| (id.0, microseconds(at))).collect(),
+            timers: timers.into_iter().map(timer).collect(),
+            links: links.into_iter().map(link).collect(),
+            ..Self::default()
+        }
+    }
+}
+
+fn is_link<P: Protocol>(change: &Change<P>) -> bool {
+    matches!(change, Change::Partitioned(..) | Change::Healed(..))
+}
+
+fn describe(reason: DropReason) -> &'static str {
+    match reason {
+        DropReason::Partition => "the link is partitioned",
+        DropReason::Loss => "the network loses it",
+        DropReason::NodeDown => "the receiver is down",
+    }
+}
+
+/// The name of a timer as one word, for the command `fire`.
+pub(crate) fn timer_name(timer: impl std::fmt::Debug) -> String {
+    format!("{timer:?}").replace([' ', ';'], "")
+}
+
+fn microseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,423 @@
+//! The engine: executes commands in the simulator, and checks the invariants after each step.
+
+mod actions;
+mod host;
+mod panic;
+mod record;
+
+use std::cell::{Ref, RefCell, RefMut};
+use std::collections::BTreeSet;
+use std::fmt::{self, Display};
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Error, Result, anyhow};
+use protocol::{NodeId, RequestId};
+
+use self::host::Host;
+pub(crate) use self::panic::catch_panic;
+pub(crate) use self::record::{Extent, record};
+use crate::cluster::{Simulator, Step};
+use crate::invariant::{Invariant, Observation, Violation};
+use crate::recorder::{Narration, Recorder};
+use crate::script::{self, Command, Detail, TIME_LIMIT, failure};
+use crate::sentence::Sentence;
+use crate::setup::Setup;
+use crate::words::list;
+use crate::{Model, Notification};
+
+/// How much simulated time the command `until` waits for its sentence.
+const UNTIL_LIMIT: Duration = Duration::from_secs(120);
+
+/// Why a run does not continue.
+#[derive(Debug)]
+pub enum Stop {
+    /// An invariant is violated.
+    Violated(Violation),
+    /// A command is invalid.
+    Invalid(Error),
+    /// The run has reached one of its limits, which this sentence names.
+    Limit(String),
+    /// The caller has all that it wants.
+    Enough,
+}
+
+impl From<Violation> for Stop {
+    fn from(violation: Violation) -> Self {
+        Self::Violated(violation)
+    }
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+impl Display for Stop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Violated(it) => write!(f, "Violated: {}. {}", it.invariant.name, it.reason),
+            Self::Invalid(error) => write!(f, "{error:#}"),
+            Self::Limit(limit) => f.write_str(limit),
+            Self::Enough => f.write_str("the run was ended early"),
+        }
+    }
+}
+
+/// One run of a model. A test can drive it by hand:
+///
+/// ```
+/// # fn test<M: simulator::Model>() -> Result<(), simulator::Stop> {
+/// let mut run = simulator::Run::<M>::start("nodes=3 latency=5")?;
+/// run.execute("run 1s; kill n1; run 1s")?;
+/// assert_eq!(run.cluster().nodes().count(), 2);
+/// # Ok(()) }
+/// ```
+pub struct Run<M: Model> {
+    cluster: Simulator<M::Protocol>,
+    /// The simulator calls it in the middle of each step.
+    host: Rc<RefCell<Host<M>>>,
+    /// The setup, with the changes of the command `network`.
+    setup: Setup,
+    /// `None` in a test, which needs no sentences.
+    recorder: Option<Recorder<M>>,
+    /// The nodes that commands can name: those that were ever told to start.
+    known: BTreeSet<NodeId>,
+    last_request_id: u64,
+    notifications: Vec<(NodeId, Notification<M>)>,
+}
+
+impl<M: Model> Run<M> {
+    /// Begins a run with the words after `setup`, and starts its nodes.
+    ///
+    /// # Errors
+    ///
+    /// The setup is invalid, or the nodes violate an invariant while they start.
+    pub fn start(setup: &str) -> Result<Self, Stop> {
+        let words: Vec<_> = setup.split_whitespace().collect();
+        let mut run = Self::new(&words, None)?;
+        run.start_nodes()?;
+        Ok(run)
+    }
+
+    /// Executes commands, except `until`, which needs the sentences.
+    ///
+    /// # Errors
+    ///
+    /// A command is invalid, or an invariant is violated.
+    pub fn execute(&mut self, commands: &str) -> Result<(), Stop> {
+        for line in script::lines(commands) {
+            let command = Command::parse(line, M::ACTIONS)?;
+            self.execute_command(line, &command)?;
+        }
+        Ok(())
+    }
+
+    /// Lets the nodes run. [`Self::notifications`] then has those of this time.
+    ///
+    /// # Errors
+    ///
+    /// An invariant is violated.
+    pub fn run_for(&mut self, time: Duration) -> Result<(), Stop> {
+        self.forget_notifications();
+        let until = self.now() + time;
+        while self.step_and_keep_notifications(until)?.is_some() {}
+        Ok(())
+    }
+
+    /// The notifications during the last [`Self::run_for`], with their nodes.
+    pub fn notifications(&self) -> &[(NodeId, Notification<M>)] {
+        &self.notifications
+    }
+
+    /// Sends a request to a running node, like the command `request`, and returns its id.
+    ///
+    /// # Errors
+    ///
+    /// The node is down, or the model rejects the words.
+    pub fn request(&mut self, node: NodeId, words: &str) -> Result<RequestId> {
+        let words: Vec<_> = words.split_whitespace().collect();
+        self.send_request(node, &words)?;
+        Ok(RequestId(self.last_request_id))
+    }
+
+    /// Starts a node that is down, or a new one.
+    pub fn start_node(&mut self, node: NodeId) {
+        self.known.insert(node);
+        self.cluster.start(node);
+    }
+
+    /// Starts all nodes that have run before and are down.
+    pub fn start_all(&mut self) {
+        self.known.iter().for_each(|node| self.cluster.start(*node));
+    }
+
+    /// Kills a node, if it runs.
+    pub fn kill(&mut self, node: NodeId) {
+        if self.cluster.is_up(node) {
+            self.cluster.crash(node);
+            self.model_mut().on_down(node, self.now());
+        }
+    }
+
+    /// The node with this name in a command.
+    ///
+    /// # Errors
+    ///
+    /// No such node was started.
+    pub fn node(&self, name: &str) -> Result<NodeId> {
+        let node = self.known.iter().copied().find(|node| M::name(*node) == name);
+        node.with_context(|| {
+            let names = list(self.known.iter().copied().map(M::name));
+            format!("there is no node {name}; the nodes are {names}")
+        })
+    }
+
+    /// The time since the start.
+    pub fn now(&self) -> Duration {
+        self.cluster.now()
+    }
+
+    /// The setup, with the changes of the command `network`.
+    pub fn setup(&self) -> &Setup {
+        &self.setup
+    }
+
+    /// The nodes, their disks and the network.
+    pub fn cluster(&self) -> &Simulator<M::Protocol> {
+        &self.cluster
+    }
+
+    /// The cluster, for what no command does. Take steps and kill nodes only through the run,
+    /// because the model must see them.
+    pub fn cluster_mut(&mut self) -> &mut Simulator<M::Protocol> {
+        &mut self.cluster
+    }
+
+    /// The model of this run.
+    pub fn model(&self) -> Ref<'_, M> {
+        Ref::map(self.host.borrow(), |host| &host.model)
+    }
+
+    /// The model of this run, for [`Model::recover`] and [`Model::act`].
+    pub fn model_mut(&self) -> RefMut<'_, M> {
+        RefMut::map(self.host.borrow_mut(), |host| &mut host.model)
+    }
+}
+
+/// The execution of commands.
+impl<M: Model> Run<M> {
+    /// Returns a run whose nodes have not started yet.
+    pub(crate) fn new(words: &[&str], recorder: Option<Recorder<M>>) -> Result<Self> {
+        let invalid = |reason| failure(format!("setup {}", words.join(" ")).trim_end(), &reason);
+        let setup = Setup::parse::<M>(words).map_err(invalid)?;
+        let model = M::new(&setup).map_err(invalid)?;
+        let host = Rc::new(RefCell::new(Host::new(model, setup.bug, recorder.is_some())));
+        let creator = host.clone();
+        let create = move |node, records, seed| creator.borrow_mut().create(node, records, seed);
+        let mut cluster = Simulator::new(setup.number("seed"), [], create);
+        let stepper = host.clone();
+        cluster.set_step_function(move |step| stepper.borrow_mut().step(step));
+        cluster.set_torn_write(M::tear);
+        cluster.set_fault_profile(setup.fault_profile());
+        if setup.is_on("reseed") {
+            cluster.reseed_at_each_instant();
+        }
+        if recorder.is_some() {
+            cluster.start_journal();
+        }
+        Ok(Self {
+            cluster,
+            host,
+            setup,
+            recorder,
+            known: BTreeSet::new(),
+            last_request_id: 0,
+            notifications: Vec::new(),
+        })
+    }
+
+    /// The first event: the nodes start, and find each other.
+    pub(crate) fn start_nodes(&mut self) -> Result<(), Stop> {
+        let nodes = self.model().nodes();
+        let warm_up = self.model().warm_up();
+        let verb = match (nodes.len(), warm_up.after_starts.is_zero()) {
+            (1, true) => "starts",
+            (1, false) => "has started",
+            (_, true) => "start",
+            (_, false) => "have started, and have had time to find each other",
+        };
+        self.as_one_event(|run| {
+            for node in &nodes {
+                run.start_node(*node);
+                run.advance(warm_up.between_starts)?;
+            }
+            run.advance(warm_up.after_starts)?;
+            Ok(format!("{} {verb}", list(nodes.into_iter().map(M::name))))
+        })
+    }
+
+    fn execute_command(&mut self, line: &str, command: &Command) -> Result<(), Stop> {
+        let result = match command {
+            Command::Run(time) => self.advance(*time),
+            Command::Skip(time, text) => self.as_one_event(|run| {
+                run.advance(*time)?;
+                let text = if text.is_empty() { "the nodes continue" } else { text };
+                Ok(format!("Within {} ms, {text}", time.as_millis()))
+            }),
+            Command::Step(count) => {
+                (0..*count).try_for_each(|_| self.step(Duration::MAX).map(drop))
+            }
+            Command::Until(text) => self.advance_to_sentence(text),
+            Command::Recover => self.as_one_event(|run| {
+                run.setup = run.setup.with_network(&["loss=0"])?;
+                run.cluster.end_faults();
+                M::recover(run)?;
+                Ok("All faults end, and the nodes recover".to_owned())
+            }),
+            Command::Show(detail) => {
+                self.host.borrow_mut().shows_effects = *detail == Detail::Effects;
+                self.recorder.iter_mut().for_each(|recorder| recorder.detail = *detail);
+                Ok(())
+            }
+            Command::Custom(words) => self.as_one_event(|run| M::act(run, words)),
+            Command::Act(action) => self.check_limits().and_then(|()| {
+                let text = self.act(action)?;
+                self.finish_command(text);
+                Ok(())
+            }),
+        };
+        match result {
+            Err(Stop::Invalid(reason)) => Err(failure(line, &reason).into()),
+            result => result,
+        }
+    }
+
+    /// Does some work, and records all its changes as one event, with the sentence that it returns.
+    fn as_one_event(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<String, Stop>,
+    ) -> Result<(), Stop> {
+        let Some(recorder) = self.recorder.as_mut().filter(|it| !it.is_skipping) else {
+            return work(self).map(drop);
+        };
+        recorder.is_skipping = true;
+        let result = work(self);
+        let recorder = self.recorder.as_mut().expect("it was there before the work");
+        recorder.is_skipping = false;
+        let text = match &result {
+            Ok(text) => text.clone(),
+            Err(Stop::Violated(_) | Stop::Limit(_)) => recorder.last_text.clone(),
+            Err(Stop::Invalid(_) | Stop::Enough) => return result.map(drop),
+        };
+        self.finish_command(text);
+        result.map(drop)
+    }
+
+    /// Records the one event of a command.
+    fn finish_command(&mut self, text: String) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.finish_command(self.cluster.now(), self.cluster.take_journal(), text);
+        }
+    }
+
+    fn advance(&mut self, time: Duration) -> Result<(), Stop> {
+        let until = self.now() + time;
+        while self.step(until)?.is_some() {}
+        Ok(())
+    }
+
+    fn advance_to_sentence(&mut self, text: &str) -> Result<(), Stop> {
+        let until = self.now() + UNTIL_LIMIT;
+        while self.step(until)?.is_some() {
+            if self.recorder.as_ref().context("a test has no sentences")?.last_text.contains(text) {
+                return Ok(());
+            }
+        }
+        Err(anyhow!("no step says this within {} s", UNTIL_LIMIT.as_secs()).into())
+    }
+
+    pub(crate) fn last_request_id(&self) -> RequestId {
+        RequestId(self.last_request_id)
+    }
+
+    pub(crate) fn forget_notifications(&mut self) {
+        self.notifications.clear();
+    }
+
+    /// Like [`Self::step`], but returns only the node, and adds to [`Self::notifications`].
+    pub(crate) fn step_and_keep_notifications(
+        &mut self,
+        until: Duration,
+    ) -> Result<Option<NodeId>, Stop> {
+        let Some(Step { node, notifications, .. }) = self.step(until)? else { return Ok(None) };
+        self.notifications.extend(notifications.into_iter().map(|it| (node, it)));
+        Ok(Some(node))
+    }
+
+    /// Takes the next step, and checks the invariants. Returns `None` at the time `until`.
+    fn step(&mut self, until: Duration) -> Result<Option<Step<M::Protocol>>, Stop> {
+        self.check_limits()?;
+        let step = catch_panic(|| self.cluster.step_until(until.min(TIME_LIMIT)));
+        let step = step.map_err(|panic| {
+            let reason = format!("a node stops because an assertion failed: {panic}");
+            self.host.borrow_mut().narration = Some(Narration::from(Sentence::new(&reason, "")));
+            Invariant::ASSERTIONS.violated(reason)
+        });
+        let event = self.record_step();
+        let Some(step) = step.map_err(|violation| violation.contradicts(event))? else {
+            if TIME_LIMIT < until {
+                let minutes = TIME_LIMIT.as_secs() / 60;
+                let limit = format!("the {minutes} minutes that a run may last");
+                return Err(Stop::Limit(format!("Nothing more happens in {limit}")));
+            }
+            return Ok(None);
+        };
+        self.check(&step, event).map_err(|violation| violation.contradicts(event))?;
+        if step.crashed {
+            self.model_mut().on_down(step.node, step.now);
+        } else if step.notifications.iter().any(|it| self.model().exits_after(it)) {
+            self.kill(step.node);
+            if let Some(recorder) = &mut self.recorder {
+                let text = format!("{} exits", M::name(step.node));
+                recorder.add_action(step.now, self.cluster.take_journal(), text);
+            }
+        }
+        Ok(Some(step))
+    }
+
+    /// Returns the index of the step's event.
+    fn record_step(&mut self) -> usize {
+        let Some(recorder) = &mut self.recorder else { return 0 };
+        recorder.add(self.cluster.take_journal(), self.host.borrow_mut().narration.take())
+    }
+
+    fn check(&self, step: &Step<M::Protocol>, event: usize) -> Result<(), Violation> {
+        let mut host = self.host.borrow_mut();
+        if let Some(violation) = host.violation.take() {
+            return Err(violation);
+        }
+        host.model.check(&Observation {
+            event,
+            now: step.now,
+            node: step.node,
+            protocol: self.cluster.node(step.node),
+            notifications: &step.notifications,
+            cluster: &self.cluster,
+        })
+    }
+
+    fn check_limits(&mut self) -> Result<(), Stop> {
+        let Some(recorder) = &mut self.recorder else { return Ok(()) };
+        if recorder.has_enough() {
+            return Err(Stop::Enough);
+        }
+        match recorder.exceeded_limit() {
+            Some(limit) => Err(Stop::Limit(format!(
+                "The run has reached its limit of {limit}; begin a new one"
+            ))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! The commands that take no time: requests, faults, and changes to single messages and timers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use protocol::{NodeId, RequestId};
+
+use super::Run;
+use crate::cluster::CrashPoint;
+use crate::recorder::timer_name;
+use crate::script::{Action, MessageAction, Messages, NodeAction};
+use crate::words::list;
+use crate::{Call, Model};
+
+/// With more messages on their way, none can be duplicated. Each command could double them.
+const MESSAGES_LIMIT: usize = 2_000;
+
+impl<M: Model> Run<M> {
+    /// Executes an action, and returns its sentence. An invalid action changes nothing.
+    pub(super) fn act(&mut self, action: &Action) -> Result<String> {
+        Ok(match action {
+            Action::Request(name, words) => {
+                let request = self.send_request(self.node(name)?, words)?;
+                format!("A client sends {name} a request: {request}")
+            }
+            Action::Node(action, names) => self.change_nodes(*action, names)?,
+            Action::KillLater(name, point) => self.kill_later(name, *point)?,
+            Action::Partition(names) => {
+                self.cluster.partition(self.nodes(names)?);
+                format!("A partition separates {} from the other nodes", list(names))
+            }
+            Action::PartitionOneWay(from, to) => {
+                self.cluster.partition_one_way(self.node(from)?, self.node(to)?);
+                format!("A partition blocks the messages from {from} to {to}")
+            }
+            Action::Heal(names) if names.is_empty() => {
+                self.cluster.heal_all_links();
+                "All partitions heal".to_owned()
+            }
+            Action::Heal(names) => {
+                self.cluster.heal_group(self.nodes(names)?);
+                format!("The partition between {} and the other nodes heals", list(names))
+            }
+            Action::HealOneWay(from, to) => {
+                self.cluster.heal_one_way(self.node(from)?, self.node(to)?);
+                format!("The link from {from} to {to} heals")
+            }
+            Action::Network(words) => {
+                self.setup = self.setup.with_network(words)?;
+                self.cluster.set_fault_profile(self.setup.fault_profile());
+                format!("The network now has {}", words.join(" "))
+            }
+            Action::Add(name) => self.add(*name)?,
+            Action::Remove(name) => self.remove(name)?,
+            Action::Fire(name, timer) => self.fire(name, timer)?,
+            Action::Message(messages, action) => self.change_messages(messages, *action)?,
+            Action::View(name) => match self.cluster.node(self.node(name)?) {
+                Some(protocol) => format!("{name}: {}", M::describe_node(protocol)),
+                None => format!("{name} is down"),
+            },
+            Action::Records(name) => {
+                format!("The disk of {name} has {:?}", self.cluster.records(self.node(name)?))
+            }
+        })
+    }
+
+    /// Returns the request in words, if the run is recorded.
+    pub(super) fn send_request(&mut self, node: NodeId, words: &[&str]) -> Result<String> {
+        self.ensure_up(node)?;
+        let call = self.next_call(node);
+        let request = self.model_mut().request(call, words)?;
+        self.last_request_id = call.id.0;
+        let description = self.recorder.is_some().then(|| M::describe_request(&request));
+        self.cluster.request(node, request);
+        Ok(description.unwrap_or_default())
+    }
+
+    fn change_nodes(&mut self, action: NodeAction, names: &[&str]) -> Result<String> {
+        let mut nodes = Vec::new();
+        for name in names {
+            let spare = (action == NodeAction::Start).then(|| self.spare_node(Some(name)).ok());
+            let node = spare.flatten().map_or_else(|| self.node(name), Ok)?;
+            match action {
+                NodeAction::Kill | NodeAction::Pause | NodeAction::Resume => {
+                    self.ensure_up(node)?
+                }
+                NodeAction::Start => ensure!(!self.cluster.is_up(node), "{name} runs already"),
+                NodeAction::Restart | NodeAction::Wipe => (),
+            }
+            nodes.push(node);
+        }
+        for node in nodes {
+            self.change_node(action, node);
+        }
+        let done = match action {
+            NodeAction::Kill => "killed",
+            NodeAction::Start => "started",
+            NodeAction::Restart => "restarted",
+            NodeAction::Wipe => "wiped, and started with an empty disk",
+            NodeAction::Pause => "paused",
+            NodeAction::Resume => "resumed",
+        };
+        Ok(format!("{} {} {done}", list(names), if names.len() == 1 { "is" } else { "are" }))
+    }
+
+    fn change_node(&mut self, action: NodeAction, node: NodeId) {
+        match action {
+            NodeAction::Kill => self.kill(node),
+            NodeAction::Start => self.start_node(node),
+            NodeAction::Restart => {
+                self.kill(node);
+                self.start_node(node);
+            }
+            NodeAction::Wipe => {
+                self.kill(node);
+                self.cluster.wipe(node);
+                self.start_node(node);
+            }
+            NodeAction::Pause => self.cluster.pause(node),
+            NodeAction::Resume => self.cluster.resume(node),
+        }
+    }
+
+    fn kill_later(&mut self, name: &str, point: CrashPoint) -> Result<String> {
+        let node = self.node(name)?;
+        self.ensure_up(node)?;
+        self.cluster.crash_at(node, point);
+        let when = match point {
+            CrashPoint::After(count) => format!("in its next step, after {count} of its effects"),
+            CrashPoint::Any => "in its next step".to_owned(),
+            CrashPoint::Persisting | CrashPoint::Synced => "when it writes to its disk".to_owned(),
+        };
+        Ok(format!("{name} will be killed {when}"))
+    }
+
+    fn add(&mut self, name: Option<&str>) -> Result<String> {
+        let node = self.spare_node(name)?;
+        let call = self.next_call(node);
+        self.last_request_id = call.id.0;
+        let join = self.model_mut().join(call, &self.cluster);
+        self.start_node(node);
+        if let Some((to, request)) = join {
+            self.cluster.request(to, request);
+        }
+        Ok(format!("An operator adds {}", M::name(node)))
+    }
+
+    fn remove(&mut self, name: &str) -> Result<String> {
+        let call = self.next_call(self.node(name)?);
+        self.last_request_id = call.id.0;
+        let leave = self.model_mut().leave(call, &self.cluster);
+        match leave {
+            Some((to, request)) => self.cluster.request(to, request),
+            None => self.kill(call.node),
+        }
+        Ok(format!("An operator removes {name}"))
+    }
+
+    fn fire(&mut self, name: &str, wanted: &str) -> Result<String> {
+        let node = self.node(name)?;
+        self.ensure_up(node)?;
+        let timers: Vec<_> = self.cluster.timers(node).collect();
+        let timer = timers.iter().find(|timer| timer_name(timer).eq_ignore_ascii_case(wanted));
+        let timer = *timer.with_context(|| {
+            format!("the armed timers of {name} are {}", list(timers.iter().map(timer_name)))
+        })?;
+        self.cluster.fire_timer(node, timer);
+        Ok(format!("The timer {} of {name} is fired early", timer_name(timer)))
+    }
+
+    fn change_messages(&mut self, messages: &Messages, action: MessageAction) -> Result<String> {
+        ensure!(
+            action != MessageAction::Duplicate || self.cluster.messages().count() <= MESSAGES_LIMIT,
+            "more than {MESSAGES_LIMIT} messages are on their way already"
+        );
+        let link = match messages {
+            Messages::One(_) => None,
+            Messages::Link(from, to) => Some((self.node(from)?, self.node(to)?)),
+        };
+        let chosen = self
+            .cluster
+            .messages()
+            .filter(|it| link == Some((it.from, it.to)) || *messages == Messages::One(it.id.0));
+        let chosen: Vec<_> = chosen.cloned().collect();
+        let first = chosen.first().context("no such message is on its way")?;
+        for id in chosen.iter().map(|envelope| envelope.id) {
+            match action {
+                MessageAction::Drop => self.cluster.drop_message(id),
+                MessageAction::Delay(time) => self.cluster.reschedule_message(id, |at| at + time),
+                MessageAction::Duplicate => self.cluster.duplicate_message(id),
+                MessageAction::Deliver => self.cluster.reschedule_message(id, |_| Duration::ZERO),
+            }
+        }
+        let kinds: BTreeSet<_> = chosen.iter().map(|it| M::label(&it.message).kind).collect();
+        let what = format!("{} from {} to {}", list(kinds), M::name(first.from), M::name(first.to));
+        Ok(match action {
+            MessageAction::Drop => format!("The network drops {what}"),
+            MessageAction::Delay(time) => format!("The network delays {what} by {time:?}"),
+            MessageAction::Duplicate => format!("The network duplicates {what}"),
+            MessageAction::Deliver => format!("The network delivers {what} now"),
+        })
+    }
+
+    fn next_call(&self, node: NodeId) -> Call {
+        Call { id: RequestId(self.last_request_id + 1), node, now: self.now() }
+    }
+
+    /// The spare node with this name, or without a name the next one.
+    fn spare_node(&self, name: Option<&str>) -> Result<NodeId> {
+        let mut spare = self.model().spare_nodes();
+        spare.retain(|node| !self.known.contains(node));
+        ensure!(!spare.is_empty(), "this run cannot have more nodes");
+        let node = spare.iter().copied().find(|it| name.is_none_or(|name| M::name(*it) == name));
+        node.with_context(|| {
+            format!("the nodes that can be added are {}", list(spare.into_iter().map(M::name)))
+        })
+    }
+
+    fn nodes(&self, names: &[&str]) -> Result<Vec<NodeId>> {
+        names.iter().map(|name| self.node(name)).collect()
+    }
+
+    fn ensure_up(&self, node: NodeId) -> Result<()> {
+        let is_up = self.cluster.is_up(node);
+        ensure!(is_up, "{} is down; start it, and then take a step", M::name(node));
+        Ok(())
+    }
+}

@@ -1,0 +1,72 @@
+//! Executes a whole script, and returns its events.
+
+use std::convert::Infallible;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use super::{Run, Stop};
+use crate::Model;
+use crate::event::{Recording, ViolationReport};
+use crate::invariant::Violation;
+use crate::recorder::Recorder;
+use crate::script::Script;
+
+/// Which events of a run are wanted.
+pub(crate) enum Extent {
+    /// All events of the script, and none after it.
+    Script,
+    /// These events, for which the nodes may run on after the script. The function tells whether
+    /// the caller's time for computing is over.
+    Events(Range<usize>, Box<dyn Fn() -> bool>),
+}
+
+pub(crate) fn record<M: Model>(script: &str, extent: Extent) -> Result<Recording> {
+    let script = Script::parse(script, M::ACTIONS)?;
+    let runs_on = matches!(extent, Extent::Events(..));
+    let recorder = match extent {
+        Extent::Script => Recorder::of_all_events(),
+        Extent::Events(wanted, is_late) => Recorder::new(wanted, is_late),
+    };
+    let mut run = Run::<M>::new(&script.setup, Some(recorder))?;
+    let Err(stop) = run.execute_script(&script, runs_on);
+    let has_spare_nodes = !run.model().spare_nodes().is_empty();
+    let recorder = run.recorder.expect("the run was given one");
+    let (end, violation) = match stop {
+        Stop::Enough => (None, None),
+        Stop::Limit(limit) => (Some(limit), None),
+        Stop::Violated(Violation { invariant, reason, mut related }) => {
+            if related.is_empty() {
+                // The check of `recover` belongs to no step.
+                related.push(recorder.len().saturating_sub(1));
+            }
+            let marked = recorder.causes_of(&related);
+            let report = ViolationReport { invariant: invariant.name, reason, marked };
+            (Some("An invariant is violated".to_owned()), Some(report))
+        }
+        Stop::Invalid(error) => return Err(error),
+    };
+    Ok(Recording { events: recorder.events, end, violation, has_spare_nodes })
+}
+
+impl<M: Model> Run<M> {
+    fn execute_script(&mut self, script: &Script, runs_on: bool) -> Result<Infallible, Stop> {
+        self.start_nodes()?;
+        for (index, (line, command)) in (1..).zip(&script.commands) {
+            self.begin_command(index);
+            self.execute_command(line, command)?;
+        }
+        self.begin_command(script.commands.len() + 1);
+        if !runs_on {
+            return Err(Stop::Enough);
+        }
+        loop {
+            self.step(Duration::MAX)?;
+        }
+    }
+
+    fn begin_command(&mut self, index: usize) {
+        self.recorder.iter_mut().for_each(|recorder| recorder.begin_command(index));
+    }
+}

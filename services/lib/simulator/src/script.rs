@@ -1,0 +1,217 @@
+//! Scripts: one command per line, or commands separated by `;`. `docs/simulator.md` lists them.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Error, Result, anyhow, bail, ensure};
+
+use crate::cluster::CrashPoint;
+
+const BYTES_LIMIT: usize = 512 << 10;
+const COMMANDS_LIMIT: usize = 20_000;
+/// The longest request, so that a script cannot fill the memory of the nodes.
+const REQUEST_BYTES_LIMIT: usize = 200;
+/// The longest run.
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(1_800);
+
+/// One command. Nodes and timers are names, which only a run can resolve.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Command<'a> {
+    Run(Duration),
+    /// The sentence of the one event may be empty.
+    Skip(Duration, String),
+    Step(u64),
+    Until(String),
+    Recover,
+    Show(Detail),
+    /// One of the model's own commands, with all its words.
+    Custom(Vec<&'a str>),
+    Act(Action<'a>),
+}
+
+/// What a transcript shows of the steps.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) enum Detail {
+    /// Only the commands.
+    Actions,
+    /// Also the steps that are not routine.
+    #[default]
+    Sentences,
+    /// Also the effects of those steps.
+    Effects,
+    /// The sentences of all steps.
+    Routine,
+}
+
+/// A command that takes no time.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Action<'a> {
+    Request(&'a str, Vec<&'a str>),
+    Node(NodeAction, Vec<&'a str>),
+    /// Kills a node in one of its next steps.
+    KillLater(&'a str, CrashPoint),
+    Partition(Vec<&'a str>),
+    PartitionOneWay(&'a str, &'a str),
+    /// Heals the links between these nodes and the others. Without nodes, it heals all links.
+    Heal(Vec<&'a str>),
+    HealOneWay(&'a str, &'a str),
+    Network(Vec<&'a str>),
+    Add(Option<&'a str>),
+    Remove(&'a str),
+    Fire(&'a str, &'a str),
+    Message(Messages<'a>, MessageAction),
+    View(&'a str),
+    Records(&'a str),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum NodeAction {
+    Kill,
+    Start,
+    Restart,
+    Wipe,
+    Pause,
+    Resume,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Messages<'a> {
+    One(u64),
+    /// All that are on their way from the first node to the second.
+    Link(&'a str, &'a str),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum MessageAction {
+    Drop,
+    Delay(Duration),
+    Duplicate,
+    Deliver,
+}
+
+/// The words of a setup, and the commands after it with their text.
+#[derive(Debug)]
+pub(crate) struct Script<'a> {
+    pub(crate) setup: Vec<&'a str>,
+    pub(crate) commands: Vec<(&'a str, Command<'a>)>,
+}
+
+impl<'a> Script<'a> {
+    /// `actions` are the examples of the model's own commands.
+    pub(crate) fn parse(text: &'a str, actions: &[&str]) -> Result<Self> {
+        ensure!(
+            text.len() <= BYTES_LIMIT && lines(text).count() <= COMMANDS_LIMIT,
+            "a script has at most {COMMANDS_LIMIT} commands and {} KiB; begin a new run",
+            BYTES_LIMIT >> 10
+        );
+        let mut lines = lines(text);
+        let first = lines.next().unwrap_or("setup");
+        let mut words = first.split_whitespace();
+        if words.next() != Some("setup") {
+            return Err(failure(first, &anyhow!("a script begins with `setup`")));
+        }
+        let command = |line| Ok((line, Command::parse(line, actions)?));
+        Ok(Self { setup: words.collect(), commands: lines.map(command).collect::<Result<_>>()? })
+    }
+}
+
+/// The commands of a text.
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['\n', ';']).map(str::trim).filter(|line| !line.is_empty())
+}
+
+/// An error that names its command.
+pub(crate) fn failure(line: &str, reason: &Error) -> Error {
+    let shorten = |text: &str, limit| text.chars().take(limit).collect::<String>();
+    anyhow!("`{}`: {}", shorten(line, 80), shorten(&format!("{reason:#}"), 600))
+}
+
+impl<'a> Command<'a> {
+    /// `actions` are the examples of the model's own commands.
+    pub(crate) fn parse(line: &'a str, actions: &[&str]) -> Result<Self> {
+        let words: Vec<_> = line.split_whitespace().collect();
+        Self::from_words(&words, actions).map_err(|reason| failure(line, &reason))
+    }
+
+    fn from_words(words: &[&'a str], actions: &[&str]) -> Result<Self> {
+        let is_custom = |verb| actions.iter().any(|it| it.split(' ').next() == Some(verb));
+        Ok(match *words {
+            ["run", time] => Self::Run(duration(time)?),
+            ["skip", time, ref text @ ..] => Self::Skip(duration(time)?, text.join(" ")),
+            ["step", count] => Self::Step(count.parse().ok().context("write step 5")?),
+            ["until", _, ..] => Self::Until(words[1..].join(" ")),
+            ["recover"] => Self::Recover,
+            ["show", "actions"] => Self::Show(Detail::Actions),
+            ["show", "sentences"] => Self::Show(Detail::Sentences),
+            ["show", "effects"] => Self::Show(Detail::Effects),
+            ["show", "routine"] => Self::Show(Detail::Routine),
+            ["show", ..] => bail!("write show actions, sentences, effects or routine"),
+            [verb, ..] if is_custom(verb) => Self::Custom(words.to_vec()),
+            _ => Self::Act(Action::parse(words)?),
+        })
+    }
+}
+
+impl<'a> Action<'a> {
+    fn parse(words: &[&'a str]) -> Result<Self> {
+        let rest = || words[1..].to_vec();
+        let message = |words, action| Messages::parse(words).map(|it| Self::Message(it, action));
+        Ok(match *words {
+            ["request", node, ref request @ ..] => {
+                let is_short = request.join(" ").len() <= REQUEST_BYTES_LIMIT;
+                ensure!(is_short, "a request has at most {REQUEST_BYTES_LIMIT} bytes");
+                Self::Request(node, request.to_vec())
+            }
+            // Links that were shared earlier say `crash`.
+            ["kill" | "crash", node, "after", count] => {
+                let count = count.parse().ok().context("write kill n1 after 2")?;
+                Self::KillLater(node, CrashPoint::After(count))
+            }
+            ["kill", node, "in", "step"] => Self::KillLater(node, CrashPoint::Any),
+            ["kill", node, "in", "write"] => Self::KillLater(node, CrashPoint::Persisting),
+            ["kill" | "crash", _, ..] => Self::Node(NodeAction::Kill, rest()),
+            ["start", _, ..] => Self::Node(NodeAction::Start, rest()),
+            ["restart", _, ..] => Self::Node(NodeAction::Restart, rest()),
+            ["wipe", _, ..] => Self::Node(NodeAction::Wipe, rest()),
+            ["pause", _, ..] => Self::Node(NodeAction::Pause, rest()),
+            ["resume", _, ..] => Self::Node(NodeAction::Resume, rest()),
+            ["partition", from, "to", to] => Self::PartitionOneWay(from, to),
+            ["partition", _, ..] => Self::Partition(rest()),
+            ["heal", from, "to", to] => Self::HealOneWay(from, to),
+            ["heal", ..] => Self::Heal(rest()),
+            ["network", _, ..] => Self::Network(rest()),
+            ["add"] | ["add", _] => Self::Add(words.get(1).copied()),
+            ["remove", node] => Self::Remove(node),
+            ["fire", node, timer] => Self::Fire(node, timer),
+            ["drop", ref it @ ..] => message(it, MessageAction::Drop)?,
+            ["delay", ref it @ .., time] => message(it, MessageAction::Delay(duration(time)?))?,
+            ["duplicate", ref it @ ..] => message(it, MessageAction::Duplicate)?,
+            ["deliver", ref it @ ..] => message(it, MessageAction::Deliver)?,
+            ["view", node] => Self::View(node),
+            ["records", node] => Self::Records(node),
+            _ => bail!("this is no command; `ensemble simulate --help` lists them"),
+        })
+    }
+}
+
+impl<'a> Messages<'a> {
+    fn parse(words: &[&'a str]) -> Result<Self> {
+        let messages = match *words {
+            [id] => id.strip_prefix('m').and_then(|id| id.parse().ok()).map(Self::One),
+            [from, "to", to] => Some(Self::Link(from, to)),
+            _ => None,
+        };
+        messages.context("name a message, such as m12, or a link, such as n1 to n2")
+    }
+}
+
+fn duration(word: &str) -> Result<Duration> {
+    let (number, unit) = word.split_at(word.find(|it: char| !it.is_ascii_digit()).unwrap_or(0));
+    let duration = match (number.parse(), unit) {
+        (Ok(number), "us") => Duration::from_micros(number),
+        (Ok(number), "ms") => Duration::from_millis(number),
+        (Ok(number), "s") => Duration::from_secs(number),
+        _ => bail!("{word} is no duration; write 250us, 500ms or 2s"),
+    };
+    ensure!(duration <= TIME_LIMIT, "a run lasts at most {} s", TIME_LIMIT.as_secs());
+    Ok(duration)
+}

@@ -1,0 +1,155 @@
+//! How a step is told, and how a message is drawn.
+
+use std::fmt::{Debug, Display};
+
+use protocol::{Effect, NodeId, Protocol};
+use serde::Serialize;
+
+use crate::words::list;
+use crate::{Message, Model, Notification};
+
+/// The input of a step, before an injected bug changes it.
+#[derive(Debug)]
+pub enum Trigger<P: Protocol> {
+    /// The node starts for the first time.
+    Start,
+    /// The node starts again after a crash.
+    Restart,
+    /// A message from a peer.
+    Message(NodeId, P::Message),
+    /// The link to a peer broke.
+    Unreachable(NodeId),
+    /// A timer has fired.
+    Timeout(P::Timer),
+    /// A request of a client, in the words of [`Model::describe_request`]. They are empty in a
+    /// random test.
+    Request(String),
+}
+
+/// One step of one node, with all that a sentence may mention.
+pub struct NarratedStep<'a, M: Model> {
+    /// The node.
+    pub node: NodeId,
+    /// Its input.
+    pub trigger: &'a Trigger<M::Protocol>,
+    /// Its state before the step. For a start it is the same as `after`.
+    pub before: &'a M::State,
+    /// Its state after the step.
+    pub after: &'a M::State,
+    /// The node after the step.
+    pub protocol: &'a M::Protocol,
+    /// The effects of the step.
+    pub effects: &'a [Effect<M::Protocol>],
+}
+
+impl<'a, M: Model> NarratedStep<'a, M> {
+    /// The messages of the step, with their receivers.
+    pub fn sent(&self) -> impl Iterator<Item = (NodeId, &'a Message<M>)> + use<'a, M> {
+        self.effects.iter().filter_map(|effect| {
+            let Effect::Send(to, message) = effect else { return None };
+            Some((*to, message))
+        })
+    }
+
+    /// The notifications of the step.
+    pub fn notifications(&self) -> impl Iterator<Item = &'a Notification<M>> + use<'a, M> {
+        self.effects.iter().filter_map(|effect| {
+            let Effect::Notify(notification) = effect else { return None };
+            Some(notification)
+        })
+    }
+
+    /// Names the input, the messages and the notifications. A step without any effect on the state
+    /// or on a caller is routine.
+    pub(crate) fn default_sentence(&self) -> Sentence {
+        let mut clauses = vec![match self.trigger {
+            Trigger::Start => "starts".to_owned(),
+            Trigger::Restart => "restarts".to_owned(),
+            Trigger::Message(from, message) => {
+                format!("receives {message:?} from {}", M::name(*from))
+            }
+            Trigger::Unreachable(peer) => format!("cannot reach {}", M::name(*peer)),
+            Trigger::Timeout(timer) => format!("times out with {timer:?}"),
+            Trigger::Request(request) => format!("receives the request {request}"),
+        }];
+        let sent: Vec<_> = self.sent().map(|(to, it)| (format!("{it:?}"), M::name(to))).collect();
+        for group in sent.chunk_by(|(one, _), (other, _)| one == other) {
+            let receivers = list(group.iter().map(|(_, to)| to));
+            clauses.push(format!("sends {} to {receivers}", group[0].0));
+        }
+        clauses.extend(self.notifications().map(|it| format!("reports {it:?}")));
+        let text = format!("{} {}", M::name(self.node), clauses.join(", and "));
+        let is_start = matches!(self.trigger, Trigger::Start | Trigger::Restart);
+        if !is_start && self.before == self.after && self.notifications().next().is_none() {
+            return Sentence::routine(text, "");
+        }
+        Sentence::new(text, "")
+    }
+}
+
+/// What has happened in a step.
+#[derive(Clone, Debug, Default)]
+pub struct Sentence {
+    /// One sentence without a full stop.
+    pub text: String,
+    /// The rule that the node has followed, with its source. May be empty.
+    pub rule: &'static str,
+    /// A few characters that the space-time diagram shows at the step, such as a clock.
+    pub tag: String,
+    /// Whether the step is routine, such as a heartbeat. The page can skip such steps.
+    pub is_routine: bool,
+}
+
+impl Sentence {
+    /// A step that matters.
+    pub fn new(text: impl Into<String>, rule: &'static str) -> Self {
+        Self { text: text.into(), rule, ..Self::default() }
+    }
+
+    /// A routine step.
+    pub fn routine(text: impl Into<String>, rule: &'static str) -> Self {
+        Self { is_routine: true, ..Self::new(text, rule) }
+    }
+
+    /// Adds a tag for the space-time diagram.
+    #[must_use]
+    pub fn with_tag(self, tag: impl Display) -> Self {
+        Self { tag: tag.to_string(), ..self }
+    }
+}
+
+/// How a message is drawn.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Label {
+    /// The name of the message in the paper. The legend lists these.
+    pub kind: String,
+    /// A few characters that are drawn beside the message.
+    pub text: String,
+    /// The colour, 0 to 7. It is the same for all messages of a kind.
+    pub colour: u8,
+    /// Whether the message is drawn as a ring instead of a dot.
+    pub is_response: bool,
+    /// Whether the message is routine, such as a heartbeat. It is drawn smaller.
+    pub is_routine: bool,
+    /// The names and values of its fields.
+    pub fields: Vec<(&'static str, String)>,
+}
+
+impl Label {
+    /// The number of colours that the page has.
+    const COLOURS: usize = 8;
+
+    /// The label of a message whose `Debug` text begins with its kind, such as `Vote(true)`.
+    pub(crate) fn from_debug(message: &impl Debug) -> Self {
+        let content = format!("{message:?}");
+        let kind: String = content.chars().take_while(|it| it.is_alphanumeric()).collect();
+        let colour = kind.bytes().map(usize::from).sum::<usize>() % Self::COLOURS;
+        Self {
+            text: kind.clone(),
+            kind,
+            colour: colour as u8,
+            fields: vec![("content", content)],
+            ..Self::default()
+        }
+    }
+}

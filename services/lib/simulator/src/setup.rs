@@ -1,0 +1,178 @@
+//! The first command of a script, which chooses the parameters of the model and of the network.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use serde::Serialize;
+
+use crate::Model;
+use crate::cluster::FaultProfile;
+use crate::words::list;
+
+/// Parameters of a setup: an occasional loss, delay or slow sync.
+pub const MILD_NETWORK: &str = "latency=1 jitter=900 spikes=1 spike_max=200 loss=1 duplication=1 \
+                                hints=50 drift=200 sync=5 stalls=1 stall_max=100";
+
+/// Parameters of a setup: a tenth of the messages is lost, and some take seconds.
+pub const HARSH_NETWORK: &str = "latency=1 jitter=4900 spikes=5 spike_max=2000 loss=10 \
+                                 duplication=10 hints=50 drift=10000 sync=20 stalls=2 \
+                                 stall_max=500";
+
+/// A number that a setup can choose.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Parameter {
+    /// The name in a script.
+    pub name: &'static str,
+    /// What it means, with its unit.
+    pub about: &'static str,
+    /// The smallest value.
+    pub min: u64,
+    /// The largest value.
+    pub max: u64,
+    /// The value if the setup has none.
+    pub default: u64,
+    /// Whether only scripts set it, and the page's form leaves it out.
+    #[serde(skip)]
+    pub is_advanced: bool,
+}
+
+impl Parameter {
+    /// A parameter with its smallest, default and largest value.
+    pub const fn new(name: &'static str, about: &'static str, values: [u64; 3]) -> Self {
+        let [min, default, max] = values;
+        Self { name, about, min, max, default, is_advanced: false }
+    }
+
+    /// Like [`Self::new`], for a parameter that the page's form leaves out.
+    pub const fn advanced(name: &'static str, about: &'static str, values: [u64; 3]) -> Self {
+        Self { is_advanced: true, ..Self::new(name, about, values) }
+    }
+
+    /// The parameters of a model and of its network. One of the model replaces that of the network
+    /// with its name.
+    pub(crate) fn all<M: Model>() -> Vec<Self> {
+        let is_free = |other: &Self| M::PARAMETERS.iter().all(|it| it.name != other.name);
+        let others = network_parameters(M::LATENCY_MS).into_iter().chain(SEED_PARAMETERS);
+        M::PARAMETERS.iter().copied().chain(others.filter(is_free)).collect()
+    }
+}
+
+const SEED_PARAMETERS: [Parameter; 2] = [
+    Parameter::new("seed", "Seed of all random choices", [0, 1, u64::MAX]),
+    Parameter::advanced("reseed", "Derive each choice from seed and time, 0 or 1", [0, 0, 1]),
+];
+
+/// The parameters that the command `network` can change during a run.
+fn network_parameters(latency_ms: u64) -> [Parameter; 11] {
+    [
+        Parameter::new("latency", "Time of a message, ms", [1, latency_ms, 5_000]),
+        Parameter::new("jitter", "Random extra time, % of the latency", [0, 40, 10_000]),
+        Parameter::new("loss", "Lost messages, %", [0, 0, 100]),
+        Parameter::advanced("duplication", "Duplicated messages, %", [0, 0, 100]),
+        Parameter::advanced("spikes", "Messages that take longer, %", [0, 0, 100]),
+        Parameter::advanced("spike_max", "Longest time of those messages, ms", [0, 0, 60_000]),
+        Parameter::advanced("hints", "Broken links that a node notices, %", [0, 0, 100]),
+        Parameter::advanced("drift", "Largest drift of a clock, ppm", [0, 0, 900_000]),
+        Parameter::advanced("sync", "Longest usual time of a disk's sync, ms", [0, 0, 5_000]),
+        Parameter::advanced("stalls", "Syncs that take longer, %", [0, 0, 100]),
+        Parameter::advanced("stall_max", "Longest time of those syncs, ms", [0, 0, 60_000]),
+    ]
+}
+
+/// The choices of a command such as `setup nodes=5 bug=forget-vote`.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    parameters: Vec<Parameter>,
+    values: BTreeMap<&'static str, u64>,
+    /// The name of the injected bug.
+    pub bug: Option<&'static str>,
+}
+
+impl Setup {
+    /// The value of a parameter.
+    ///
+    /// # Panics
+    ///
+    /// The model has no such parameter.
+    pub fn number(&self, name: &str) -> u64 {
+        self.values[name]
+    }
+
+    /// The value of a parameter in milliseconds. Panics like [`Self::number`].
+    pub fn duration(&self, name: &str) -> Duration {
+        Duration::from_millis(self.number(name))
+    }
+
+    /// Whether a parameter is not 0. Panics like [`Self::number`].
+    pub fn is_on(&self, name: &str) -> bool {
+        self.number(name) != 0
+    }
+
+    /// Reads words such as `nodes=3`. A later word replaces an earlier one with the same name, and
+    /// the other parameters have their defaults.
+    ///
+    /// # Errors
+    ///
+    /// A parameter is unknown or out of range.
+    pub fn parse<M: Model>(words: &[&str]) -> Result<Self> {
+        let parameters = Parameter::all::<M>();
+        let values = parameters.iter().map(|it| (it.name, it.default)).collect();
+        let mut setup = Self { parameters, values, bug: None };
+        for word in words {
+            let Some(name) = word.strip_prefix("bug=") else {
+                setup.set(word)?;
+                continue;
+            };
+            let bugs = || M::BUGS.iter().map(|bug| bug.name);
+            let unknown = || format!("there is no bug {name}; the bugs are {}", list(bugs()));
+            setup.bug = Some(bugs().find(|bug| *bug == name).with_context(unknown)?);
+        }
+        Ok(setup)
+    }
+
+    /// Returns this setup with the changes of the command `network`.
+    pub(crate) fn with_network(&self, words: &[&str]) -> Result<Self> {
+        let names = network_parameters(1).map(|it| it.name);
+        let mut setup = self.clone();
+        for word in words {
+            if !word.split_once('=').is_some_and(|(name, _)| names.contains(&name)) {
+                bail!("write NAME=NUMBER, with one of {}", names.join(", "));
+            }
+            setup.set(word)?;
+        }
+        Ok(setup)
+    }
+
+    fn set(&mut self, word: &str) -> Result<()> {
+        let (name, value) = word.split_once('=').unwrap_or((word, ""));
+        let Some(&Parameter { name, min, max, .. }) =
+            self.parameters.iter().find(|it| it.name == name)
+        else {
+            let names: Vec<_> = self.parameters.iter().map(|it| it.name).collect();
+            bail!("there is no parameter {name}; use bug, {}", names.join(", "));
+        };
+        let number = value.parse().ok().filter(|number| (min..=max).contains(number));
+        self.values.insert(name, number.with_context(|| format!("{name} must be {min} to {max}"))?);
+        Ok(())
+    }
+
+    pub(crate) fn fault_profile(&self) -> FaultProfile {
+        let probability = |name| self.number(name) as f64 / 100.0;
+        let fastest = self.duration("latency");
+        let slowest = fastest + fastest * self.number("jitter") as u32 / 100;
+        FaultProfile {
+            latency: fastest..=slowest,
+            spike_probability: probability("spikes"),
+            max_latency: slowest.max(self.duration("spike_max")),
+            loss: probability("loss"),
+            duplication: probability("duplication"),
+            hint: probability("hints"),
+            drift_ppm: self.number("drift") as u32,
+            sync: Duration::ZERO..=self.duration("sync"),
+            stall_probability: probability("stalls"),
+            max_sync: self.duration("sync").max(self.duration("stall_max")),
+            ..FaultProfile::reliable()
+        }
+    }
+}

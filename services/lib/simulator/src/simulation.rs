@@ -1,0 +1,368 @@
+//! A model without its types, so that a program can have a list of models.
+
+use std::fmt::{self, Debug, Display};
+use std::marker::PhantomData;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::Model;
+use crate::event::Recording;
+use crate::invariant::Invariant;
+use crate::lesson::Lesson;
+use crate::random_test::{Attempt, EventCounts, Options, Plan};
+use crate::run::{Extent, Stop, catch_panic, record};
+use crate::setup::Parameter;
+use crate::shrink::shrink;
+use crate::words::list;
+
+/// After the first counterexample of a bug, this many more seeds are tried for an earlier one.
+const MORE_SEEDS: u64 = 100;
+
+/// One model: `pub static SIMULATION: Simulation = Simulation::of::<TheModel>();`.
+pub struct Simulation {
+    /// [`Model::NAME`].
+    pub system: &'static str,
+    /// [`Model::TITLE`].
+    pub title: &'static str,
+    /// [`Model::REQUESTS`].
+    pub requests: &'static [&'static str],
+    /// [`Model::ACTIONS`].
+    pub actions: &'static [&'static str],
+    /// [`Model::INVARIANTS`].
+    pub invariants: &'static [Invariant],
+    /// [`Model::LESSONS`].
+    pub lessons: &'static [(&'static str, &'static str)],
+    engine: &'static dyn Engine,
+}
+
+/// A [`Bug`](crate::Bug) without its code.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct BugSummary {
+    /// Its name.
+    pub name: &'static str,
+    /// What the nodes do wrong.
+    pub about: &'static str,
+    /// A random test that catches it.
+    pub test: &'static str,
+}
+
+/// A [`RandomTest`](crate::RandomTest) without its code.
+#[derive(Clone, Copy, Debug)]
+pub struct TestSummary {
+    /// Its name.
+    pub name: &'static str,
+    /// The number of seeds in `cargo test`.
+    pub seeds: u64,
+    /// The events that those seeds must cause, and how often at least.
+    pub covers: &'static [(&'static str, u64)],
+}
+
+/// A short run of a random test that violates an invariant.
+#[derive(Clone, Debug)]
+pub struct Counterexample {
+    /// The name of the model.
+    pub system: &'static str,
+    /// The name of the random test.
+    pub test: &'static str,
+    /// The seed whose run was shrunk.
+    pub seed: u64,
+    /// How many seeds it took to find the first violation.
+    pub attempts: u64,
+    /// The number of requests and faults before and after shrinking.
+    pub actions: [usize; 2],
+    /// The shrunk script.
+    pub script: String,
+    /// The name of the invariant.
+    pub invariant: &'static str,
+    /// The violation, as a sentence without a full stop.
+    pub reason: String,
+    /// The events that have led to it, with their times since the start.
+    pub events: Vec<(Duration, String)>,
+}
+
+impl Simulation {
+    /// The simulation of a model.
+    pub const fn of<M: Model>() -> Self {
+        Self {
+            system: M::NAME,
+            title: M::TITLE,
+            requests: M::REQUESTS,
+            actions: M::ACTIONS,
+            invariants: M::INVARIANTS,
+            lessons: M::LESSONS,
+            engine: &PhantomData::<fn() -> M>,
+        }
+    }
+
+    /// The parameters of the model and of its network.
+    pub fn parameters(&self) -> Vec<Parameter> {
+        self.engine.parameters()
+    }
+
+    /// The bugs that a setup can inject.
+    pub fn bugs(&self) -> Vec<BugSummary> {
+        self.engine.bugs()
+    }
+
+    /// The random tests.
+    pub fn tests(&self) -> Vec<TestSummary> {
+        self.engine.tests()
+    }
+
+    /// The parsed lessons.
+    pub fn all_lessons(&self) -> impl Iterator<Item = Lesson> {
+        self.lessons.iter().map(|(name, text)| Lesson::parse(name, text))
+    }
+
+    /// All that the page needs to know before a run, as JSON.
+    pub fn describe(&self) -> Value {
+        let invariants = self.invariants.iter().map(|it| [it.name, it.statement]);
+        let parameters = self.parameters().into_iter().filter(|it| !it.is_advanced);
+        json!({
+            "system": self.system,
+            "title": self.title,
+            "requests": self.requests,
+            "invariants": invariants.collect::<Vec<_>>(),
+            "parameters": parameters.collect::<Vec<_>>(),
+            "bugs": self.bugs(),
+            "lessons": self.all_lessons().collect::<Vec<_>>(),
+        })
+    }
+
+    /// Executes a script, lets the nodes continue after it, and returns the events with these
+    /// indexes. It returns fewer if the run ends, or if they are too large for one response.
+    ///
+    /// The script may come from anyone. Its length, its simulated time, its steps and its events
+    /// are limited, and the run also ends as soon as `is_late` returns true.
+    ///
+    /// # Errors
+    ///
+    /// A command is invalid. The error names it.
+    pub fn record(
+        &self,
+        script: &str,
+        events: Range<usize>,
+        is_late: impl Fn() -> bool + 'static,
+    ) -> Result<Recording> {
+        self.record_extent(script, Extent::Events(events, Box::new(is_late)))
+    }
+
+    /// Runs a lesson, and returns its text with the sentences of each chapter, and whether an
+    /// invariant is violated. With `has_routine`, it has the routine steps too.
+    ///
+    /// # Errors
+    ///
+    /// A command is invalid, or the run reaches a limit before the end of its script.
+    pub fn transcript(&self, lesson: &Lesson, has_routine: bool) -> Result<(String, bool)> {
+        let recording = self.record_extent(&lesson.script(), Extent::Script)?;
+        if let (Some(end), None) = (&recording.end, &recording.violation) {
+            bail!("the run ends before its script: {end}");
+        }
+        Ok((lesson.transcript(&recording, has_routine), recording.violation.is_some()))
+    }
+
+    /// Runs a random test with these seeds. Returns the events of all runs, or the counterexample
+    /// of the first run that fails.
+    ///
+    /// # Errors
+    ///
+    /// There is no such test, or it has written an invalid command.
+    pub fn test(
+        &self,
+        name: &str,
+        seeds: Range<u64>,
+    ) -> Result<Result<EventCounts, Counterexample>> {
+        let test = self.find_test(name)?;
+        let mut counts = EventCounts::default();
+        for (attempts, seed) in (1..).zip(seeds) {
+            let attempt = self.attempt(test, seed, None, Options::default())?;
+            if attempt.violated().is_some() {
+                return self.counterexample(test, seed, attempts, attempt).map(Err);
+            }
+            counts.merge(&attempt.counts);
+        }
+        Ok(Ok(counts))
+    }
+
+    /// Runs the random test of a bug until one of the model's invariants is violated. Without a
+    /// seed, it tries those of `cargo test`, and shrinks the earliest of the first few violations.
+    ///
+    /// # Errors
+    ///
+    /// There is no such bug, or no run has caught it.
+    pub fn catch_bug(&self, name: &str, seed: Option<u64>) -> Result<Counterexample> {
+        let bug = self.bugs().into_iter().find(|bug| bug.name == name).with_context(|| {
+            format!("there is no bug {name}; use {}", list(self.bugs().iter().map(|it| it.name)))
+        })?;
+        let test = self.find_test(bug.test)?;
+        let seeds = seed.map_or(0..=test.seeds - 1, |seed| seed..=seed);
+        let mut first_catch = None;
+        let mut best: Option<(u64, Attempt)> = None;
+        for (attempts, seed) in (1..).zip(seeds) {
+            if first_catch.is_some_and(|first| first + MORE_SEEDS < attempts) {
+                break;
+            }
+            let deadline = best.as_ref().map(|(_, best)| best.plan.end);
+            let options = Options { deadline, ..Options::default() };
+            let attempt = self.attempt(test, seed, Some(name), options)?;
+            let is_caught = attempt.violated().is_some_and(|it| self.invariants.contains(&it));
+            if is_caught && deadline.is_none_or(|deadline| attempt.plan.end < deadline) {
+                first_catch.get_or_insert(attempts);
+                best = Some((seed, attempt));
+            }
+        }
+        match (best.zip(first_catch), seed) {
+            (Some(((seed, best), attempts)), _) => self.counterexample(test, seed, attempts, best),
+            (None, Some(seed)) => bail!("{name} violates nothing with seed {seed}; try another"),
+            (None, None) => {
+                bail!("{name} violates nothing in {} runs of {}", test.seeds, test.name)
+            }
+        }
+    }
+
+    /// The traces of one run of a test, and of the script that it has written.
+    pub(crate) fn traces(&self, test: TestSummary, seed: u64) -> Result<[String; 2]> {
+        let options = Options { is_traced: true, ..Options::default() };
+        let attempt = self.attempt(test, seed, None, options)?;
+        let replayed = self.engine.trace(&attempt.plan.script());
+        Ok([attempt.trace, replayed])
+    }
+
+    fn record_extent(&self, script: &str, extent: Extent) -> Result<Recording> {
+        catch_panic(|| self.engine.record(script, extent)).context("the model has failed")?
+    }
+
+    fn find_test(&self, name: &str) -> Result<TestSummary> {
+        self.tests().into_iter().find(|test| test.name == name).with_context(|| {
+            format!("there is no test {name}; use {}", list(self.tests().iter().map(|it| it.name)))
+        })
+    }
+
+    fn attempt(
+        &self,
+        test: TestSummary,
+        seed: u64,
+        bug: Option<&str>,
+        options: Options,
+    ) -> Result<Attempt> {
+        let attempt = self.engine.attempt(test.name, seed, bug, options);
+        if let Err(stop @ (Stop::Invalid(_) | Stop::Limit(_))) = &attempt.result {
+            bail!("the test {} cannot run with seed {seed}: {stop}", test.name);
+        }
+        Ok(attempt)
+    }
+
+    fn counterexample(
+        &self,
+        test: TestSummary,
+        seed: u64,
+        attempts: u64,
+        Attempt { plan, result, .. }: Attempt,
+    ) -> Result<Counterexample> {
+        let Err(Stop::Violated(violation)) = result else { bail!("seed {seed} has passed") };
+        let before = plan.actions.len();
+        let plan = self.engine.shrink(plan, violation.invariant);
+        let mut counterexample = Counterexample {
+            system: self.system,
+            test: test.name,
+            seed,
+            attempts,
+            actions: [before, plan.actions.len()],
+            script: plan.script(),
+            invariant: violation.invariant.name,
+            reason: violation.reason,
+            events: Vec::new(),
+        };
+        // A script that is too long for the page has no events, but it is a counterexample.
+        let recording = self.record_extent(&counterexample.script, Extent::Script);
+        if let Ok(Recording { events, violation: Some(report), .. }) = recording {
+            ensure!(report.invariant == counterexample.invariant, "the model is not deterministic");
+            let marked = report.marked.iter().map(|index| &events[*index]);
+            counterexample.events = marked.map(|event| (event.time(), event.sentence())).collect();
+            counterexample.reason = report.reason;
+        }
+        Ok(counterexample)
+    }
+}
+
+impl Debug for Simulation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Simulation").field("system", &self.system).finish_non_exhaustive()
+    }
+}
+
+impl Counterexample {
+    /// The arguments of the program that open this run in the page, quoted for a shell.
+    pub fn open_arguments(&self) -> String {
+        format!("simulate {} --run '{}'", self.system, self.script.replace('\'', r"'\''"))
+    }
+}
+
+/// The events, the violation, and where it comes from.
+impl Display for Counterexample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { test, seed, invariant, reason, actions: [before, after], .. } = self;
+        for (at, sentence) in &self.events {
+            writeln!(f, "{:>6} ms  {sentence}", at.as_millis())?;
+        }
+        writeln!(f, "Violated: {invariant}. {reason}.\n")?;
+        write!(
+            f,
+            "This is seed {seed} of the test {test}, shrunk from {before} to {after} actions."
+        )
+    }
+}
+
+/// All that needs the types of a model.
+trait Engine: Sync {
+    fn parameters(&self) -> Vec<Parameter>;
+    fn bugs(&self) -> Vec<BugSummary>;
+    fn tests(&self) -> Vec<TestSummary>;
+    fn record(&self, script: &str, extent: Extent) -> Result<Recording>;
+    fn attempt(&self, test: &str, seed: u64, bug: Option<&str>, options: Options) -> Attempt;
+    fn shrink(&self, plan: Plan, invariant: Invariant) -> Plan;
+    fn trace(&self, script: &str) -> String;
+}
+
+impl<M: Model> Engine for PhantomData<fn() -> M> {
+    fn parameters(&self) -> Vec<Parameter> {
+        Parameter::all::<M>()
+    }
+
+    fn bugs(&self) -> Vec<BugSummary> {
+        let bugs = M::BUGS.iter();
+        bugs.map(|it| BugSummary { name: it.name, about: it.about, test: it.test }).collect()
+    }
+
+    fn tests(&self) -> Vec<TestSummary> {
+        let tests = M::TESTS.iter();
+        tests.map(|it| TestSummary { name: it.name, seeds: it.seeds, covers: it.covers }).collect()
+    }
+
+    fn record(&self, script: &str, extent: Extent) -> Result<Recording> {
+        record::<M>(script, extent)
+    }
+
+    fn attempt(&self, test: &str, seed: u64, bug: Option<&str>, options: Options) -> Attempt {
+        let test = M::TESTS.iter().find(|it| it.name == test).expect("it is one of the tests");
+        test.attempt(seed, bug, options)
+    }
+
+    fn shrink(&self, plan: Plan, invariant: Invariant) -> Plan {
+        shrink::<M>(plan, invariant)
+    }
+
+    fn trace(&self, script: &str) -> String {
+        let (setup, commands) = script.split_once(';').unwrap_or((script, ""));
+        let words: Vec<_> = setup.split_whitespace().skip(1).collect();
+        let Ok(mut run) = crate::Run::<M>::new(&words, None) else { return String::new() };
+        run.cluster_mut().start_trace();
+        // The trace ends where the run does, for whatever reason.
+        let _ = run.start_nodes().and_then(|()| run.execute(commands));
+        run.cluster_mut().take_trace()
+    }
+}

@@ -1,0 +1,129 @@
+//! The tests that every model has. [`model_tests`](crate::model_tests) defines them all.
+//!
+//! This is the only part of the crate that reads files or the environment, or starts threads.
+
+use std::path::Path;
+use std::{fs, thread};
+
+use crate::lesson::Lesson;
+use crate::simulation::{Simulation, TestSummary};
+
+/// Defines the tests of a [`Simulation`]: `simulator::model_tests!(raft_model::SIMULATION);`.
+#[macro_export]
+macro_rules! model_tests {
+    ($simulation:path) => {
+        #[test]
+        fn random_tests_pass() {
+            $crate::testing::assert_random_tests_pass(&$simulation);
+        }
+
+        #[test]
+        fn random_tests_catch_each_injected_bug() {
+            $crate::testing::assert_bugs_are_caught(&$simulation);
+        }
+
+        #[test]
+        fn seed_and_its_script_repeat_a_run() {
+            $crate::testing::assert_runs_repeat(&$simulation);
+        }
+
+        #[test]
+        fn lessons_and_scripts_match_their_runs() {
+            $crate::testing::assert_transcripts_match(&$simulation, env!("CARGO_MANIFEST_DIR"));
+        }
+    };
+}
+
+/// Asserts that all seeds of all random tests pass, and that they cause the events that they must.
+///
+/// # Panics
+///
+/// They do not. The message has the shrunk script, and the command that opens it.
+pub fn assert_random_tests_pass(simulation: &Simulation) {
+    let failures: Vec<_> = thread::scope(|scope| {
+        let start = |test| scope.spawn(move || failure(simulation, test));
+        let threads: Vec<_> = simulation.tests().into_iter().map(start).collect();
+        threads.into_iter().filter_map(|thread| thread.join().expect("no panic")).collect()
+    });
+    assert!(failures.is_empty(), "\n{}\n", failures.join("\n\n"));
+}
+
+fn failure(simulation: &Simulation, test: TestSummary) -> Option<String> {
+    match simulation.test(test.name, 0..test.seeds) {
+        Ok(Ok(counts)) => {
+            println!("{}: {counts:?}", test.name);
+            let (event, min) = test.covers.iter().find(|(event, min)| counts.of(event) < *min)?;
+            Some(format!("{} must cause at least {min} times `{event}`: {counts:?}", test.name))
+        }
+        Ok(Err(found)) => {
+            Some(format!("{found} To step through it:\n  cargo run -- {}", found.open_arguments()))
+        }
+        Err(error) => Some(format!("{error:#}")),
+    }
+}
+
+/// Asserts that the seeds of `cargo test` catch each injected bug with one of the model's
+/// invariants, and that the shrunk script shows the violation.
+///
+/// # Panics
+///
+/// They do not.
+pub fn assert_bugs_are_caught(simulation: &Simulation) {
+    for bug in simulation.bugs() {
+        let found = simulation.catch_bug(bug.name, None).unwrap_or_else(|it| panic!("{it:#}"));
+        let script = &found.script;
+        println!("{}, after {} seeds:\n{found}\n{script}\n", bug.name, found.attempts);
+        assert!(!found.events.is_empty(), "the page cannot open {script}");
+        let shows_bug = found.events.iter().any(|(_, sentence)| sentence.contains(" Bug: "));
+        assert!(shows_bug, "no event shows what {} has done:\n{found}", bug.name);
+    }
+}
+
+/// Asserts that a seed gives the same run twice and another run than the next seed, and that the
+/// script of a run repeats it.
+///
+/// # Panics
+///
+/// The model or a test is not deterministic, or a test changes a run without a command.
+pub fn assert_runs_repeat(simulation: &Simulation) {
+    for test in simulation.tests() {
+        let traces = |seed| simulation.traces(test, seed).unwrap_or_else(|it| panic!("{it:#}"));
+        let [first, replayed] = traces(0);
+        let name = test.name;
+        assert!(first == replayed, "the script of {name} gives another run than the test");
+        assert!(first == traces(0)[0], "{name} differs from itself");
+        assert!(first != traces(1)[0], "{name} does not depend on its seed");
+    }
+}
+
+/// Asserts that each file in the directories `lessons` and `scripts` of a package has the sentences
+/// of its run, and that exactly those with an injected bug violate an invariant. With the variable
+/// `UPDATE_GOLDENFILES`, it writes the sentences instead.
+///
+/// # Panics
+///
+/// A file differs from its run, or the model does not list a lesson.
+pub fn assert_transcripts_match(simulation: &Simulation, package: &str) {
+    let files = |directory| {
+        let entries = fs::read_dir(Path::new(package).join(directory)).into_iter().flatten();
+        entries.map(|entry| entry.expect("the directory is readable").path())
+    };
+    assert_eq!(files("lessons").count(), simulation.lessons.len(), "list each lesson in LESSONS");
+    #[expect(clippy::disallowed_methods, reason = "only tests call this function")]
+    let is_update = std::env::var("UPDATE_GOLDENFILES").is_ok();
+    for path in files("lessons").chain(files("scripts")) {
+        let name = path.display();
+        let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let lesson = Lesson::parse("", &text);
+        let result = simulation.transcript(&lesson, false);
+        let (transcript, is_violated) = result.unwrap_or_else(|error| panic!("{name}: {error:#}"));
+        if is_update && text != transcript {
+            fs::write(&path, &transcript).unwrap_or_else(|error| panic!("{name}: {error}"));
+        }
+        assert!(
+            is_update || text == transcript,
+            "{name} differs from its run; if the run is right, set UPDATE_GOLDENFILES=1:\n{transcript}"
+        );
+        assert_eq!(is_violated, lesson.script().contains(" bug="), "is {name} violated?");
+    }
+}
