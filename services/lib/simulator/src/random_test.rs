@@ -75,8 +75,8 @@ pub(crate) struct TimedAction {
     at: Duration,
     /// The time since the previous action has ended. `None` if nothing has happened since, and zero
     /// if the nodes have taken steps at that same instant.
-    wait: Option<Duration>,
-    command: String,
+    pub(crate) wait: Option<Duration>,
+    pub(crate) command: String,
 }
 
 impl Plan {
@@ -93,6 +93,12 @@ impl Plan {
             let _ = write!(script, "; run {}ms", self.last_wait.as_millis());
         }
         script
+    }
+
+    /// Moves the action with this index, and all after it.
+    pub(crate) fn move_earlier(&mut self, index: usize, time: Duration) {
+        self.actions[index..].iter_mut().for_each(|action| action.at -= time);
+        self.end -= time;
     }
 
     /// Runs the plan, without the actions that have become invalid.

@@ -4,6 +4,8 @@
 //! The setup of a random test has `reseed=1`. Without it, a removal would shift all later random
 //! numbers, and almost every removal would give a different run.
 
+use std::time::Duration;
+
 use crate::Model;
 use crate::invariant::Invariant;
 use crate::random_test::{Options, Plan};
@@ -12,6 +14,7 @@ use crate::random_test::{Options, Plan};
 const STEPS_LIMIT: u64 = 600_000;
 /// How many seeds a removal is tried with, when no removal works with the same seed.
 const SEEDS: u64 = 16;
+const LONG_WAIT: Duration = Duration::from_millis(100);
 /// The words of a setup that stay. Without `nodes`, a run could have more nodes.
 const NEEDED: [&str; 4] = ["bug=", "nodes=", "reseed=", "seed="];
 
@@ -31,14 +34,18 @@ pub(crate) fn shrink<M: Model>(plan: Plan, invariant: Invariant) -> Plan {
     loop {
         let before = size(&shrinker.best);
         shrinker.remove_actions::<M>();
+        shrinker.simplify_kills::<M>();
         shrinker.remove_parameters::<M>();
         if size(&shrinker.best) == before {
             if shrinker.seeds == SEEDS {
-                return shrinker.best;
+                break;
             }
             shrinker.seeds = SEEDS;
         }
     }
+    shrinker.shorten_waits::<M>();
+    shrinker.try_change::<M>(|plan| plan.setup.retain(|word| word != "reseed=1"));
+    shrinker.best
 }
 
 impl Shrinker {
@@ -53,6 +60,31 @@ impl Shrinker {
                 end = start.min(self.best.actions.len());
             }
             length /= 2;
+        }
+    }
+
+    /// Replaces `kill n1 in step` and `kill n1 in write` by `kill n1`.
+    fn simplify_kills<M: Model>(&mut self) {
+        for index in (0..self.best.actions.len()).rev() {
+            let command = self.best.actions.get(index).map(|action| action.command.clone());
+            if let Some((kill, _)) = command.as_deref().and_then(|it| it.split_once(" in "))
+                && kill.starts_with("kill ")
+            {
+                self.try_change::<M>(|plan| plan.actions[index].command = kill.to_owned());
+            }
+        }
+    }
+
+    /// Tries an eighth and a half of each long wait, so that a reader has fewer steps to skip.
+    fn shorten_waits<M: Model>(&mut self) {
+        for index in (0..self.best.actions.len()).rev() {
+            for divisor in [8, 2] {
+                let wait = self.best.actions.get(index).and_then(|action| action.wait);
+                if let Some(wait) = wait.filter(|wait| LONG_WAIT < *wait) {
+                    let saved = wait - Duration::from_millis(wait.as_millis() as u64 / divisor);
+                    self.try_change::<M>(|plan| plan.move_earlier(index, saved));
+                }
+            }
         }
     }
 

@@ -2,7 +2,10 @@
 
 mod disks;
 mod faults;
+mod random_tests;
+mod relay;
 mod runs;
+mod scripts;
 mod stub;
 
 use std::time::Duration;

@@ -1,0 +1,149 @@
+//! The script language, and the events that the page receives.
+
+use std::ops::Range;
+
+use serde_json::{Value, json};
+use simulator::{Lesson, Recording};
+
+use crate::relay::SIMULATION;
+
+fn transcript(script: &str) -> String {
+    let (text, _) = SIMULATION.transcript(&Lesson::parse("", script), false).expect("it is valid");
+    text.split_once("---\n").expect("it has commands").1.to_owned()
+}
+
+fn record(script: &str, events: Range<usize>) -> anyhow::Result<Recording> {
+    SIMULATION.record(script, events, || false)
+}
+
+fn events(script: &str, range: Range<usize>) -> Vec<Value> {
+    record(script, range).expect("it is valid").events.iter().map(|it| json!(it)).collect()
+}
+
+/// The times at which n2 receives a number that n1 sends at time zero.
+fn arrivals(actions: &str) -> Vec<u64> {
+    let text = transcript(&format!("setup jitter=0;request n1 7;step 1;{actions};run 100ms"));
+    let lines = text.lines().filter(|line| line.contains("n2 receives Number(7) from n1"));
+    lines.map(|line| line[..6].trim().parse().expect("a time")).collect()
+}
+
+#[test]
+fn message_can_be_dropped_delayed_duplicated_and_delivered() {
+    assert_eq!(arrivals("run 0ms"), [20]);
+    assert_eq!(arrivals("drop m1"), [0; 0]);
+    assert_eq!(arrivals("delay n1 to n2 10ms"), [30]);
+    assert_eq!(arrivals("duplicate m1"), [20, 20]);
+    assert_eq!(arrivals("deliver m1"), [0]);
+    assert_eq!(arrivals("pause n2;run 30ms;resume n2"), [30]);
+    assert_eq!(arrivals("pause n2;run 30ms;drop m1;resume n2"), [0; 0]);
+}
+
+#[test]
+fn heal_ends_only_the_partitions_that_it_names() {
+    assert_eq!(arrivals("partition n2;heal"), [20]);
+    assert_eq!(arrivals("partition n2;heal n2"), [20]);
+    assert_eq!(arrivals("partition n2;heal n3"), [0; 0]);
+    assert_eq!(arrivals("partition n2;heal n1 to n2"), [20]);
+    assert_eq!(arrivals("partition n2;heal n2 to n1"), [0; 0]);
+    assert_eq!(arrivals("kill n2;heal"), [0; 0]);
+}
+
+#[test]
+fn recover_ends_all_faults() {
+    assert_eq!(arrivals("network loss=100;request n1 7"), [20]);
+    for faults in ["kill n2", "pause n2", "partition n2", "kill n2 after 0", "network loss=100"] {
+        assert_eq!(arrivals(&format!("{faults};recover;request n1 7")), [20, 20], "{faults}");
+    }
+}
+
+#[test]
+fn restart_keeps_the_disk_and_wipe_does_not() {
+    let view = |action| transcript(&format!("setup;request n1 7;step 1;{action};step 1;view n1"));
+    assert!(view("restart n1").ends_with("n1: [7].\n"));
+    assert!(view("crash n1;start n1").ends_with("n1: [7].\n"));
+    assert!(view("wipe n1").ends_with("n1: [].\n"));
+}
+
+#[test]
+fn show_chooses_the_detail_of_a_transcript() {
+    let text = |detail| transcript(&format!("setup;show {detail};request n1 7;run 5ms"));
+    let step = "n1 receives the request 7, and sends Number(7) to n2 and n3.\n";
+    assert!(text("sentences").ends_with(step));
+    assert!(text("actions").ends_with("A client sends n1 a request: 7.\n"));
+    assert!(text("effects").contains(&format!("{step}{:13}persist 7\n", "")));
+    assert!(text("routine").ends_with("n3 times out with Tick.\n"));
+}
+
+#[test]
+fn failed_assertion_ends_the_run_as_a_violation() {
+    let text = transcript("setup;request n1 666;run 1s");
+    assert!(text.contains("Violated: The assertions of the algorithm."), "{text}");
+    assert!(text.ends_with("an assertion failed: the number is fatal.\n"), "{text}");
+}
+
+#[test]
+fn script_that_is_cut_at_an_event_repeats_the_run_up_to_it() {
+    let commands =
+        ["setup loss=10", "request n1 7", "until receives Num", "partition n2", "run 99ms"];
+    let whole = events(&commands.join(";"), 0..100);
+    assert_eq!(whole[70..], events(&commands.join(";"), 70..100)[..]);
+    let sentences =
+        |events: &[Value]| events.iter().map(|it| it["text"].to_string()).collect::<Vec<_>>();
+    for (index, event) in whole.iter().enumerate().filter(|(_, it)| it["node"].is_string()) {
+        let done = commands[..event["done"].as_u64().expect("a number") as usize].join(";");
+        let cut = events(&format!("{done};step {};kill n1", event["steps"]), 0..index + 2);
+        assert_eq!(sentences(&cut[..=index]), sentences(&whole[..=index]));
+        assert_eq!(cut[index + 1]["text"], "n1 is killed");
+    }
+}
+
+#[test]
+fn parts_of_a_run_fit_together_wherever_they_end() {
+    let script = "setup;step 3;skip 500ms;kill n1;skip 10ms";
+    let whole = events(script, 0..12);
+    for end in 0..10 {
+        let part = events(script, 0..end);
+        assert_eq!(part[..], whole[..part.len()], "{end}");
+    }
+}
+
+#[test]
+fn invalid_script_names_the_command_and_the_remedy() {
+    let long = format!("setup;request n1 {}", "1".repeat(300));
+    let many = "setup;".repeat(30_000);
+    let flood = format!("setup;request n1 7;step 1;{}", "duplicate n1 to n2;".repeat(40));
+    for (script, error) in [
+        (flood.as_str(), "more than 2000 messages are on their way"),
+        ("run 1s", "`run 1s`: a script begins with `setup`"),
+        ("setup nodes=10", "`setup nodes=10`: nodes must be 1 to 9"),
+        ("setup nodes=4", "`setup nodes=4`: four is unlucky"),
+        ("setup colour=1", "there is no parameter colour; use bug, nodes"),
+        ("setup bug=any", "there is no bug any; the bugs are none"),
+        ("setup;network nodes=2", "write NAME=NUMBER, with one of latency"),
+        ("setup;run 1h", "`run 1h`: 1h is no duration"),
+        ("setup;run 99999s", "a run lasts at most 1800 s"),
+        ("setup;jump", "`jump`: this is no command"),
+        ("setup;kill n7", "`kill n7`: there is no node n7; the nodes are n1, n2"),
+        ("setup;kill n1;pause n1", "`pause n1`: n1 is down; start it"),
+        ("setup;start n1", "n1 runs already"),
+        ("setup;fire n1 Heartbeat", "the armed timers of n1 are Tick"),
+        ("setup;drop m1", "no such message is on its way"),
+        ("setup;request n1 fly", "write a number"),
+        ("setup nodes=8;add;add", "this run cannot have more nodes"),
+        ("setup nodes=1;until never", "no step says this within 120 s"),
+        (&long, "a request has at most 200 bytes"),
+        (&many, "a script has at most 20000 commands"),
+    ] {
+        let actual = record(script, 0..100_000).expect_err(error).to_string();
+        assert!(actual.contains(error), "{actual}");
+    }
+}
+
+#[test]
+fn endless_run_stops_at_a_limit() {
+    let last = || usize::MAX - 1..usize::MAX;
+    let end = |recording: anyhow::Result<Recording>| recording.unwrap().end.unwrap();
+    assert!(end(record("setup nodes=1", last())).contains("its limit of 200000 events"));
+    assert!(end(record("setup nodes=1;kill n1", last())).contains("Nothing more happens"));
+    assert!(end(SIMULATION.record("setup", last(), || true)).contains("time for computing"));
+}
