@@ -43,7 +43,7 @@ impl Client {
     }
 
     /// Whether it uses the compat sockets.
-    pub(crate) fn is_compat(&self) -> bool {
+    pub fn is_compat(&self) -> bool {
         self.outputs.is_some()
     }
 

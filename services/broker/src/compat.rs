@@ -20,11 +20,11 @@ const MAX_ENTRIES: usize = 20_000;
 
 /// `isprime N` or `gcd A B` in canonical form: with single spaces and without leading zeros.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CompatRequest(String);
+pub struct CompatRequest(String);
 
 impl CompatRequest {
     /// Parses a request. Returns `None` if it is neither `isprime N` nor `gcd A B`.
-    pub(crate) fn from_request(frames: &[Bytes]) -> Option<Self> {
+    pub fn from_request(frames: &[Bytes]) -> Option<Self> {
         match words(frames)?[..] {
             ["isprime", number] => Self::new(IS_PRIME.service, &[number]),
             ["gcd", a, b] => Self::new(GCD.service, &[a, b]),
@@ -61,7 +61,7 @@ impl CompatRequest {
     }
 
     /// Returns the request in the form that every legacy worker can parse.
-    pub(crate) fn frames(&self) -> Vec<Bytes> {
+    pub fn frames(&self) -> Vec<Bytes> {
         vec![self.0.clone().into()]
     }
 }

@@ -17,41 +17,23 @@
 //! | `worker.rs` | a worker, and what it computes |
 //! | `zmtp.rs` | ZMTP, the wire protocol of ZeroMQ |
 //! | `role.rs` | the processes `broker`, `broker-prime` and `broker-gcd`, and their settings |
-//! | `commands.rs` | `ensemble broker …`, which is also the form in the console |
-//! | `load.rs` | the clients of `ensemble broker load` |
-//! | `../panel/broker.js` | the drawing and the actions in the console |
-//! | `checks.rs` | the guarantee, checked against the view that the broker reports |
-//! | `workload.rs` | the fault test `ensemble test broker`: its clients, faults and checkers |
+//! | `../tools/` | its commands, checks, fault test and panel (crate `broker-tools`) |
 
-mod checks;
 mod client;
-mod commands;
 mod compat;
-mod load;
 mod outbox;
 mod queue;
 mod role;
 mod router;
 mod server;
 mod topics;
-mod worker;
-mod workload;
+pub mod worker;
 mod zmtp;
 
-use command::Panel;
-
 pub use self::client::Client;
-pub use self::commands::COMMANDS;
+pub use self::compat::CompatRequest;
 pub use self::role::{BROKER, GCD, PRIME, ROLES};
-pub use self::workload::WORKLOAD;
-pub use self::zmtp::fuzz::FUZZ_TARGETS;
-
-/// The page in the console.
-pub static PANEL: Panel = Panel {
-    system: "broker",
-    title: "Broker",
-    about: "Routes requests to workers, which test numbers and compute common divisors. When a \
-            worker dies, another one takes over its requests.",
-    scripts: &[("broker.js", include_str!("../panel/broker.js"))],
-    checks: checks::all,
-};
+pub use self::router::SHUTTING_DOWN;
+pub use self::zmtp::Connection;
+#[doc(hidden)]
+pub use self::zmtp::fuzz::run as fuzz_decoder;

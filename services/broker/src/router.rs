@@ -21,7 +21,7 @@ use crate::worker::{GCD, IS_PRIME};
 use crate::zmtp::{self, error_of, split_envelope};
 
 /// The error for the requests that a stopping broker still has.
-pub(crate) const SHUTTING_DOWN: &str = "the broker is shutting down; retry later";
+pub const SHUTTING_DOWN: &str = "the broker is shutting down; retry later";
 /// The id of the empty request to which a new worker replies with its service name. That reply does
 /// the job of READY in the Majordomo protocol.
 const READY_REQUEST: RequestId = 0;

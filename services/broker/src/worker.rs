@@ -24,15 +24,16 @@ const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Dura
 
 /// The implementation of a service.
 #[derive(Debug)]
-pub(crate) struct Handler {
+pub struct Handler {
     /// The service name: the first word of its requests.
-    pub(crate) service: &'static str,
+    pub service: &'static str,
     /// Computes the reply from the rest of a request. Returns `None` if it is malformed.
     pub(crate) compute: fn(&str) -> Option<String>,
     pub(crate) usage: &'static str,
 }
 
-pub(crate) static IS_PRIME: Handler = Handler {
+/// Tests a number for primality.
+pub static IS_PRIME: Handler = Handler {
     service: "isprime",
     compute: |text| {
         let [number] = numbers(text)?;
@@ -44,7 +45,8 @@ pub(crate) static IS_PRIME: Handler = Handler {
     usage: "isprime N",
 };
 
-pub(crate) static GCD: Handler = Handler {
+/// Computes the greatest common divisor of two numbers.
+pub static GCD: Handler = Handler {
     service: "gcd",
     compute: |text| {
         let [a, b] = numbers(text)?;
@@ -70,13 +72,13 @@ fn split_sleep(line: &str) -> Option<(&str, Duration)> {
 
 impl Handler {
     /// Returns the reply to a line. Errors begin with `error: `.
-    pub(crate) fn reply(&self, line: &str) -> String {
+    pub fn reply(&self, line: &str) -> String {
         let rest = line.strip_prefix(self.service).unwrap_or_default();
         (self.compute)(rest).unwrap_or_else(|| format!("error: {}", self.remedy()))
     }
 
     /// Describes a valid request.
-    pub(crate) fn remedy(&self) -> String {
+    pub fn remedy(&self) -> String {
         format!("send `{}` with integers of at most 1,000 digits", self.usage)
     }
 }

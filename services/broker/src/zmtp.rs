@@ -435,7 +435,7 @@ pub(crate) struct Options {
 
 /// A connection to a server.
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub struct Connection {
     pub(crate) peer: Peer,
     input: Input,
     output: OwnedWriteHalf,
@@ -446,7 +446,11 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Connects with a socket of this type, such as `REQ`.
-    pub(crate) async fn open(address: &str, socket: &str) -> io::Result<Self> {
+    ///
+    /// # Errors
+    ///
+    /// The server is unreachable, or rejects the handshake.
+    pub async fn open(address: &str, socket: &str) -> io::Result<Self> {
         let network = NetworkFaults::default();
         Self::open_with(
             address,
@@ -495,7 +499,11 @@ impl Connection {
     }
 
     /// Waits for the next message. Sends heartbeats and replies to them meanwhile.
-    pub(crate) async fn receive(&mut self) -> io::Result<Vec<Bytes>> {
+    ///
+    /// # Errors
+    ///
+    /// The connection is lost.
+    pub async fn receive(&mut self) -> io::Result<Vec<Bytes>> {
         loop {
             if let Some(frames) = self.buffered.take() {
                 return Ok(frames);
@@ -535,7 +543,11 @@ impl Connection {
     }
 
     /// Sends a message. Waits while the server applies backpressure.
-    pub(crate) async fn send(&mut self, envelope: &[Bytes], body: &[Bytes]) -> io::Result<()> {
+    ///
+    /// # Errors
+    ///
+    /// The connection is lost.
+    pub async fn send(&mut self, envelope: &[Bytes], body: &[Bytes]) -> io::Result<()> {
         self.input.network.transmit(Flow::Outgoing).await;
         self.output.write_all(&encode(envelope, body)).await
     }

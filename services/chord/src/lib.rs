@@ -11,44 +11,14 @@
 //! | `validation.rs` | validates the messages of other nodes |
 //! | `wire.rs` | converts between the types of gRPC and those of the protocol |
 //! | `client.rs` | the typed client |
-//! | `commands.rs` | `ensemble chord …`, in the terminal, the shell and the console |
-//! | `checks.rs` | its guarantees, checked on the views of its nodes |
-//! | `workload.rs` | what `ensemble test chord` does, and the bugs that it can inject |
-//! | `simulation.rs`, `lessons/` | `ensemble simulate chord`: sentences, invariants and lessons |
+//! | `../tools/` | its commands, checks, fault test and panel (crate `chord-tools`) |
 
-mod checks;
 pub mod client;
-mod commands;
-mod fuzz;
 mod id_scheme;
 mod node_table;
 mod role;
 mod service;
-mod simulation;
 mod validation;
 mod wire;
-mod workload;
 
-use command::Panel;
-
-use self::checks::ChordChecks;
-pub use self::commands::COMMANDS;
-pub use self::fuzz::FUZZ_TARGETS;
 pub use self::role::{NODE, REGISTRY, ROLES};
-pub use self::simulation::SIMULATION;
-pub use self::workload::WORKLOAD;
-
-/// The page in the console.
-pub static PANEL: Panel = Panel {
-    system: "chord",
-    title: "Chord",
-    about: "A hash ring: every node finds any key in a few hops, and each key is on several nodes.",
-    scripts: &[
-        ("chord.js", include_str!("../panel/chord.js")),
-        ("chord.css", include_str!("../panel/chord.css")),
-        ("routing.js", include_str!("../panel/routing.js")),
-        ("stage.js", include_str!("../panel/stage.js")),
-        ("geometry.js", include_str!("../panel/geometry.js")),
-    ],
-    checks: || Box::<ChordChecks>::default(),
-};

@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::service::{LinkHooks, Service, parse_node};
 
 /// A node that has joined stops counting when it has been suspected for this long.
-pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(30);
+pub const FORGET_AFTER: Duration = Duration::from_secs(30);
 /// How long a node tries to leave the group at shutdown.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The history that a node keeps for rejoining nodes, in bytes.

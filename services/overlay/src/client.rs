@@ -190,7 +190,7 @@ impl Client {
     }
 
     /// Like [`Self::forward`], and waits for the response until `margin` after the deadline.
-    pub(crate) async fn forward_with_margin(
+    pub async fn forward_with_margin(
         &self,
         payload: Vec<u8>,
         operation: Operation,

@@ -16,27 +16,31 @@ use crate::TWO_HOSTS;
 /// The maximum number of processes, because each request lists the processes that it has passed.
 const PROCESS_LIMIT: usize = 256;
 
+/// The content of a configuration file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Config {
-    pub(crate) processes: BTreeMap<String, Process>,
+pub struct Config {
+    /// The processes, by their ids.
+    pub processes: BTreeMap<String, Process>,
 }
 
+/// One process, and its place in the overlay.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Process {
+pub struct Process {
     /// The id, which equals the key.
-    pub(crate) id: String,
+    pub id: String,
     /// `leader`, `team_leader` or `worker`.
-    pub(crate) role: Role,
+    pub role: Role,
     /// `green` or `pink`.
     #[serde(deserialize_with = "team")]
-    pub(crate) team: Team,
+    pub team: Team,
     /// An IP address or a host name.
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    pub host: String,
+    /// The port of its gRPC server.
+    pub port: u16,
     /// The ids of its neighbours, in the order of their results.
-    pub(crate) neighbors: Vec<String>,
+    pub neighbors: Vec<String>,
 }
 
 impl Process {
@@ -50,7 +54,11 @@ impl Process {
 }
 
 /// Reads the name of a team.
-pub(crate) fn team<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Team, D::Error> {
+///
+/// # Errors
+///
+/// No team has this name.
+pub fn team<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Team, D::Error> {
     let name = String::deserialize(deserializer)?;
     let team = Team::ALL.into_iter().find(|team| team.name() == name);
     team.ok_or_else(|| D::Error::custom(format!("unknown team `{name}`, use `green` or `pink`")))
@@ -58,13 +66,22 @@ pub(crate) fn team<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Team, D
 
 impl Config {
     /// Reads a configuration file, or the built-in configuration if there is no path.
-    pub(crate) fn read(path: Option<&Path>) -> anyhow::Result<Self> {
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read, or is invalid.
+    pub fn read(path: Option<&Path>) -> anyhow::Result<Self> {
         let Some(path) = path else { return Self::parse(TWO_HOSTS) };
         let parsed = fs::read_to_string(path).map_err(anyhow::Error::from);
         parsed.and_then(|text| Self::parse(&text)).with_context(|| path.display().to_string())
     }
 
-    pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
+    /// Reads the text of a configuration file.
+    ///
+    /// # Errors
+    ///
+    /// The text is invalid.
+    pub fn parse(text: &str) -> anyhow::Result<Self> {
         let config: Self = serde_json::from_str(text)?;
         if config.processes.is_empty() || config.processes.len() > PROCESS_LIMIT {
             bail!("processes: {}; there must be 1 to {PROCESS_LIMIT}", config.processes.len());

@@ -8,7 +8,7 @@ use crate::config::Config;
 
 /// Returns the problems, each with the name of its process. If the topology is invalid, returns
 /// only that error.
-pub(crate) fn lint(config: &Config) -> Vec<String> {
+pub fn lint(config: &Config) -> Vec<String> {
     if let Err(error) = config.topology() {
         return vec![format!("{error:#}")];
     }

@@ -140,7 +140,7 @@ impl Client {
     }
 
     /// The results after this index, as they are reported. The stream ends when the registry stops.
-    pub(crate) async fn follow(
+    pub async fn follow(
         &self,
         after: u64,
     ) -> Result<impl Stream<Item = Vec<Square>> + Unpin + use<>, CallError> {

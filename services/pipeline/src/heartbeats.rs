@@ -21,7 +21,7 @@ const DEREGISTER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Registers a process, if there is a registry, and sends heartbeats until `work` completes.
 /// `epoch` becomes the current epoch while the process is the active master, and is 0 otherwise.
 /// The returned services are ready while the registry accepts the heartbeats.
-pub(crate) fn send_during<A>(
+pub fn send_during<A>(
     work: impl Future<Output = A>,
     registry: Option<Client>,
     member: Member,

@@ -29,11 +29,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 ///
 /// The response ends when the connection closes, so a worker that crashes can leave a truncated
 /// square. A checksum modulo a prime detects that.
-pub(crate) async fn assign(
-    address: &str,
-    number: &BigInt,
-    deadline: Duration,
-) -> anyhow::Result<BigInt> {
+///
+/// # Errors
+///
+/// The worker is unreachable, or sends no correct square before the deadline.
+pub async fn assign(address: &str, number: &BigInt, deadline: Duration) -> anyhow::Result<BigInt> {
     const PRIME: u64 = (1 << 61) - 1;
     let square = request_square(address, number, deadline).await?;
     let is_square = (number % PRIME).pow(2) % PRIME == &square % PRIME;

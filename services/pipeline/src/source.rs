@@ -19,7 +19,7 @@ use tracing::debug;
 use crate::{IO_TIMEOUT, tls};
 
 /// The maximum number of digits of a number from a source.
-pub(crate) const DIGITS_LIMIT: usize = 10_000;
+pub const DIGITS_LIMIT: usize = 10_000;
 
 /// Sends numbers. Clones share their view.
 #[derive(Clone, Debug)]
@@ -70,16 +70,21 @@ impl Source {
 }
 
 /// Receives the number that the process at this address sends.
-pub(crate) async fn receive(address: &str, deadline: Duration) -> anyhow::Result<BigInt> {
+///
+/// # Errors
+///
+/// The process is unreachable, or sends no number before the deadline.
+pub async fn receive(address: &str, deadline: Duration) -> anyhow::Result<BigInt> {
     let receiving = async { read_number(TcpStream::connect(address).await?, DIGITS_LIMIT).await };
     timeout(deadline, receiving).await.context("no number in time")?
 }
 
 /// Reads a number until the other side closes the connection.
-pub(crate) async fn read_number(
-    stream: impl AsyncRead + Unpin,
-    limit: usize,
-) -> anyhow::Result<BigInt> {
+///
+/// # Errors
+///
+/// The connection fails, or the text is not a number of at most `limit` digits.
+pub async fn read_number(stream: impl AsyncRead + Unpin, limit: usize) -> anyhow::Result<BigInt> {
     // Bytes, because `read_to_string` discards what it has read when an error follows.
     let mut text = Vec::new();
     match stream.take(limit as u64 + 1).read_to_end(&mut text).await {

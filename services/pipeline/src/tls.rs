@@ -55,7 +55,11 @@ pub(crate) async fn accept(
 }
 
 /// The configuration of a client that trusts only this certificate.
-pub(crate) fn trusting(certificate: &[u8]) -> anyhow::Result<Arc<ClientConfig>> {
+///
+/// # Errors
+///
+/// The certificate is not in the PEM format.
+pub fn trusting(certificate: &[u8]) -> anyhow::Result<Arc<ClientConfig>> {
     let certificate = CertificateDer::from_pem_slice(certificate).context("no PEM certificate")?;
     let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
     let verifier = Arc::new(PinnedCertificate { certificate, algorithms });
@@ -111,7 +115,11 @@ impl ServerCertVerifier for PinnedCertificate {
 }
 
 /// The client's side of the handshake.
-pub(crate) async fn connect(
+///
+/// # Errors
+///
+/// The server is unreachable, or has another certificate.
+pub async fn connect(
     address: &str,
     config: Arc<ClientConfig>,
 ) -> anyhow::Result<client::TlsStream<TcpStream>> {

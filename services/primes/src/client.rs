@@ -13,14 +13,21 @@ const MAX_RESPONSE_BYTES: usize = 4096;
 /// The responses of the course document (`docs/origin.md`). Legacy servers send no newline.
 const COMPAT_RESPONSES: [&str; 2] = ["is prime", "is not prime"];
 
-pub(crate) struct Client {
+/// One connection to a server.
+#[derive(Debug)]
+pub struct Client {
     stream: TcpStream,
     /// The deadline of one request.
     deadline: Duration,
 }
 
 impl Client {
-    pub(crate) async fn connect(address: &str, deadline: Duration) -> anyhow::Result<Self> {
+    /// Connects to a server. The deadline also limits each request.
+    ///
+    /// # Errors
+    ///
+    /// The server accepts no connection before the deadline.
+    pub async fn connect(address: &str, deadline: Duration) -> anyhow::Result<Self> {
         let connecting = timeout(deadline, TcpStream::connect(address)).await;
         let stream = connecting.with_context(|| format!("{address} accepts no connection"))?;
         let stream = stream.with_context(|| format!("cannot connect to {address}"))?;
@@ -28,7 +35,11 @@ impl Client {
     }
 
     /// Sends a line, and returns the response.
-    pub(crate) async fn request(&mut self, line: &str) -> anyhow::Result<String> {
+    ///
+    /// # Errors
+    ///
+    /// The connection is lost, the deadline passes, or the server rejects the line.
+    pub async fn request(&mut self, line: &str) -> anyhow::Result<String> {
         let deadline = self.deadline;
         let response = timeout(deadline, self.exchange(line)).await.ok();
         response.with_context(|| format!("the server does not respond within {deadline:?}"))?

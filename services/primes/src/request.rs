@@ -21,7 +21,7 @@ pub(crate) fn split_sleep(line: &str) -> Option<(&str, Duration)> {
 
 /// A line that a client sends.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Request {
+pub enum Request {
     /// `15492781`
     IsPrime(u64),
     /// A number of more than 64 bits.
@@ -32,7 +32,7 @@ pub(crate) enum Request {
 
 impl Request {
     /// Parses a line. Returns the reason if it is not a valid request.
-    pub(crate) fn parse(line: &str) -> Result<Self, String> {
+    pub fn parse(line: &str) -> Result<Self, String> {
         let line = line.trim();
         let explained = line.strip_prefix("explain ");
         let digits = explained.unwrap_or(line);

@@ -51,7 +51,7 @@ use tonic::{Code, Status};
 
 use self::error::status_with_reason;
 use self::etcd::budget::ResponseBudget;
-pub(crate) use self::etcd::gateway::fuzz::run as fuzz_gateway;
+pub use self::etcd::gateway::fuzz::run as fuzz_gateway;
 use self::etcd::watch::EventLog;
 use self::metrics::Metrics;
 use self::peer::UnaryCallers;

@@ -19,9 +19,12 @@ const LEGACY_PORT: &str = ":50051";
 
 /// Where a process finds the token.
 #[derive(Clone, Debug)]
-pub(crate) enum TokenSource {
+pub enum TokenSource {
+    /// There is no token.
     None,
+    /// A setting has the token itself.
     Text(String),
+    /// This file has the token.
     File(PathBuf),
 }
 
@@ -36,12 +39,12 @@ impl TokenSource {
     }
 
     /// From a function that returns the value of a variable.
-    pub(crate) fn from_settings(setting: impl Fn(&str) -> Option<String>) -> Self {
+    pub fn from_settings(setting: impl Fn(&str) -> Option<String>) -> Self {
         Self::new(setting("TASKS_TOKEN"), setting("TASKS_TOKEN_FILE"))
     }
 
     /// Returns the token. A missing or empty file is an error, never "no token".
-    pub(crate) fn read(&self) -> anyhow::Result<Option<String>> {
+    pub fn read(&self) -> anyhow::Result<Option<String>> {
         let file = match self {
             Self::None => return Ok(None),
             Self::Text(token) => return Ok(Some(token.clone())),

@@ -1,7 +1,7 @@
 //! The typed client. Submissions carry an idempotency key, so the client can retry every request on
 //! the next master when one fails.
 
-pub(crate) mod compat;
+pub mod compat;
 pub(crate) mod master_connection;
 pub(crate) mod wire;
 
@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// The same client with another deadline.
-    pub(crate) fn with_deadline(&self, deadline: Duration) -> Self {
+    pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { masters: self.masters.with_deadline(deadline), ..self.clone() }
     }
 

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub(crate) use self::timetable::Timetable;
+pub use self::timetable::Timetable;
 use crate::task::{DURATION_LIMIT_MS, Spec, check_name, is_default};
 
 /// The maximum size of a schedule as JSON, in bytes.
@@ -179,7 +179,7 @@ pub(crate) enum Decision {
 
 impl Schedule {
     /// Validates the schedule, and returns when it is first due after `now`, in milliseconds.
-    pub(crate) fn check(&self, now: i64) -> Parsed<i64> {
+    pub fn check(&self, now: i64) -> Parsed<i64> {
         check_name("name", &self.name)?;
         if self.spec.is_some() != self.steps.is_empty() {
             return Err(field_error("spec", "give either this or `steps`"));
@@ -212,18 +212,23 @@ impl Schedule {
         self.timetable()?.next_after(now).ok_or_else(never)
     }
 
-    pub(crate) fn timetable(&self) -> Parsed<Timetable> {
+    /// Parses the times at which the schedule is due.
+    ///
+    /// # Errors
+    ///
+    /// The expression or the time zone is invalid.
+    pub fn timetable(&self) -> Parsed<Timetable> {
         Timetable::parse(&self.cron, &self.time_zone)
     }
 
     /// The tasks of one run, each with the name of its step.
-    pub(crate) fn tasks(&self) -> impl Iterator<Item = (&str, &Spec)> {
+    pub fn tasks(&self) -> impl Iterator<Item = (&str, &Spec)> {
         let steps = self.steps.iter().map(|step| (&*step.name, &step.spec));
         self.spec.iter().map(|spec| ("", spec)).chain(steps)
     }
 
     /// The schedule without what the master sets.
-    pub(crate) fn without_state(self) -> Self {
+    pub fn without_state(self) -> Self {
         Self { next_at: None, last: None, results: Vec::new(), ..self }
     }
 
@@ -233,7 +238,7 @@ impl Schedule {
     }
 
     /// Replaces the values of the variables, which may be confidential.
-    pub(crate) fn hide_values(&mut self) {
+    pub fn hide_values(&mut self) {
         let steps = self.steps.iter_mut().map(|step| &mut step.spec);
         self.spec.iter_mut().chain(steps).for_each(Spec::hide_values);
     }

@@ -23,7 +23,7 @@ pub(crate) const SECRETS_LIMIT: u64 = 64;
 /// The maximum size of a target as text, in bytes. An index entry of PostgreSQL has at most 2,704.
 const TARGET_LIMIT: u64 = 2_000;
 /// Stands for the value of a variable or a secret.
-pub(crate) const HIDDEN: &str = "***";
+pub const HIDDEN: &str = "***";
 /// The variables that the master gives the tasks of a schedule.
 pub(crate) const SCHEDULE_VARIABLES: [&str; 3] = ["TASK_SCHEDULE", "TASK_STEP", "TASK_PLANNED_AT"];
 /// The maximum size of a label's name or value, and of a key, in characters.
@@ -33,7 +33,7 @@ pub(crate) const DURATION_LIMIT_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// The label that every worker has: its own name.
 pub(crate) const WORKER_LABEL: &str = "worker";
 /// The reason of a task that went to a legacy worker, which reports no outcome.
-pub(crate) const SENT: &str = "sent";
+pub const SENT: &str = "sent";
 /// The fields of [`Spec`] that a legacy worker does not support: it receives only a command line.
 pub(crate) const NOT_FOR_LEGACY: [&str; 8] = [
     "env",
@@ -131,7 +131,7 @@ pub enum Target {
 
 impl Target {
     /// The target as text, such as `gpu=yes,zone=a`. Equal targets have equal texts.
-    pub(crate) fn to_text(&self) -> String {
+    pub fn to_text(&self) -> String {
         match self {
             Self::Any => String::new(),
             Self::All => "*".into(),
@@ -141,7 +141,7 @@ impl Target {
 }
 
 /// The labels as text, such as `gpu=yes,zone=a`.
-pub(crate) fn label_text(labels: &Labels) -> String {
+pub fn label_text(labels: &Labels) -> String {
     let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
     pairs.join(",")
 }
@@ -243,7 +243,7 @@ impl Spec {
     }
 
     /// The first line of the command, with at most this many characters.
-    pub(crate) fn short_command(&self, width: usize) -> String {
+    pub fn short_command(&self, width: usize) -> String {
         let line = self.command_line();
         let first = line.lines().next().unwrap_or_default();
         let mut short: String = first.chars().take(width).collect();
@@ -264,7 +264,7 @@ impl Spec {
 }
 
 /// Whether a shell accepts this as the name of a variable.
-pub(crate) fn is_variable(name: &str) -> bool {
+pub fn is_variable(name: &str) -> bool {
     name.starts_with(|it: char| !it.is_ascii_digit())
         && name.len() <= NAME_LIMIT
         && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
@@ -470,7 +470,7 @@ pub(crate) enum ReportKind {
 }
 
 /// Now, in milliseconds since 1970.
-pub(crate) fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 

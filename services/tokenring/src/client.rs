@@ -48,7 +48,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Client {
     nodes: AnyNode,
     /// The lock that a shell keeps between its commands.
-    pub(crate) shell_lock: Arc<Mutex<Option<Guard>>>,
+    pub shell_lock: Arc<Mutex<Option<Guard>>>,
 }
 
 /// The options of [`Client::lock`].
@@ -247,13 +247,13 @@ async fn unresponsive(client: LockServiceClient<Channel>) -> Status {
 
 /// The lease of a lock, on the client's clock.
 #[derive(Clone, Debug)]
-pub(crate) struct Lease {
+pub struct Lease {
     /// No other client gets the lock before this time.
-    pub(crate) valid_until: Instant,
+    pub valid_until: Instant,
     /// The longest lease that the node has given.
-    pub(crate) length: Duration,
+    pub length: Duration,
     /// Why the lease is no longer renewed.
-    pub(crate) lost: Option<String>,
+    pub lost: Option<String>,
 }
 
 impl Lease {
@@ -276,9 +276,10 @@ pub struct Guard {
     fencing_token: u64,
     client: LockServiceClient<Channel>,
     renewal_task: JoinHandle<()>,
-    pub(crate) lease: watch::Receiver<Lease>,
+    /// The current lease, which changes with each renewal.
+    pub lease: watch::Receiver<Lease>,
     /// If false, the lock of a dropped guard lasts until its lease ends.
-    pub(crate) releases_on_drop: bool,
+    pub releases_on_drop: bool,
 }
 
 impl Guard {
@@ -301,7 +302,8 @@ impl Guard {
         self.lease.borrow().valid_until
     }
 
-    pub(crate) fn is_held(&self) -> bool {
+    /// Returns whether the lease is renewed, and is not about to end.
+    pub fn is_held(&self) -> bool {
         let lease = self.lease.borrow();
         lease.lost.is_none() && Instant::now() < lease.give_up_at()
     }

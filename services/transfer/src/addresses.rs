@@ -42,7 +42,7 @@ impl Addresses {
 
     /// Returns the addresses to try: one that responds, else the silent ones, else all, because the
     /// server may be starting.
-    pub(crate) fn candidates(&self) -> Vec<SocketAddr> {
+    pub fn candidates(&self) -> Vec<SocketAddr> {
         let all = self.0.lock().expect("not poisoned").clone();
         if all.len() == 1 {
             return all;
@@ -85,7 +85,11 @@ impl From<SocketAddr> for Addresses {
 }
 
 /// Binds a socket that can send to this address.
-pub(crate) fn bind_for(address: SocketAddr) -> io::Result<UdpSocket> {
+///
+/// # Errors
+///
+/// The operating system has no socket for it.
+pub fn bind_for(address: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })
 }
 

@@ -69,7 +69,11 @@ fn address(environment: &Environment) -> anyhow::Result<std::net::SocketAddr> {
 }
 
 /// Checks a key from a setting or a file.
-pub(crate) fn check_key(key: &str) -> anyhow::Result<()> {
+///
+/// # Errors
+///
+/// The key is too short.
+pub fn check_key(key: &str) -> anyhow::Result<()> {
     let length = key.chars().count();
     ensure!(
         MIN_KEY_LENGTH <= length,

@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use chassis::escape;
 use chassis::telemetry::Metric;
 use chassis::{Events, NetworkFaults};
-use command::bytes::escape;
 use serde::Serialize;
 use transfer_protocol::{self as protocol, Notification, Request};
 

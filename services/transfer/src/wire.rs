@@ -13,7 +13,7 @@ const TEXT: &[u8] = b"h | 0 | ";
 const DATA: u8 = 1;
 const SEALED: u8 = 2;
 /// Kind, connection id, packet number, its distance from `least_unacked`, offset.
-pub(crate) const DATA_HEADER: usize = 1 + 8 + 8 + 4 + 8;
+pub const DATA_HEADER: usize = 1 + 8 + 8 + 4 + 8;
 /// Kind, connection id, counter.
 pub(crate) const SEAL_HEADER: usize = 1 + 8 + 8;
 /// The additional bytes of a sealed datagram.
@@ -54,7 +54,7 @@ pub(crate) fn encode_data(
 }
 
 /// Reads a datagram that begins at `start` in the driver's buffer.
-pub(crate) fn decode(datagram: &[u8], start: usize) -> Option<Packet> {
+pub fn decode(datagram: &[u8], start: usize) -> Option<Packet> {
     if let Some(text) = datagram.strip_prefix(TEXT) {
         let packet = serde_json::from_slice::<Packet>(text).ok()?;
         let is_unpadded = matches!(packet.message, Message::ClientHello(_))
@@ -89,13 +89,15 @@ pub(crate) fn sealed_id(datagram: &[u8]) -> Option<u64> {
 
 /// The client and the server seal their datagrams with different keys.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Side {
+pub enum Side {
+    /// The side that opens the connection.
     Client,
+    /// The side that accepts it.
     Server,
 }
 
 /// Seals the datagrams of one side of a connection, and opens those of the other.
-pub(crate) struct Cipher {
+pub struct Cipher {
     pub(crate) id: u64,
     sealing_key: LessSafeKey,
     opening_key: LessSafeKey,
@@ -106,7 +108,8 @@ pub(crate) struct Cipher {
 }
 
 impl Cipher {
-    pub(crate) fn new(key: &str, id: u64, side: Side) -> Self {
+    /// Derives the keys of one side of a connection from the shared key.
+    pub fn new(key: &str, id: u64, side: Side) -> Self {
         let derive = |side: Side| {
             let context = match side {
                 Side::Client => "ensemble transfer 2026 client to server",
@@ -150,7 +153,7 @@ impl Cipher {
     }
 
     /// Opens a datagram in place. Returns its content, or `None` if it is forged or replayed.
-    pub(crate) fn open<'a>(&mut self, datagram: &'a mut [u8]) -> Option<&'a mut [u8]> {
+    pub fn open<'a>(&mut self, datagram: &'a mut [u8]) -> Option<&'a mut [u8]> {
         let counter = read_u64(datagram, 9)?;
         let (header, content) = datagram.split_at_mut_checked(SEAL_HEADER)?;
         let opened =

@@ -1,17 +1,18 @@
 //! The fuzz target of the decoder. The input is what a peer sends after its 64-byte header.
 
 use bytes::BytesMut;
-use fuzzing::FuzzTarget;
 
 use super::{Decoder, Received, encode, size, split_envelope};
 
 /// Small, so that short inputs exceed it.
 const LIMIT: usize = 512;
 
-/// The fuzz targets of the broker.
-pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("zmtp", run)];
-
-fn run(input: &[u8]) -> Option<()> {
+/// Decodes arbitrary bytes, for the fuzzer. Returns `None` if the decoder rejects them.
+///
+/// # Panics
+///
+/// The decoder has a bug.
+pub fn run(input: &[u8]) -> Option<()> {
     let whole = decode(input, usize::MAX);
     assert_eq!(whole, decode(input, 7), "the sizes of TCP segments do not matter");
     for received in whole? {

@@ -39,5 +39,6 @@ pub use self::server::deadline::time_left;
 pub use self::server::middleware::LargeResponse;
 pub use self::server::routes::GrpcService;
 pub use self::server::services::{OtherUser, Services};
+pub use self::telemetry::escape::escape;
 pub use self::telemetry::events::Events;
 pub use self::telemetry::traffic::{Counter, Traffic};

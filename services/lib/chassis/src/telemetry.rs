@@ -2,6 +2,7 @@
 //! traces and metrics by OTLP if `OTEL_EXPORTER_OTLP_ENDPOINT` or a variable for one of them is
 //! set.
 //!
+//! - `escape.rs`: makes a peer's bytes safe to show.
 //! - `events.rs`: events that a role publishes to observers.
 //! - `export.rs`: the export by OTLP, with backoff while the collector is down.
 //! - `log_output.rs`: the log on standard output.
@@ -11,6 +12,7 @@
 //! - `traffic.rs`: the number of messages sent to each peer.
 //! - `view_metrics.rs`: metrics from the view of a protocol.
 
+pub(crate) mod escape;
 pub(crate) mod events;
 mod export;
 pub(crate) mod log_output;

@@ -19,8 +19,8 @@ use super::{recovered_records, replay, segment, snapshot};
 
 const ORIGIN: Origin = Origin { node: 1, identity: 1 };
 
-pub(crate) fn log(input: &[u8]) -> Option<()> {
-    let parts = fuzzing::parts(input);
+/// Starts a node from a log with these parts. Returns `None` if the log is rejected.
+pub fn log(parts: &[&[u8]]) -> Option<()> {
     let (tail, payloads) = parts.split_last()?;
     let frames = (1..).zip(payloads.iter().copied());
     let (_guard, directory) = write(&segment::name(1), segment::header(ORIGIN, 1), frames, tail);
@@ -29,8 +29,8 @@ pub(crate) fn log(input: &[u8]) -> Option<()> {
     Some(())
 }
 
-pub(crate) fn snapshot(input: &[u8]) -> Option<()> {
-    let parts = fuzzing::parts(input);
+/// Starts a node from a snapshot with these parts. Returns `None` if the snapshot is rejected.
+pub fn snapshot(parts: &[&[u8]]) -> Option<()> {
     let (tail, payloads) = parts.split_last()?;
     let count = (payloads.len() as u64).to_le_bytes();
     let frames = (1..).zip(payloads.iter().copied()).chain([(snapshot::END, &count[..])]);

@@ -18,7 +18,7 @@ const REST_PORT: u16 = 9092;
 const STATUS_LINE_LIMIT: u64 = 1 << 10;
 
 /// Whether the server does not implement `TaskService`.
-pub(crate) fn is_unimplemented(error: &CallError) -> bool {
+pub fn is_unimplemented(error: &CallError) -> bool {
     matches!(error, CallError::Rejected(status) if status.code() == Code::Unimplemented)
 }
 
@@ -33,17 +33,17 @@ pub(super) fn explain(error: CallError) -> CallError {
 }
 
 /// Returns the REST address of a legacy master that serves gRPC at this address.
-pub(crate) fn rest_address(grpc_address: &str) -> String {
+pub fn rest_address(grpc_address: &str) -> String {
     format!("{}:{REST_PORT}", grpc_address.rsplit_once(':').unwrap_or_default().0)
 }
 
 /// Whether a legacy master serves REST at this address. Unlike a native one, it has no `/health`.
-pub(crate) async fn is_legacy_master(address: &str, deadline: Duration) -> bool {
+pub async fn is_legacy_master(address: &str, deadline: Duration) -> bool {
     matches!(timeout(deadline, request(address, "GET /health", "")).await, Ok(Ok(404)))
 }
 
 /// Submits a command line.
-pub(crate) async fn submit(address: &str, spec: &Spec, deadline: Duration) -> anyhow::Result<()> {
+pub async fn submit(address: &str, spec: &Spec, deadline: Duration) -> anyhow::Result<()> {
     let bare = Spec { cmd: spec.cmd.clone(), argv: spec.argv.clone(), ..Spec::default() };
     ensure!(*spec == bare, "the legacy master at {address} takes only a command, no options");
     let body = serde_json::json!({ "cmd": spec.command_line() }).to_string();

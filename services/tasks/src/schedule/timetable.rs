@@ -14,10 +14,14 @@ use crate::task::DURATION_LIMIT_MS;
 
 /// When a schedule is due. All times are milliseconds since 1970.
 #[derive(Debug)]
-pub(crate) enum Timetable {
+pub enum Timetable {
+    /// At the times of a cron expression.
     Cron {
+        /// The expression.
         cron: Box<Cron>,
+        /// The time zone of its hours and days.
         zone: TimeZone,
+        /// Whether it names its hours and minutes, which matters when the clocks change.
         has_fixed_times: bool,
     },
     /// At each multiple of this time since 1970.
@@ -71,7 +75,7 @@ impl Timetable {
     }
 
     /// The first time after this one, if there is any.
-    pub(crate) fn next_after(&self, time: i64) -> Option<i64> {
+    pub fn next_after(&self, time: i64) -> Option<i64> {
         match self {
             Self::Every(interval) => Some((time.div_euclid(*interval) + 1) * interval),
             Self::Cron { cron, zone, .. } => {
@@ -82,7 +86,7 @@ impl Timetable {
     }
 
     /// The last time up to this one.
-    pub(crate) fn latest_until(&self, time: i64) -> Option<i64> {
+    pub fn latest_until(&self, time: i64) -> Option<i64> {
         match self {
             Self::Every(interval) => Some(time.div_euclid(*interval) * interval),
             Self::Cron { cron, zone, .. } => {

@@ -6,8 +6,8 @@ use std::env;
 use std::time::{Duration, Instant};
 
 use fault_test::{Fault, FaultKind, Load};
-use tasks::WORKLOAD;
 use tasks::task::{Details, State};
+use tasks_tools::WORKLOAD;
 use testing::commands::frontend;
 use testing::process::free_address;
 use tokio::task::JoinSet;

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use command::bytes::escape;
+use chassis::escape;
 use transfer_protocol::{Action, Attributes, ServerHello, View};
 
 use super::{Client, OnProgress, Summary, check, read_list, receive_list};

@@ -1,6 +1,7 @@
-//! Checks what keeps `cargo run` and `cargo test --workspace` short.
+//! Checks what keeps `cargo run` and `cargo test --workspace` short, and the roles small.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -11,6 +12,10 @@ fn crates(selection: &[&str]) -> BTreeSet<String> {
     let options = ["tree", "--prefix=none", "--color=never", "--format={p} [{f}]"];
     let tree = cargo(&[&options, selection].concat());
     tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+fn is_role(target: &Value) -> bool {
+    Path::new(text(&target["src_path"])).parent().is_some_and(|it| it.ends_with("src/bin"))
 }
 
 #[test]
@@ -41,6 +46,26 @@ fn build_has_all_systems_or_only_the_chosen_one() {
     assert_eq!(systems(&["--no-default-features", &feature]), [SYSTEMS[0]]);
 }
 
+/// The console is the exception, because it runs the commands and the simulations of all systems.
+#[test]
+fn roles_contain_no_tools() {
+    const TOOLS: [&str; 5] = ["command", "fault-test", "fuzzing", "simulator", "stepper"];
+    let mut violations = Vec::new();
+    for package in PACKAGES.iter().filter(|package| package["name"] != "console") {
+        let name = text(&package["name"]);
+        if !package["targets"].as_array().expect("a list").iter().any(is_role) {
+            continue;
+        }
+        let crates = crates(&["--edges=normal", "--package", name]);
+        let is_built = |tool: &&str| crates.iter().any(|it| it.starts_with(&format!("{tool} v")));
+        for tool in TOOLS.into_iter().filter(is_built) {
+            violations
+                .push(format!("{name} depends on {tool}: move the code that uses it to tools/"));
+        }
+    }
+    assert_none(&violations);
+}
+
 #[test]
 fn package_has_one_program_for_integration_tests_and_none_for_a_role() {
     let mut violations = Vec::new();
@@ -51,8 +76,7 @@ fn package_has_one_program_for_integration_tests_and_none_for_a_role() {
         if tested().filter(|target| target["kind"][0] == "test").count() > 1 {
             violations.push(format!("{name}: make its integration tests modules of one program"));
         }
-        let is_role = |target: &&Value| text(&target["src_path"]).contains("/src/bin/");
-        for role in tested().filter(is_role) {
+        for role in tested().filter(|target| is_role(target)) {
             violations.push(format!("{name}: set `test = false` for the [[bin]] {}", role["name"]));
         }
     }

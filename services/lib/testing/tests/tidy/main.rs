@@ -47,7 +47,7 @@ static PACKAGES: LazyLock<Vec<Value>> = LazyLock::new(|| {
 static SYSTEMS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let catalog = PACKAGES.iter().find(|package| package["name"] == "catalog").expect("a catalog");
     let systems = dependencies(catalog).filter(|dependency| dependency["optional"] == true);
-    systems.map(|dependency| text(&dependency["name"])).collect()
+    systems.map(|dependency| text(&dependency["name"]).trim_end_matches("-tools")).collect()
 });
 
 /// Runs Cargo in the workspace, and returns its output.
@@ -68,6 +68,9 @@ fn system_of(path: &str) -> Option<&str> {
 /// Tests may use tonic too, because they act as foreign clients.
 fn may_use_tonic(path: &str) -> bool {
     let Some(system) = system_of(path) else { return true };
+    if path.starts_with(&format!("services/{system}/tools/")) {
+        return false;
+    }
     let module = path.strip_prefix(&format!("services/{system}/src/"));
     module.is_none_or(|module| module.starts_with("service") || module.starts_with("client"))
 }

@@ -6,8 +6,8 @@ use chassis::client::channel::Connector;
 use chassis::server::status::exhausted;
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{RequestOp, TxnRequest};
-use raft::COMMANDS;
 use raft::client::{Client, Error, Options, prefix_end};
+use raft_tools::COMMANDS;
 use testing::commands::Shell;
 use tonic::Status;
 

@@ -6,8 +6,8 @@ use chassis::client::channel::Connector;
 use proto::compat;
 use proto::compat::raft_service_client::RaftServiceClient;
 use proto::etcdserverpb::RangeRequest;
-use raft::COMMANDS;
 use raft::client::Error;
+use raft_tools::COMMANDS;
 use serde_json::{Value, json};
 use testing::commands::Shell;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft::WORKLOAD;
+use raft_tools::WORKLOAD;
 
 use super::cluster::{Cluster, TEST_TIMEOUT};
 use testing::commands::frontend;

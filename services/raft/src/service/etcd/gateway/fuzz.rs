@@ -9,9 +9,10 @@ use raft_protocol::{Index, StateMachine as _, Time};
 use super::{REQUESTS_LIMIT, method, parse, to_json};
 use crate::service::etcd::convert;
 
-pub(crate) fn run(input: &[u8]) -> Option<()> {
+/// Executes the requests in these parts. Returns `None` if one is rejected.
+pub fn run(parts: &[&[u8]]) -> Option<()> {
     let mut store = Store::default();
-    for (index, part) in (1..).zip(fuzzing::parts(input)) {
+    for (index, part) in (1..).zip(parts) {
         let (name, body) = part.split_at(part.iter().position(|byte| *byte == b' ')?);
         let name = str::from_utf8(name).ok()?;
         let request = match name {

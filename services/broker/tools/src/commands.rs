@@ -1,0 +1,130 @@
+//! The commands `ensemble broker …`. The terminal, the shell and the console share them.
+
+use broker::Client;
+use broker::CompatRequest;
+use broker::worker::{GCD, Handler, IS_PRIME};
+use bytes::Bytes;
+use clap::Parser;
+use command::{Certs, Check, Commands, Failure, Load, Run, Session, Usage};
+use serde_json::Map;
+use tokio::time::timeout;
+
+use crate::PANEL;
+use crate::load::Generator;
+
+/// The commands of the broker.
+pub static COMMANDS: Commands = Commands::of::<Broker>();
+
+/// Send requests to workers through the broker
+#[derive(Debug, Parser)]
+#[command(
+    name = "broker",
+    after_help = "Examples:
+  ensemble broker isprime 15492781 15492810
+  ensemble broker gcd 12 18
+  ensemble broker load --seconds 2 --work-ms 400
+
+In a terminal:
+  ensemble broker --endpoints 127.0.0.1:5555,127.0.0.1:5556 gcd 12 18
+
+--endpoints takes the service port, or client_inputs and client_outputs of a legacy server.
+client_outputs is the port after client_inputs unless it is given."
+)]
+enum Broker {
+    /// Test numbers for primality
+    Isprime {
+        /// Integers of at most 1,000 digits
+        #[arg(required = true, allow_negative_numbers = true)]
+        numbers: Vec<String>,
+    },
+    /// Compute the greatest common divisor of two numbers
+    #[command(allow_negative_numbers = true)]
+    Gcd {
+        /// An integer of at most 1,000 digits
+        a: String,
+        /// The second integer
+        b: String,
+    },
+    /// Send any request, for workers of your own
+    Request {
+        /// The request; its first word names the service
+        #[arg(required = true)]
+        request: Vec<String>,
+    },
+    /// Keep the workers busy with slow requests, to watch the queues and a takeover
+    Load(Load),
+    Check(Check),
+}
+
+impl Run for Broker {
+    fn usage(&self) -> Usage {
+        let certs = if matches!(self, Self::Check(_)) { Certs::Always } else { Certs::ToFindNodes };
+        Usage { certs, ..Usage::REQUEST }
+    }
+
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        let lines = match self {
+            Self::Isprime { numbers } => numbers
+                .iter()
+                .map(|number| request_line(&IS_PRIME, number))
+                .collect::<Result<_, _>>()?,
+            Self::Gcd { a, b } => vec![request_line(&GCD, &format!("{a} {b}"))?],
+            Self::Request { request } => vec![request.join(" ").into()],
+            Self::Load(load) => return run_load(load, session).await,
+            Self::Check(check) => return check.run(session, &PANEL).await,
+        };
+        let mut client = connect(session, &addresses(session).await?).await?;
+        for line in lines {
+            let request = String::from_utf8_lossy(&line).into_owned();
+            let deadline = session.deadline();
+            let frames = timeout(deadline, client.request(line)).await.map_err(|_| {
+                Failure::new(format!("{request:.80}: no reply within {deadline:?}"))
+                    .remedy("start a worker for it, or raise --timeout")
+            })??;
+            let reply = frames.join(&b'\n');
+            let mut json = Map::from_iter([("request".to_owned(), request.into())]);
+            command::bytes::put(&mut json, "reply", &reply);
+            // A binary reply is escaped, so that no byte is lost.
+            let text =
+                String::from_utf8(reply).unwrap_or_else(|it| command::bytes::escape(it.as_bytes()));
+            session.respond(text, json).await;
+        }
+        Ok(())
+    }
+}
+
+/// Builds a compat request. It is validated here, because legacy workers ignore a malformed line,
+/// and a simple server then waits forever.
+fn request_line(handler: &Handler, numbers: &str) -> Result<Bytes, Failure> {
+    let request = CompatRequest::from_request(&[format!("{} {numbers}", handler.service).into()]);
+    Ok(request.ok_or_else(|| Failure::new(handler.remedy()))?.frames().remove(0))
+}
+
+async fn run_load(load: Load, session: &Session) -> Result<(), Failure> {
+    let addresses = addresses(session).await?;
+    if connect(session, &addresses).await?.is_compat() {
+        let reason = "the load needs a reply for each client, which client_inputs does not give";
+        return Err(Failure::new(reason).remedy("use the broker's service port (5559)"));
+    }
+    load.run(session, |index| Generator::new(addresses.clone(), index)).await
+}
+
+async fn addresses(session: &Session) -> Result<Vec<String>, Failure> {
+    // A node that the user named with `--endpoints` has its address as its id.
+    let named = session.nodes("broker").into_iter().filter(|node| node.id == node.address);
+    let mut addresses: Vec<_> = named.map(|node| node.address).collect();
+    if addresses.is_empty() {
+        addresses.push(session.other_address("broker", "service_port").await?);
+    }
+    Ok(addresses)
+}
+
+async fn connect(session: &Session, addresses: &[String]) -> Result<Client, Failure> {
+    let reason = match timeout(session.deadline(), Client::connect(addresses)).await {
+        Ok(Ok(client)) => return Ok(client),
+        Ok(Err(error)) => format!("{error:#}"),
+        Err(_) => format!("{}: no ZeroMQ handshake in time", addresses.join(", ")),
+    };
+    let remedy = "use the broker's service port (5559) or client_inputs (5555)";
+    Err(Failure::new(reason).remedy(remedy).unreachable())
+}

@@ -1,0 +1,6 @@
+//! The fuzz target: what a peer sends to a socket.
+
+use fuzzing::FuzzTarget;
+
+/// The fuzz targets of the broker.
+pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("zmtp", broker::fuzz_decoder)];

@@ -1,0 +1,33 @@
+//! The tools that a person uses on the broker. No role contains them.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `commands.rs` | `ensemble broker …`, in the terminal, the shell and the console |
+//! | `load.rs` | the clients of `ensemble broker load` |
+//! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `workload.rs` | `ensemble test broker`: its clients and its checkers |
+//! | `fuzz.rs` | the fuzz targets |
+//! | `../panel/` | the drawing and the actions in the console |
+
+mod checks;
+mod commands;
+mod fuzz;
+mod load;
+mod workload;
+
+pub use broker::ROLES;
+use command::Panel;
+
+pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
+pub use self::workload::WORKLOAD;
+
+/// The page in the console.
+pub static PANEL: Panel = Panel {
+    system: "broker",
+    title: "Broker",
+    about: "Routes requests to workers, which test numbers and compute common divisors. When a \
+            worker dies, another one takes over its requests.",
+    scripts: &[("broker.js", include_str!("../panel/broker.js"))],
+    checks: checks::all,
+};

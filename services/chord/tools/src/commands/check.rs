@@ -1,0 +1,157 @@
+//! `ensemble chord check`: requests the state of every node and checks the guarantees of the ring.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chord::client::NodeState;
+use chord_protocol::{Id, IdSpace, Interval, Invariants, Member};
+use command::checks::{Guarantee, Verdict};
+use command::{Failure, watch};
+use tokio::time::{Instant, sleep};
+
+use super::Context;
+use super::snapshot::RingSnapshot;
+
+/// The time between two snapshots.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Check that all nodes form one ring; exit with 3 if they do not, and with 4 if a node waits
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  ensemble chord check
+  ensemble chord check --within 30
+  ensemble chord check --strict")]
+pub(super) struct Arguments {
+    /// Retry until all checks pass, for at most this long
+    #[arg(long, value_name = "SECONDS", default_value_t = 0.0, hide_default_value = true)]
+    within: f64,
+    /// Also check what holds only for a stable ring
+    #[arg(long)]
+    strict: bool,
+}
+
+impl Arguments {
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let within = self.within;
+        if !(0.0..=86_400.0).contains(&within) {
+            return Err(Failure::new(format!("--within {within}: use 0 to 86,400")).code(2));
+        }
+        let deadline = Instant::now() + Duration::from_secs_f64(within);
+        loop {
+            let checked = self.check(context).await;
+            let has_passed = checked.as_ref().is_ok_and(|(_, guarantees, doubts)| {
+                doubts.is_empty() && guarantees.iter().all(|it| it.passed == Some(true))
+            });
+            if has_passed || deadline <= Instant::now() + POLL_INTERVAL {
+                let (snapshot, guarantees, doubts) = checked?;
+                report_losses(&snapshot, context).await;
+                return command::report(context.session, &guarantees, &doubts).await;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the state of the ring, its guarantees, and the members that serve no keys.
+    async fn check(
+        &self,
+        context: &Context<'_>,
+    ) -> Result<(RingSnapshot, Vec<Guarantee>, Vec<String>), Failure> {
+        let snapshot = RingSnapshot::collect(context).await?;
+        snapshot.check_reach(context).await?;
+        let mut doubts = Vec::new();
+        for (address, state) in snapshot.states() {
+            if state.phase == "member" && !state.ready {
+                let waiting = command::waiting(context.session, address).await;
+                let waiting = waiting.unwrap_or_else(|| "is not elected yet".to_owned());
+                doubts.push(format!("{} {waiting}", context.name(&state.node)));
+            }
+        }
+        // A node without an id is not on the ring, and can only say what it waits for.
+        let mut others = context.session.nodes("chord-node");
+        others.retain(|node| snapshot.states().all(|(address, _)| address != node.address));
+        for (node, waiting) in command::waits(context.session, &others).await {
+            doubts.extend(waiting.map(|waiting| format!("{} {waiting}", node.service)));
+        }
+        let guarantees = self.guarantees(&snapshot);
+        Ok((snapshot, guarantees, doubts))
+    }
+
+    fn guarantees(&self, snapshot: &RingSnapshot) -> Vec<Guarantee> {
+        let states: Vec<&NodeState> = snapshot.states().map(|(_, state)| state).collect();
+        let id_space = IdSpace::new(states[0].bits);
+        let members = states.iter().filter(|state| state.phase == "member");
+        let invariants = Invariants::new(id_space, members.clone().map(|state| member(state)));
+        let check = |id, title, evidence: Vec<String>| {
+            let mut verdict = Verdict::new(id, title);
+            verdict.check(watch::now(), evidence);
+            verdict.guarantee()
+        };
+        let mut one_ring = invariants.one_ring();
+        let rings: BTreeSet<_> = states.iter().map(|it| (&it.ring, it.bits)).collect();
+        if rings.len() > 1 {
+            one_ring.push(format!("the nodes belong to different rings (name, m): {rings:?}"));
+        }
+        if invariants.is_empty() {
+            one_ring.push("no node is a member".to_owned());
+        }
+        let title = "There is one ring in order, and every member is on it or points to it";
+        let mut all = vec![check("chord/one-ring", title, one_ring)];
+        if self.strict {
+            let others = states.iter().filter(|it| !["member", "left"].contains(&&*it.phase));
+            let others = others.map(|it| format!("{} is {}", it.node.id, it.phase)).collect();
+            let member_count = members.map(|state| (state.node.id, state.member_count));
+            let finger = |id, index| finger(&states, id, index);
+            all.extend([
+                check("chord/members", "No node is joining or leaving", others),
+                check(
+                    "chord/successors",
+                    "Every member has the right successors",
+                    invariants.successors(),
+                ),
+                check(
+                    "chord/one-owner",
+                    "Exactly one node is responsible for each id",
+                    invariants.owners(),
+                ),
+                check("chord/fingers", "All fingers are correct", invariants.fingers(finger)),
+                check(
+                    "chord/member-count",
+                    "Every node knows the right number of members",
+                    invariants.member_counts(member_count),
+                ),
+            ]);
+        }
+        all
+    }
+}
+
+/// Names the intervals that the ring has continued with after too many crashes.
+async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
+    let session = context.session;
+    for (address, state) in snapshot.states() {
+        let view = watch::view(session.connector().clone(), address.to_owned(), session.deadline());
+        let Some(damaged) = view.await.ok().and_then(|view| view.get("damaged").cloned()) else {
+            continue;
+        };
+        let name = context.name(&state.node);
+        for Interval { after, to } in serde_json::from_value(damaged).unwrap_or(Vec::new()) {
+            let loss = format!("writes to the ids ({after}, {to}] may be lost");
+            session.progress(format!("{name} has continued after too many crashes: {loss}")).await;
+        }
+    }
+}
+
+fn member(state: &NodeState) -> Member<'_> {
+    let NodeState { node, successors, ready, .. } = state;
+    let predecessor = state.predecessor.as_ref();
+    let replicas = state.replicas as usize;
+    Member { node, predecessor, successors, replicas, ready: *ready }
+}
+
+/// The finger of the node `id`, as far as the node knows it.
+fn finger(states: &[&NodeState], id: Id, index: u32) -> Option<Id> {
+    let state = states.iter().find(|state| state.node.id == id)?;
+    let mut fingers = state.fingers.iter();
+    let run = fingers.find(|run| index.checked_sub(run.index).is_some_and(|it| it < run.count))?;
+    Some(run.peer.id)
+}

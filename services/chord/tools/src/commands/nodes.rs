@@ -1,0 +1,209 @@
+//! `ensemble chord info`, `fingers`, `quit` and `forget`, and `get_info` of the legacy client (see
+//! `docs/origin.md`).
+
+use std::collections::BTreeSet;
+
+use chord::client::{Error, NodeState};
+use chord_protocol::{Id, IdSpace, Peer};
+use command::{Failure, Table};
+use serde_json::json;
+
+use super::snapshot::RingSnapshot;
+use super::{Context, explain, join_or_dash};
+
+/// List the registered nodes, in order of registration
+///
+/// If no registry responds, lists the nodes that respond, by id.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  ensemble chord info
+  ensemble chord info --registry 127.0.0.1:50080 --json")]
+pub(super) struct Info {}
+
+/// Show the fingers of a node
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  ensemble chord fingers chord-1
+  ensemble chord fingers 24
+  ensemble chord fingers 127.0.0.1:50081 --json")]
+pub(super) struct Fingers {
+    /// The node: its id, its service or HOST:PORT
+    pub(super) node: String,
+}
+
+/// Make a node hand its keys to the others, leave the ring and exit
+///
+/// The node stays down until `ensemble start SERVICE`, or `docker compose start SERVICE` for a
+/// container. Kubernetes restarts it.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  ensemble chord quit chord-4
+  ensemble chord quit 24")]
+pub(super) struct Quit {
+    /// The node: its id, its service or HOST:PORT
+    pub(super) node: String,
+}
+
+/// Continue without nodes that have stopped for good, or have lost their keys
+///
+/// A ring that has lost too many nodes waits for them, because they may only be cut off. It also
+/// waits after all nodes of a group have restarted, because their keys are lost. With no node,
+/// this command lists them. Name a node only if it has stopped or restarted: if it is cut off or
+/// paused, writes would be lost.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  ensemble chord forget
+  ensemble chord forget chord-1 chord-2")]
+pub(super) struct Forget {
+    /// The stopped nodes: their services, their ids or HOST:PORT
+    nodes: Vec<String>,
+}
+
+impl Forget {
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let snapshot = RingSnapshot::take(context).await?;
+        let awaited = snapshot.states().flat_map(|(_, state)| &state.awaited);
+        let awaited: BTreeSet<_> = awaited.collect();
+        let id = |name: &String| {
+            let named =
+                awaited.iter().find(|it| *it.address == **name || context.name(it) == *name);
+            named.map(|peer| peer.id).or_else(|| name.parse().map(Id).ok()).ok_or_else(|| {
+                Failure::new(format!("the ring does not wait for {name}"))
+                    .remedy("`ensemble chord forget` lists the nodes that it waits for")
+            })
+        };
+        let ids = self.nodes.iter().map(id).collect::<Result<Vec<_>, _>>()?;
+        let waiting = snapshot.states().filter(|(_, state)| !state.ready);
+        let waiting: Vec<_> = waiting.map(|(address, _)| address).collect();
+        if ids.is_empty() {
+            let names = join_or_dash(awaited.iter().map(|peer| context.describe(peer)));
+            let awaited: BTreeSet<_> = awaited.iter().map(|peer| peer.id).collect();
+            let text = if awaited.is_empty() {
+                "the ring waits for no node".to_owned()
+            } else {
+                format!("the ring waits for {names}")
+            };
+            context.session.respond(text, json!({ "awaited": awaited })).await;
+            return Ok(());
+        }
+        if waiting.is_empty() {
+            return Err(Failure::new("every node serves its keys, so none has to be forgotten"));
+        }
+        ensure_none_is_cut_off(&ids, &snapshot, context)?;
+        for address in waiting {
+            context.node_at(address)?.forget(&ids).await.map_err(explain("forget"))?;
+        }
+        let text = format!("the ring continues without {}", join_or_dash(&self.nodes));
+        context.session.respond(text, json!({ "forgotten": ids })).await;
+        Ok(())
+    }
+}
+
+/// Fails if one of these nodes runs while the ring is partitioned. Both sides would then serve the
+/// same keys, and one would lose its writes.
+fn ensure_none_is_cut_off(
+    ids: &[Id],
+    snapshot: &RingSnapshot,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let states = || snapshot.states().map(|(_, state)| state);
+    let is_running = |peer: &Peer| states().any(|state| state.node == *peer);
+    let is_cut_off = |state: &&NodeState| !state.ready && state.suspected.iter().any(is_running);
+    let Some(cut_off) = states().find(is_cut_off) else { return Ok(()) };
+    let Some(running) = states().find(|state| ids.contains(&state.node.id)) else { return Ok(()) };
+    let cut_off = context.name(&cut_off.node);
+    let running = context.name(&running.node);
+    let reason = format!("{running} runs and {cut_off} is cut off, so this would split the ring");
+    Err(Failure::new(reason).remedy("end the partition, as `ensemble fault heal` does"))
+}
+
+impl Info {
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        if let Some(registry) = context.registry()?
+            && let Ok(nodes) = registry.registered().await
+        {
+            return list(&nodes, context).await;
+        }
+        // Nodes know where their registry is.
+        let snapshot = RingSnapshot::take(context).await?;
+        if let Some((_, Ok(nodes))) = &snapshot.registry {
+            return list(nodes, context).await;
+        }
+        context.session.progress("the registry does not respond; these nodes do").await;
+        let nodes: Vec<Peer> = snapshot.states().map(|(_, state)| state.node.clone()).collect();
+        list(&nodes, context).await
+    }
+}
+
+async fn list(nodes: &[Peer], context: &Context<'_>) -> Result<(), Failure> {
+    for node in nodes {
+        context.session.respond(line(node), node).await;
+    }
+    Ok(())
+}
+
+/// A node as the legacy client prints it.
+fn line(Peer { id, address }: &Peer) -> String {
+    format!("{id}: {address}")
+}
+
+impl Fingers {
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let state = context.node(&self.node).await?.state().await;
+        let state = state.map_err(explain(&format!("fingers {}", self.node)))?;
+        let id_space = IdSpace::new(state.bits);
+        let begin = |index: u32| match index {
+            index if index < state.bits => id_space.finger_start(state.node.id, index),
+            _ => state.node.id,
+        };
+        let mut table = Table::new(["FINGER", "IDS", "NODE"]);
+        for run in &state.fingers {
+            let end = run.index.saturating_add(run.count);
+            let fingers = match run.count {
+                1 => end.to_string(),
+                _ => format!("{}–{end}", run.index.saturating_add(1)),
+            };
+            let ids = format!("[{}, {})", begin(run.index), begin(end));
+            table.row([fingers.into(), ids.into(), context.describe(&run.peer).into()]);
+        }
+        context.session.respond(table, &state.fingers).await;
+        Ok(())
+    }
+}
+
+impl Quit {
+    pub(super) async fn run(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let name = &self.node;
+        let successor = context.node(name).await?.quit().await;
+        let successor = successor.map_err(explain(&format!("quit {name}")))?;
+        let text = match &successor {
+            Some(peer) => format!("{name} has left; {} has its keys", context.describe(peer)),
+            None => format!("{name} has left; it was the last node, so its keys are lost"),
+        };
+        context.session.respond(text, json!({ "left": name, "successor": successor })).await;
+        Ok(())
+    }
+}
+
+/// Prints the same as the legacy client for the registry or node that it is connected to.
+pub(super) async fn get_info(context: &Context<'_>) -> Result<(), Failure> {
+    // The command describes one process, so further addresses would be ignored.
+    context.session.endpoint()?;
+    let Some(registry) = context.registry()? else {
+        return Err(Failure::new("no registry is known").remedy("connect HOST:PORT"));
+    };
+    match registry.registered().await {
+        Ok(nodes) => return list(&nodes, context).await,
+        // The address belongs to a node, not to a registry.
+        Err(Error::Rejected(_)) => (),
+        Err(error) => return Err(explain("get_info")(error)),
+    }
+    let state = registry.state().await.map_err(explain("get_info"))?;
+    let predecessor = state.predecessor.as_ref().map_or_else(|| "unknown".to_owned(), line);
+    let node = line(&state.node);
+    let predecessor = format!("predecessor {predecessor}");
+    let mut lines = vec![format!("node {node}"), predecessor, "finger table:".to_owned()];
+    lines.extend(state.fingers.iter().map(|run| line(&run.peer)));
+    context.session.respond(lines.join("\n"), &state).await;
+    Ok(())
+}

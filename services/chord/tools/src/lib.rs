@@ -1,0 +1,40 @@
+//! The tools that a person uses on Chord. No role contains them.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `commands.rs` | `ensemble chord …`, in the terminal, the shell and the console |
+//! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `workload.rs` | `ensemble test chord`: its clients and its checkers |
+//! | `simulation.rs`, `../lessons/` | `ensemble simulate chord` |
+//! | `fuzz.rs` | the fuzz targets |
+//! | `../panel/` | the drawing and the actions in the console |
+
+mod checks;
+mod commands;
+mod fuzz;
+mod simulation;
+mod workload;
+
+pub use chord::ROLES;
+use command::Panel;
+
+use self::checks::ChordChecks;
+pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
+pub use self::simulation::SIMULATION;
+pub use self::workload::WORKLOAD;
+
+/// The page in the console.
+pub static PANEL: Panel = Panel {
+    system: "chord",
+    title: "Chord",
+    about: "A hash ring: every node finds any key in a few hops, and each key is on several nodes.",
+    scripts: &[
+        ("chord.js", include_str!("../panel/chord.js")),
+        ("chord.css", include_str!("../panel/chord.css")),
+        ("routing.js", include_str!("../panel/routing.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+        ("geometry.js", include_str!("../panel/geometry.js")),
+    ],
+    checks: || Box::<ChordChecks>::default(),
+};

@@ -1,0 +1,214 @@
+//! What `ensemble test chord` does: clients save, overwrite, remove and find the same keys through
+//! all nodes. Every value is unique, so a read names the write that it has seen.
+
+pub(crate) mod bugs;
+mod checkers;
+
+use std::collections::BTreeSet;
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chord::client::{self, Error};
+use fault_test::{
+    Client, Failure, FaultKind, InKubernetes, NemesisConfig, PendingOperation, Timing, Workload,
+};
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::checks;
+
+/// The clients move on to new keys after this time. The old keys then keep their last value, so
+/// that the loss of a write stays visible.
+const GENERATION_TIME: Duration = Duration::from_secs(4);
+/// The number of keys of each kind in a generation.
+const KEYS: u64 = 2;
+/// How long a client uses one node. Without failover, both sides of a partition get requests.
+const NODE_TIME: Duration = Duration::from_secs(1);
+/// How long a final operation is retried.
+const FINAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How many final operations each node gets at once.
+const FINAL_CLIENTS: usize = 4;
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+const CRASH_LIMIT: &str = "Fewer than r nodes (3) crash before the ring has recovered";
+const STABLE_LIMIT: &str = "Stable means no change for 30 rounds of stabilization (15 s)";
+
+/// The fault test of the hash table.
+pub static WORKLOAD: Workload = Workload {
+    system: "chord",
+    about: "Clients save, overwrite, remove and find the same keys through all nodes. In the end, \
+        every node is asked for every key.",
+    client: |client| Box::pin(use_keys(client)),
+    finish: Some(|client| Box::pin(use_every_node(client))),
+    check: checkers::check,
+    limits: &[
+        ("chord/no-lost-keys", CRASH_LIMIT),
+        ("chord/no-stale-values", "The rates of the clocks differ by less than 10 %"),
+        ("chord/later-write-wins", "A write with an unknown outcome may take effect later"),
+        ("chord/removed-keys", CRASH_LIMIT),
+        ("chord/first-save-wins", CRASH_LIMIT),
+        ("chord/written-values", "None"),
+        ("chord/progress", "Needs r nodes of each group, or all nodes of a smaller group"),
+        ("test/failover", "Fewer than r nodes (3), in a ring of at least 5; the test allows 60 s"),
+        ("chord/one-ring", STABLE_LIMIT),
+        ("chord/own-interval", "None"),
+        ("chord/one-owner", STABLE_LIMIT),
+        ("chord/member-count", STABLE_LIMIT),
+    ],
+    nemesis: NemesisConfig {
+        role: "chord-node",
+        kinds: FaultKind::IN_MEMORY,
+        // A write is acknowledged with three copies.
+        max_faulty: |nodes| nodes.saturating_sub(1).min(2),
+        is_target: |_| false,
+        is_recovered: checks::is_recovered,
+        fails_over: true,
+        // A node is suspected after 2 s, and its lease ends at about the same time.
+        timing: Timing {
+            settings: &[],
+            long_fault: Duration::from_secs(7),
+            recovery_time: Duration::from_millis(500),
+        },
+        quick_timing: Timing {
+            settings: &[("CHORD_STABILIZE_MS", "200"), ("CHORD_RPC_TIMEOUT_MS", "400")],
+            long_fault: Duration::from_secs(3),
+            recovery_time: Duration::from_millis(200),
+        },
+    },
+    in_kubernetes: InKubernetes::Supported {
+        side_effects: "It leaves keys under a new prefix. All keys are in memory, so yours can be \
+            lost if another pod fails during the test.",
+    },
+    bugs: bugs::BUGS,
+};
+
+/// Draws the name of an operation, and its key. Only the keys `r…` are removed, because a removal
+/// with an unknown outcome explains every missing key. The keys `s…` are not overwritten either.
+fn draw(random: &mut StdRng, generation: u64, keys: u64) -> (&'static str, String) {
+    const CHOICES: [(&str, char); 12] = [
+        ("save", 's'),
+        ("find", 's'),
+        ("overwrite", 'o'),
+        ("overwrite", 'o'),
+        ("find", 'o'),
+        ("find", 'o'),
+        ("find", 'o'),
+        ("save", 'r'),
+        ("overwrite", 'r'),
+        ("remove", 'r'),
+        ("find", 'r'),
+        ("find", 'r'),
+    ];
+    let (name, kind) = *CHOICES.choose(random).expect("the list is not empty");
+    let age = if name == "find" { random.random_range(0..6_u64).saturating_sub(2) } else { 0 };
+    (
+        name,
+        format!("{kind}{}", generation.saturating_sub(age) * keys + random.random_range(0..keys)),
+    )
+}
+
+/// One client for each node, with the name of its service.
+fn connect(client: &Client) -> Result<Vec<(String, client::Client)>, Error> {
+    let connect = |node: command::Node| {
+        let address = slice::from_ref(&node.address);
+        Ok((node.service, client::Client::new(&client.connector(), address, client.deadline())?))
+    };
+    client.nodes("chord-node").into_iter().map(connect).collect()
+}
+
+async fn use_keys(mut client: Client) -> Result<(), Failure> {
+    let nodes = connect(&client)?;
+    let started = Instant::now();
+    let mut node = client.number as usize % nodes.len().max(1);
+    let mut since = started;
+    let mut writes = 0;
+    while client.next().await {
+        if NODE_TIME <= since.elapsed() {
+            node = client.random.random_range(0..nodes.len());
+            since = Instant::now();
+        }
+        let generation = started.elapsed().as_secs() / GENERATION_TIME.as_secs();
+        let (name, key) = draw(&mut client.random, generation, KEYS);
+        let (service, ring) = &nodes[node];
+        let mut input = json!({ "key": key, "node": service });
+        if matches!(name, "save" | "overwrite") {
+            writes += 1;
+            input["value"] = format!("{}.{writes}", client.number).into();
+        }
+        let operation = client.begin(name, &input);
+        record(operation, execute(ring, client.run(), name, &input).await);
+    }
+    Ok(())
+}
+
+async fn execute(
+    ring: &client::Client,
+    run: &str,
+    name: &str,
+    input: &Value,
+) -> Result<Value, Error> {
+    let key = format!("{run}/{}", input["key"].as_str().unwrap_or_default());
+    let key = key.as_bytes();
+    let value = input["value"].as_str().unwrap_or_default().as_bytes();
+    Ok(match name {
+        "find" | "read" => {
+            let found = ring.find(key, None).await?.outcome;
+            json!({ "found": found.as_deref().map(String::from_utf8_lossy) })
+        }
+        "remove" => json!({ "removed": ring.remove(key, None).await?.outcome }),
+        _ => json!({ "saved": ring.save(key, value, name != "save", None).await?.outcome }),
+    })
+}
+
+fn record(operation: PendingOperation, result: Result<Value, Error>) {
+    match result {
+        Ok(response) => operation.succeeded(response),
+        Err(Error::Unknown(reason)) => operation.unknown(reason),
+        Err(error) => operation.failed(error),
+    }
+}
+
+/// Writes a new key and reads all keys through every node. Retries errors, but never a response.
+async fn use_every_node(client: Client) -> Result<(), Failure> {
+    let history = client.history();
+    let client = Arc::new(client);
+    let keys = history.operations.iter().filter_map(|operation| operation.input["key"].as_str());
+    let keys: BTreeSet<_> = keys.collect();
+    let mut nodes = JoinSet::new();
+    for (service, ring) in connect(&client)? {
+        let write = ("write", json!({ "key": service, "node": service, "value": "last" }));
+        let reads = keys.iter().map(|key| ("read", json!({ "key": key, "node": service })));
+        let operations: Vec<_> = std::iter::once(write).chain(reads).collect();
+        for part in operations.chunks(operations.len().div_ceil(FINAL_CLIENTS)) {
+            nodes.spawn(execute_all(client.clone(), ring.clone(), part.to_vec()));
+        }
+    }
+    nodes.join_all().await;
+    Ok(())
+}
+
+async fn execute_all(
+    client: Arc<Client>,
+    ring: client::Client,
+    operations: Vec<(&'static str, Value)>,
+) {
+    for (name, input) in operations {
+        let operation = client.begin(name, &input);
+        let deadline = Instant::now() + FINAL_TIMEOUT;
+        let mut result = execute(&ring, client.run(), name, &input).await;
+        while result.is_err() && Instant::now() < deadline {
+            sleep(RETRY_INTERVAL).await;
+            result = execute(&ring, client.run(), name, &input).await;
+        }
+        let has_failed = result.is_err();
+        record(operation, result);
+        if has_failed {
+            return;
+        }
+    }
+}

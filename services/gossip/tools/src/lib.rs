@@ -1,0 +1,39 @@
+//! The tools that a person uses on gossip. No role contains them.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `commands.rs` | `ensemble gossip …`, in the terminal, the shell and the console |
+//! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `workload.rs` | `ensemble test gossip`: its clients and its checkers |
+//! | `simulation.rs`, `../lessons/` | `ensemble simulate gossip` |
+//! | `fuzz.rs` | the fuzz targets |
+//! | `../panel/` | the drawing and the actions in the console |
+
+mod checks;
+mod commands;
+mod fuzz;
+mod simulation;
+mod workload;
+
+use command::Panel;
+pub use gossip::ROLES;
+
+use self::checks::GossipChecks;
+pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
+pub use self::simulation::SIMULATION;
+pub use self::workload::WORKLOAD;
+
+/// The page in the console.
+pub static PANEL: Panel = Panel {
+    system: "gossip",
+    title: "Gossip",
+    about: "A group without a leader: an update reaches all members in a few rounds.",
+    scripts: &[
+        ("gossip.js", include_str!("../panel/gossip.js")),
+        ("gossip.css", include_str!("../panel/gossip.css")),
+        ("spread.js", include_str!("../panel/spread.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+    ],
+    checks: || Box::<GossipChecks>::default(),
+};

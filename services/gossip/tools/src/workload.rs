@@ -1,0 +1,226 @@
+//! The workload of `ensemble test gossip`: clients write and read keys and send texts at all
+//! members. A monitor of each member (`monitor.rs`) records the texts that arrive there, and which
+//! members it declares down. `rumor_checkers.rs` and `membership_checkers.rs` check the history.
+
+pub(crate) mod bugs;
+mod membership_checkers;
+mod monitor;
+mod rumor_checkers;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use chassis::client::AnyNode;
+use fault_test::{
+    CheckResult, Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload,
+};
+use gossip::client::{self, Rumor, Spread};
+use rand::Rng as _;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use self::monitor::Monitors;
+
+const KEYS: u32 = 50;
+/// Only the first keys are deleted.
+const DELETED_KEYS: u32 = 10;
+/// Only the first clients send texts, because a member keeps a limited number.
+const SENDERS: u64 = 6;
+/// The clients pause for the last second of each such period, so that the views can agree.
+const PAUSE_PERIOD_S: u64 = 6;
+/// The time for all members to converge after the faults.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the members are monitored at the end, when no fault excuses a death any more. In this
+/// time, each member probes each other one twice.
+const CALM_TIME: Duration = Duration::from_secs(12);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The monitors of each run, between the end of its first client and its final operations. A watch
+/// shows only new rumors, so it must stay open until the last ones have arrived.
+static MONITORS: Mutex<BTreeMap<String, Monitors>> = Mutex::new(BTreeMap::new());
+
+/// The fault test of the group.
+pub static WORKLOAD: Workload = Workload {
+    system: "gossip",
+    about: "Clients write fifty shared keys and send texts at different members, while the texts \
+            and the membership at each member are recorded. In the end, all keys are read.",
+    client: |client| Box::pin(work(client)),
+    finish: Some(|client| Box::pin(read_all(client))),
+    check: |history| [rumor_checkers::check(history), membership_checkers::check(history)].concat(),
+    limits: &[
+        (
+            "gossip/no-lost-texts",
+            "Within 30 s, if it is among the newest 1,000 texts and a member that has it survives",
+        ),
+        (
+            "gossip/no-lost-writes",
+            "Nothing is on disk, so a member that has it must survive until others have it",
+        ),
+        (
+            "gossip/convergence",
+            "Within 30 s after the faults; until then a read may return an old value",
+        ),
+        (
+            "gossip/last-writer-wins",
+            "All members had the earlier write, or it is 5 s older and the clocks differ by less",
+        ),
+        (
+            "gossip/no-invented-values",
+            "A write that a client retries at another member may be applied twice",
+        ),
+        (
+            "gossip/no-false-deaths",
+            "A network fault or a pause of 1 s at any member can cause a false death, until it \
+             rejoins",
+        ),
+        (
+            "gossip/deaths-noticed",
+            "Within 10 s; of two outages of 5 s in a row, a member notices at least one",
+        ),
+        ("gossip/same-members", "After 10 s without a change"),
+        ("gossip/same-rumors", "After 10 s without a change"),
+    ],
+    nemesis: NemesisConfig {
+        kinds: FaultKind::IN_MEMORY,
+        max_faulty: |nodes| nodes / 3,
+        is_recovered: |views| views.iter().all(|view| count_alive(view) >= views.len()),
+        timing: Timing::with_long_fault(Duration::from_secs(12)),
+        quick_timing: Timing::with_long_fault(Duration::from_secs(6)),
+        ..NemesisConfig::of_processes("gossip-node")
+    },
+    in_kubernetes: InKubernetes::Supported {
+        side_effects: "It leaves keys under a new prefix, and sends texts that every watch \
+            receives and that push yours out of the members' memory.",
+    },
+    bugs: bugs::BUGS,
+};
+
+fn count_alive(view: &Value) -> usize {
+    let members = view["members"].as_object().into_iter().flatten();
+    members.filter(|(_, member)| member["state"] == "Alive").count()
+}
+
+async fn work(mut client: Client) -> Result<(), Failure> {
+    let addresses = client.addresses("gossip-node");
+    // A member waits up to a second for reports before it responds.
+    let deadline = 2 * client.deadline();
+    let member = AnyNode::new(client.connector(), &addresses, deadline).map(client::Client)?;
+    let mut monitors =
+        if client.number == 0 { Monitors::start(&client)? } else { Monitors::none() };
+    let started = Instant::now();
+    let mut serial = 0;
+    while client.next().await {
+        serial += 1;
+        let choice = client.random.random_range(0..10);
+        let key = client.random.random_range(1..=KEYS);
+        let value = format!("{}.{serial}", client.number);
+        let operation = async {
+            match choice {
+                _ if (started.elapsed().as_secs() + 1).is_multiple_of(PAUSE_PERIOD_S) => {
+                    sleep(POLL_INTERVAL).await
+                }
+                0 if client.number < SENDERS => send(&client, &member, &value).await,
+                1 | 2 => get(&client, &member, key).await,
+                3..=5 if key <= DELETED_KEYS => delete(&client, &member, key).await,
+                _ => set(&client, &member, key, &value).await,
+            }
+        };
+        monitors.record_during(&client, operation).await;
+    }
+    if client.number == 0 {
+        MONITORS.lock().expect("not poisoned").insert(client.run().to_owned(), monitors);
+    }
+    Ok(())
+}
+
+fn spread_json(spread: &Spread) -> Value {
+    json!({ "version": spread.version, "members": spread.reached })
+}
+
+fn entry_json(entry: &Rumor) -> Value {
+    json!({ "value": entry.text, "version": entry.version })
+}
+
+async fn send(client: &Client, member: &client::Client, text: &str) {
+    let operation = client.begin("send", json!({ "text": text }));
+    match member.publish(None, &format!("{}/{text}", client.run())).await {
+        Ok(spread) => operation.succeeded(spread_json(&spread)),
+        Err(error) => operation.unknown(error),
+    }
+}
+
+async fn set(client: &Client, member: &client::Client, key: u32, value: &str) {
+    let operation = client.begin("set", json!({ "key": format!("k{key}"), "value": value }));
+    match member.publish(Some(&format!("{}/k{key}", client.run())), value).await {
+        Ok(spread) => operation.succeeded(spread_json(&spread)),
+        Err(error) => operation.unknown(error),
+    }
+}
+
+async fn delete(client: &Client, member: &client::Client, key: u32) {
+    let operation = client.begin("delete", json!({ "key": format!("k{key}") }));
+    match member.delete(&format!("{}/k{key}", client.run())).await {
+        Ok(Some(spread)) => operation.succeeded(spread_json(&spread)),
+        // The client may have tried another member first.
+        Ok(None) => operation.unknown("the member knows no such key"),
+        Err(error) => operation.unknown(error),
+    }
+}
+
+async fn get(client: &Client, member: &client::Client, key: u32) {
+    let operation = client.begin("get", json!({ "key": format!("k{key}") }));
+    match member.get(&format!("{}/k{key}", client.run())).await {
+        Ok(entry) => operation.succeeded(entry.as_ref().map(entry_json)),
+        Err(error) => operation.failed(error),
+    }
+}
+
+/// Lists the keys of this run at each member. A member that does not respond counts as empty.
+async fn list_all(client: &Client, members: &[client::Client]) -> Vec<Vec<Rumor>> {
+    let mut lists = Vec::new();
+    for member in members {
+        lists.push(member.list(&format!("{}/", client.run())).await.unwrap_or_default());
+    }
+    lists
+}
+
+/// Waits until the members agree, all texts have arrived and no member is down, or until
+/// `CONVERGENCE_TIMEOUT` has passed. Then records all keys of each member.
+async fn read_all(client: Client) -> Result<(), Failure> {
+    let monitors = MONITORS.lock().expect("not poisoned").remove(client.run());
+    let mut monitors = monitors.ok_or_else(|| Failure::new("the first client has not ended"))?;
+    let nodes = client.nodes("gossip-node");
+    let members = nodes.iter().map(|node| monitor::connect(&client, node, 5 * client.deadline()));
+    let members = members.collect::<Result<Vec<_>, _>>()?;
+    // Even a short run on a busy machine must have a text and a write of each member to check.
+    let last_updates = async {
+        sleep(CALM_TIME).await;
+        for (number, member) in (1..).zip(&members) {
+            let value = format!("last.{number}");
+            tokio::join!(send(&client, member, &value), set(&client, member, number, &value));
+        }
+    };
+    monitors.record_during(&client, last_updates).await;
+    let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
+    let lists = loop {
+        let lists = monitors.record_during(&client, list_all(&client, &members)).await;
+        let history = client.history();
+        let CheckResult { violation, .. } = rumor_checkers::check_no_lost_texts(&history);
+        let is_complete =
+            violation.is_none() && membership_checkers::still_down(&history).is_none();
+        let agree = !lists[0].is_empty() && lists.windows(2).all(|pair| pair[0] == pair[1]);
+        if deadline <= Instant::now() || is_complete && agree {
+            break lists;
+        }
+        monitors.record_during(&client, sleep(POLL_INTERVAL)).await;
+    };
+    for (node, entries) in nodes.iter().zip(lists) {
+        for key in (1..=KEYS).map(|number| format!("k{number}")) {
+            let entry = entries.iter().find(|it| it.key() == format!("{}/{key}", client.run()));
+            let operation = client.begin("read", json!({ "node": node.service, "key": key }));
+            operation.succeeded(entry.map(entry_json));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,225 @@
+//! `ensemble multicast …`, in the terminal, the shell and the console.
+
+use std::pin::pin;
+
+use chassis::client::AnyNode;
+use clap::Parser;
+use command::bytes::escape;
+use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};
+use multicast::client::pb::WatchResponse;
+use multicast::client::{Client, clock_count};
+use multicast_protocol::MAX_POST_BYTES;
+use serde_json::{Value, json};
+
+use crate::PANEL;
+
+const COLOURS: [Colour; 5] =
+    [Colour::Green, Colour::Yellow, Colour::Blue, Colour::Magenta, Colour::Cyan];
+
+/// The commands of the ordered chat.
+pub static COMMANDS: Commands = Commands::of::<Multicast>();
+
+/// Chat with everyone, in the same order for all
+#[derive(Debug, Parser)]
+#[command(
+    name = "multicast",
+    after_help = "Examples:
+  ensemble multicast send hello
+  ensemble multicast send --node multicast-3 --name ann 'good morning'
+  ensemble multicast watch --count 1
+  ensemble multicast members
+  ensemble multicast check
+
+In a terminal:
+  ensemble multicast chat ann
+  echo hello | ensemble multicast chat bob"
+)]
+enum Multicast {
+    /// Send the lines that you type, and print what everyone writes
+    ///
+    /// Exits at the end of the input, once all of your lines are delivered.
+    Chat {
+        /// Your name
+        #[arg(default_value = "guest")]
+        name: String,
+        #[command(flatten)]
+        start: Start,
+    },
+    /// Send one message, and wait until every member has it
+    Send {
+        /// The message; words are joined by a space
+        #[arg(required = true)]
+        text: Vec<String>,
+        /// Your name
+        #[arg(long, default_value = "guest")]
+        name: String,
+        /// The node that sends it: its id, its service or HOST:PORT [default: any that responds]
+        #[arg(long)]
+        node: Option<String>,
+    },
+    /// Print what everyone writes, until Ctrl-C
+    Watch {
+        #[command(flatten)]
+        start: Start,
+        /// Exit after this many messages
+        #[arg(long, value_name = "MESSAGES")]
+        count: Option<usize>,
+    },
+    /// Show the state of all nodes
+    Members,
+    Check(Check),
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+struct Start {
+    /// Begin with about this many earlier messages
+    #[arg(long, value_name = "MESSAGES", default_value_t = 20)]
+    latest: u32,
+}
+
+impl Run for Multicast {
+    fn usage(&self) -> Usage {
+        let until_ctrl_c = matches!(self, Self::Chat { .. } | Self::Watch { count: None, .. });
+        let endpoints = !matches!(self, Self::Send { node: Some(_), .. });
+        Usage { until_ctrl_c, endpoints, ..Usage::REQUEST }
+    }
+
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        let connect = |addresses: &[String]| {
+            AnyNode::new(session.connector().clone(), addresses, session.deadline()).map(Client)
+        };
+        let client = match &self {
+            Self::Send { node: Some(name), .. } => {
+                connect(&[session.node("multicast-node", name)?.address])?
+            }
+            Self::Send { .. }
+            | Self::Chat { .. }
+            | Self::Watch { .. }
+            | Self::Members
+            | Self::Check(_) => session.client("multicast-node", connect)?,
+        };
+        match self {
+            Self::Chat { name, start } => chat(session, &client, &name, start).await,
+            Self::Send { text, name, .. } => {
+                client.author(&name).send(&[text.join(" ")]).await?;
+                session.respond("delivered", json!({ "delivered": true })).await;
+                Ok(())
+            }
+            Self::Watch { start, count } => {
+                let mut watch = client.watch(start.latest);
+                let mut remaining = count.unwrap_or(usize::MAX);
+                while remaining > 0 {
+                    remaining -= print(session, &watch.next().await?, remaining).await;
+                }
+                Ok(())
+            }
+            Self::Members => members(session).await,
+            Self::Check(check) => check.run(session, &PANEL).await,
+        }
+    }
+}
+
+async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> Result<(), Failure> {
+    let mut author = client.author(name);
+    let mut watch = client.watch(start.latest);
+    let me = author.id;
+    // The watch opens before the first line is sent, so that it cannot miss its delivery.
+    watch.open().await?;
+    let mut writing = pin!(async {
+        let mut buffer = Vec::new();
+        loop {
+            let input = session.input().await?;
+            buffer.extend_from_slice(&input);
+            let line_end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let end = if input.is_empty() { buffer.len() } else { line_end };
+            let text = String::from_utf8(buffer[..end].to_vec()).map_err(|_| {
+                Failure::new("the input is not UTF-8").remedy("convert it, for example with iconv")
+            })?;
+            buffer.drain(..end);
+            let lines = text.lines().filter(|line| !line.is_empty()).map(str::to_owned);
+            author.send(&lines.collect::<Vec<_>>()).await?;
+            if buffer.len() > MAX_POST_BYTES {
+                let problem = format!("a line of the input is longer than {MAX_POST_BYTES} bytes");
+                return Err(Failure::new(problem).remedy("split it, for example with fold"));
+            }
+            if input.is_empty() {
+                return Ok::<u64, Failure>(author.sequence);
+            }
+        }
+    });
+    let mut last_sent = None;
+    let mut last_seen = 0;
+    while last_sent.is_none_or(|last| last_seen < last) {
+        tokio::select! {
+            sent = &mut writing, if last_sent.is_none() => last_sent = Some(sent?),
+            batch = watch.next() => {
+                let batch = batch?;
+                print(session, &batch, usize::MAX).await;
+                let my_posts = batch.posts.iter().filter(|post| post.author == me);
+                last_seen = my_posts.map(|post| post.sequence).max().unwrap_or(last_seen);
+                if batch.incomplete {
+                    // This author's messages may be among the missing ones.
+                    last_seen = u64::MAX;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Prints up to `limit` messages of a batch. Returns how many.
+async fn print(session: &Session, batch: &WatchResponse, limit: usize) -> usize {
+    if batch.incomplete {
+        session.progress("some earlier messages are missing").await;
+    }
+    let position = batch.position.unwrap_or_default();
+    let clock = clock_count(position);
+    let node = position.sender;
+    if !batch.members.is_empty() {
+        let members = batch.members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let text = paint(Colour::BrightBlack, format!("the members are {members}"));
+        session.respond(text, json!({ "clock": clock, "members": batch.members })).await;
+    }
+    let mut count = 0;
+    for post in &batch.posts {
+        let colour = COLOURS[post.name.bytes().map(usize::from).sum::<usize>() % COLOURS.len()];
+        let name = paint(colour, escape(post.name.as_bytes()));
+        for text in post.texts.iter().take(limit - count) {
+            let line = format!("{name}: {}", escape(text.as_bytes()));
+            let json = json!({ "clock": clock, "node": node, "name": post.name, "text": text });
+            session.respond(line, json).await;
+            count += 1;
+        }
+    }
+    count
+}
+
+async fn members(session: &Session) -> Result<(), Failure> {
+    let nodes = session.views("multicast-node").await?;
+    if nodes.iter().all(|(_, view)| view.is_none()) {
+        return Err(Failure::new("no node responds").unreachable());
+    }
+    let mut table = Table::new(["NODE", "STATE", "VIEW", "MEMBERS", "CLOCK"]);
+    let mut rows = Vec::new();
+    for (node, state) in nodes {
+        let state = state.unwrap_or_default();
+        let (name, colour) = match state["phase"].as_str() {
+            None => ("no response", Colour::Red),
+            Some("member") => ("member", Colour::Green),
+            Some("no_quorum") => ("no quorum", Colour::Red),
+            Some(_) => ("joining", Colour::Yellow),
+        };
+        let members = state["members"].as_array().into_iter().flatten().filter_map(Value::as_u64);
+        let members = members.collect::<Vec<_>>();
+        let listed = members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let [view, clock] = ["view", "clock"].map(|field| state[field].as_u64().unwrap_or(0));
+        let painted = Cell::painted(name, colour);
+        table.row([(&node.id).into(), painted, view.into(), listed.into(), clock.into()]);
+        rows.push(json!({
+            "node": node.id, "state": name, "view": view, "members": members, "clock": clock,
+            "nodes": state["nodes"],
+        }));
+    }
+    session.respond(table, rows).await;
+    Ok(())
+}

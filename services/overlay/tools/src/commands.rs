@@ -1,0 +1,82 @@
+//! `ensemble overlay …`, in the terminal, the shell and the console.
+
+mod files;
+mod forward;
+mod status;
+mod system_test;
+
+use clap::Parser;
+use command::{Check, Commands, Failure, Run, Session, Usage};
+use overlay::client::Client;
+
+use crate::PANEL;
+
+/// The commands of the overlay.
+pub static COMMANDS: Commands = Commands::of::<Overlay>();
+
+/// Send requests through the processes A to F, and observe them
+#[derive(Debug, Parser)]
+#[command(
+    name = "overlay",
+    after_help = "Examples:
+  ensemble overlay forward hello
+  ensemble overlay status
+  ensemble overlay forward --operation word-count 'to be or not to be'
+  ensemble overlay forward --operation digest --team pink hello
+
+In a terminal:
+  ensemble overlay test"
+)]
+enum Overlay {
+    Forward(forward::Forward),
+    Status(status::Status),
+    Check(Check),
+    Test(system_test::Test),
+    Lint(files::Lint),
+    Graph(files::Graph),
+}
+
+impl Run for Overlay {
+    const USAGE: Usage = Usage { escaped: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        match self {
+            Self::Forward(forward) => forward.usage(),
+            Self::Status(status) => status.usage(),
+            Self::Check(_) => Usage::REQUEST,
+            Self::Test(test) => test.usage(),
+            Self::Lint(_) | Self::Graph(_) => Usage::LOCAL,
+        }
+    }
+
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        match self {
+            Self::Forward(forward) => forward.run(session).await,
+            Self::Status(status) => status.run(session).await,
+            Self::Check(check) => check.run(session, &PANEL).await,
+            Self::Test(test) => test.run(session).await,
+            Self::Lint(lint) => lint.run(session).await,
+            Self::Graph(graph) => graph.run(session).await,
+        }
+    }
+}
+
+/// Connects to the process with this name or address, or to the first reachable leader.
+async fn connect(session: &Session, name: Option<&str>) -> Result<Client, Failure> {
+    let nodes = match name {
+        Some(name) => vec![session.node("overlay", name)?],
+        None => session.required_nodes("overlay-leader")?,
+    };
+    let mut failure = Failure::new("no leader is running");
+    for node in nodes {
+        match Client::connect(session.connector(), &node.address, session.deadline()).await {
+            Ok(client) => return Ok(client),
+            Err(error) if node.id == node.address => failure = error.into(),
+            Err(error) => {
+                failure = Failure::new(format!("{} cannot be reached: {error:#}", node.id))
+                    .remedy("`ensemble ps` shows its state");
+            }
+        }
+    }
+    Err(failure.unreachable())
+}

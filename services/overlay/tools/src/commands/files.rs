@@ -1,0 +1,70 @@
+//! `ensemble overlay lint` and `graph`: work on a configuration file.
+
+use std::fs;
+use std::io::{ErrorKind, Write as _};
+use std::path::PathBuf;
+
+use clap::Args;
+use command::{Failure, Session};
+use overlay::config::Config;
+use overlay::lint::lint;
+use serde_json::json;
+
+use crate::graph::graph;
+
+/// Find the mistakes in a configuration file; exit with 1 if there are any
+#[derive(Debug, Args)]
+pub(super) struct Lint {
+    /// The file [default: the built-in configuration of two hosts]
+    file: Option<PathBuf>,
+}
+
+/// Draw a configuration file as SVG
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ensemble overlay graph > overlay.svg
+  ensemble overlay graph two_hosts_config.json --out overlay.svg")]
+pub(super) struct Graph {
+    /// The file [default: the built-in configuration of two hosts]
+    file: Option<PathBuf>,
+    /// Where to write the picture [default: standard output]
+    #[arg(long, short, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Replace that file if it exists
+    #[arg(long, requires = "out")]
+    force: bool,
+}
+
+impl Lint {
+    pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let config = Config::read(self.file.as_deref())?;
+        let problems = lint(&config);
+        let count = config.processes.len();
+        let text = if problems.is_empty() {
+            format!("{count} processes, no problem")
+        } else {
+            problems.join("\n")
+        };
+        session.respond(text, json!({ "processes": count, "problems": problems })).await;
+        if problems.is_empty() { Ok(()) } else { Err(Failure::silent(1)) }
+    }
+}
+
+impl Graph {
+    pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let svg = graph(&Config::read(self.file.as_deref())?);
+        let Some(path) = &self.out else {
+            session.respond(svg.trim_end(), json!({ "svg": svg })).await;
+            return Ok(());
+        };
+        let file = if self.force { fs::File::create(path) } else { fs::File::create_new(path) };
+        let name = path.display().to_string();
+        file.and_then(|mut file| file.write_all(svg.as_bytes())).map_err(|error| {
+            let exists = error.kind() == ErrorKind::AlreadyExists;
+            let remedy = if exists { "replace it with --force" } else { "" };
+            Failure::new(format!("cannot write {name}: {error}")).remedy(remedy)
+        })?;
+        session.data(json!({ "file": name })).await;
+        Ok(())
+    }
+}

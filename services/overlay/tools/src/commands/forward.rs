@@ -1,0 +1,150 @@
+//! `ensemble overlay forward`: one request and its response.
+
+use std::ffi::OsString;
+
+use clap::{Args, ValueEnum};
+use command::{Failure, File, Session, Usage};
+use overlay::PAYLOAD_LIMIT;
+use overlay::client::{self, Error, Part, Response, Visit};
+use serde::Serialize;
+use serde_json::json;
+
+/// The exit code when a part of the response is missing.
+const INCOMPLETE: u8 = 3;
+
+/// Send one request through the overlay; exit with 3 if the response is incomplete
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ensemble overlay forward hello
+  ensemble overlay forward --operation word-count --file README.md
+  ensemble overlay forward --operation digest --team pink - < README.md")]
+pub(super) struct Forward {
+    /// The payload; `-` reads it from standard input
+    #[arg(required_unless_present = "file", conflicts_with = "file")]
+    text: Option<String>,
+    /// Read the payload from a file of at most 8 MiB
+    #[arg(long)]
+    file: Option<File>,
+    /// The process that receives the request, by its id or as HOST:PORT [default: the leader]
+    #[arg(long, value_name = "NODE")]
+    at: Option<String>,
+    /// The team that serves it
+    #[arg(long, value_enum, default_value_t = Team::Both)]
+    team: Team,
+    /// What to do with the payload
+    #[arg(long, value_enum, default_value_t = Operation::Process)]
+    operation: Operation,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+enum Team {
+    Green,
+    Pink,
+    Both,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Operation {
+    /// Each process adds its name to the response
+    Process,
+    /// Count lines, words and bytes, like `wc`
+    WordCount,
+    /// Compute the BLAKE3 digest, like `b3sum`
+    Digest,
+}
+
+impl Forward {
+    pub(super) fn usage(&self) -> Usage {
+        let escaped = self.text.as_ref().is_some_and(|text| text != "-");
+        Usage { endpoints: self.at.is_none(), escaped, ..Usage::REQUEST }
+    }
+
+    pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let payload = self.payload(session).await?;
+        let team = match self.team {
+            Team::Green => client::Team::Green,
+            Team::Pink => client::Team::Pink,
+            Team::Both => client::Team::Unspecified,
+        };
+        let operation = match self.operation {
+            Operation::Process => client::Operation::Process,
+            Operation::WordCount => client::Operation::WordCount,
+            Operation::Digest => client::Operation::Digest,
+        };
+        let client = super::connect(session, self.at.as_deref()).await?;
+        let response = client.forward(payload, operation, team, session.deadline()).await;
+        let response = response.map_err(|error| match error {
+            Error::Expired => Failure::from(error).remedy("allow more time with --timeout"),
+            Error::Exhausted(_) | Error::Invalid(_) | Error::Failed(_) | Error::Unsupported(_) => {
+                error.into()
+            }
+        })?;
+        // Scripts must not mistake a partial result for a complete one.
+        let prefix = if response.complete { "" } else { "incomplete: " };
+        let mut json = json!(response);
+        json["team"] = json!(self.team);
+        session.respond(format!("{prefix}{}", response.result), json).await;
+        for line in details(&response) {
+            session.progress(line).await;
+        }
+        if response.complete { Ok(()) } else { Err(Failure::silent(INCOMPLETE)) }
+    }
+
+    async fn payload(&self, session: &Session) -> Result<Vec<u8>, Failure> {
+        let payload = match (&self.file, self.text.as_deref()) {
+            (Some(file), _) => session.read(file).await?,
+            (None, Some("-")) => session.read(&File::<false>::from(OsString::from("-"))).await?,
+            (None, text) => session.bytes(text.unwrap_or_default())?,
+        };
+        match payload.len() {
+            0..=PAYLOAD_LIMIT => Ok(payload),
+            _ => Err(Failure::new("the payload has more than 8 MiB").remedy("send it in parts")),
+        }
+    }
+}
+
+/// Describes the processes that took part, their times, and the missing ones.
+fn details(response: &Response) -> Vec<String> {
+    let bytes = |part: Option<Part>| match part {
+        Some(Part { offset, length }) if length > 0 => {
+            format!(", bytes {offset} to {}", offset + length)
+        }
+        _ => String::new(),
+    };
+    let visit = |visit: &Visit| {
+        let Visit { process, team, role, queued_us, total_us, part, .. } = visit;
+        let queued = match queued_us {
+            0..100 => String::new(),
+            queued => format!(", {:.3} ms of it in the queue", *queued as f64 / 1e3),
+        };
+        format!(
+            "{:indent$}{process} {team} {}: {:.3} ms{queued}{}",
+            "",
+            role.replace('_', " "),
+            *total_us as f64 / 1e3,
+            bytes(*part),
+            indent = 2 * depth(response, process),
+        )
+    };
+    let detours = response.detours.iter();
+    let detours =
+        detours.map(|it| format!("detour: {} was reached through {}", it.team, it.through));
+    let missing = response.missing.iter();
+    let missing =
+        missing.map(|it| format!("missing: {} ({}{})", it.process, it.reason, bytes(it.part)));
+    response.visits.iter().map(visit).chain(detours).chain(missing).collect()
+}
+
+/// The number of processes between `process` and the client.
+fn depth(response: &Response, process: &str) -> usize {
+    let mut next = process;
+    // The bound prevents an endless loop if the parents form a cycle.
+    (0..response.visits.len())
+        .take_while(|_| {
+            let visit = response.visits.iter().find(|visit| visit.process == next);
+            next = visit.map_or("", |visit| &visit.parent);
+            !next.is_empty()
+        })
+        .count()
+}

@@ -1,0 +1,190 @@
+//! `ensemble overlay status`: the load of the processes.
+
+use std::time::Duration;
+
+use clap::Args;
+use command::{Cell, Colour, Failure, Node, Session, Table, Usage};
+use overlay::client::{Client, CompatMetrics, Load};
+use proto::ensemble::overlay::v1::Neighbour;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+/// Show how busy the processes are; exit with 1 if one does not respond
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ensemble overlay status
+  ensemble overlay status A 192.168.1.2:50055
+  ensemble overlay status --watch")]
+pub(super) struct Status {
+    /// Ids of processes, or addresses as HOST:PORT [default: all]
+    #[arg(value_name = "NODE")]
+    nodes: Vec<String>,
+    /// Repeat at this interval until Ctrl-C
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "1")]
+    watch: Option<f64>,
+}
+
+type State = (Node, anyhow::Result<Load>);
+
+impl Status {
+    pub(super) fn usage(&self) -> Usage {
+        let endpoints = self.nodes.is_empty();
+        let until_ctrl_c = self.watch.is_some();
+        Usage { endpoints, until_ctrl_c, ..Usage::REQUEST }
+    }
+
+    pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        if let Some(seconds) = self.watch.filter(|seconds| !(0.1..=3600.0).contains(seconds)) {
+            return Err(Failure::new(format!("--watch {seconds}: use 0.1 to 3600")));
+        }
+        let named = self.nodes.iter().map(|name| session.node("overlay", name));
+        let mut nodes = named.collect::<Result<Vec<_>, _>>()?;
+        if nodes.is_empty() {
+            nodes = session.required_nodes("overlay")?;
+        }
+        loop {
+            let states = states(session, &nodes).await;
+            session.respond(table(&states), states.iter().map(json).collect::<Value>()).await;
+            match self.watch {
+                Some(seconds) => tokio::time::sleep(Duration::from_secs_f64(seconds)).await,
+                None if states.iter().all(|(_, metrics)| metrics.is_ok()) => return Ok(()),
+                None => return Err(Failure::silent(1)),
+            }
+        }
+    }
+}
+
+/// The state of each process, in the order of `nodes`.
+async fn states(session: &Session, nodes: &[Node]) -> Vec<State> {
+    let mut requests = JoinSet::new();
+    for node in nodes.iter().cloned() {
+        let connector = session.connector().clone();
+        let deadline = session.deadline();
+        requests.spawn(async move {
+            let pending = async {
+                let client = Client::connect(&connector, &node.address, deadline).await?;
+                client.load(deadline).await
+            };
+            let metrics = pending.await;
+            (node, metrics)
+        });
+    }
+    let mut states = requests.join_all().await;
+    states.sort_by_key(|(node, _)| nodes.iter().position(|other| other == node));
+    states
+}
+
+fn json((node, metrics): &State) -> Value {
+    let Node { id, address, .. } = node;
+    let metrics = match metrics {
+        Ok(Load::Native(metrics)) => metrics,
+        Ok(Load::Compat(metrics)) => {
+            let metrics = json!({
+                "process": metrics.process_id,
+                "role": metrics.role,
+                "team": metrics.team,
+                "active": metrics.active_requests,
+                "active_limit": metrics.max_capacity,
+                "queued": metrics.queue_size,
+                "mean_total_us": (metrics.avg_processing_time_ms * 1e3) as u64,
+                "healthy": metrics.is_healthy,
+            });
+            return json!({ "node": id, "address": address, "metrics": metrics });
+        }
+        Err(error) => {
+            return json!({ "node": id, "address": address, "error": format!("{error:#}") });
+        }
+    };
+    let neighbours = metrics.neighbours.iter().map(|it| (&it.process_id, it.alive));
+    let metrics = json!({
+        "process": metrics.process_id,
+        "role": metrics.role,
+        "team": metrics.team,
+        "active": metrics.active,
+        "active_limit": metrics.active_limit,
+        "queued": metrics.queued,
+        "queue_limit": metrics.queue_limit,
+        "oldest_wait_us": metrics.oldest_wait_us,
+        "completed": metrics.completed,
+        "rejected": metrics.rejected,
+        "expired": metrics.expired,
+        "cancelled": metrics.cancelled,
+        "mean_total_us": metrics.mean_total_us,
+        "mean_queued_us": metrics.mean_queued_us,
+        "neighbours": neighbours.collect::<Vec<_>>(),
+    });
+    json!({ "node": id, "address": address, "metrics": metrics })
+}
+
+fn table(states: &[State]) -> String {
+    let mut table = Table::new([
+        "NODE",
+        "ROLE",
+        "TEAM",
+        "ADDRESS",
+        "ACTIVE",
+        "QUEUE",
+        "COMPLETED",
+        "REJECTED",
+        "MEAN",
+        "NEIGHBOURS",
+    ]);
+    for (Node { id, address, .. }, metrics) in states {
+        let metrics = match metrics {
+            Ok(Load::Native(metrics)) => metrics,
+            Ok(Load::Compat(metrics)) => {
+                table.row(compat_row(address, metrics));
+                continue;
+            }
+            Err(error) => {
+                let error = format!("{error:#}").replace(&format!("{address}: "), "");
+                let state = Cell::painted("unreachable", Colour::Red);
+                let mut row = [""; 10].map(Cell::from);
+                row[0] = id.into();
+                row[1] = state;
+                row[3] = address.into();
+                row[9] = error.into();
+                table.row(row);
+                continue;
+            }
+        };
+        let neighbour = |neighbour: &Neighbour| {
+            if neighbour.alive {
+                neighbour.process_id.clone()
+            } else {
+                format!("{}(down)", neighbour.process_id)
+            }
+        };
+        let neighbours = metrics.neighbours.iter().map(neighbour).collect::<Vec<_>>().join(" ");
+        let colour = if neighbours.contains("(down)") { Colour::Yellow } else { Colour::Green };
+        table.row([
+            (&metrics.process_id).into(),
+            metrics.role.replace('_', " ").into(),
+            (&metrics.team).into(),
+            address.into(),
+            format!("{}/{}", metrics.active, metrics.active_limit).into(),
+            format!("{}/{}", metrics.queued, metrics.queue_limit).into(),
+            metrics.completed.into(),
+            metrics.rejected.into(),
+            format!("{:.3} ms", metrics.mean_total_us as f64 / 1e3).into(),
+            Cell::painted(neighbours, colour),
+        ]);
+    }
+    table.to_string()
+}
+
+/// The row of a legacy server, with a dash for each metric that it lacks.
+fn compat_row(address: &str, metrics: &CompatMetrics) -> [Cell; 10] {
+    [
+        (&metrics.process_id).into(),
+        metrics.role.replace('_', " ").into(),
+        (&metrics.team).into(),
+        address.into(),
+        format!("{}/{}", metrics.active_requests, metrics.max_capacity).into(),
+        metrics.queue_size.into(),
+        "-".into(),
+        "-".into(),
+        format!("{:.3} ms", metrics.avg_processing_time_ms).into(),
+        if metrics.is_healthy { "-".into() } else { Cell::painted("not healthy", Colour::Red) },
+    ]
+}

@@ -1,0 +1,214 @@
+//! The workload of `ensemble test overlay`: clients send work to the leader. Each request must get
+//! a correct response, from which only faulty processes are missing.
+
+pub(crate) mod bugs;
+mod checkers;
+pub(crate) mod simulated;
+
+use std::time::Duration;
+
+use fault_test::{
+    Client, Failure, FaultKind, InKubernetes, NemesisConfig, PendingOperation, Timing, Workload,
+};
+use overlay::client::{self, Error, Operation, Team};
+use rand::seq::IndexedRandom as _;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use self::checkers::{TEXTS, Text};
+
+const OPERATIONS: [(&str, Operation); 3] = [
+    ("process", Operation::Process),
+    ("word-count", Operation::WordCount),
+    ("digest", Operation::Digest),
+];
+const TEAMS: [(&str, Team); 3] =
+    [("both", Team::Unspecified), ("green", Team::Green), ("pink", Team::Pink)];
+/// The deadline of a request, at which the leader returns a partial result.
+const DEADLINE: Duration = Duration::from_secs(2);
+/// How late the response of a leader on a busy machine may be.
+const MARGIN: Duration = Duration::from_millis(3_500);
+/// The maximum number of requests that a client has in flight.
+const REQUESTS_LIMIT: usize = 4;
+/// How long a client retries to get a complete response, before and after the faults.
+const COMPLETE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The fault test of the leader queue.
+pub static WORKLOAD: Workload = Workload {
+    system: "overlay",
+    about: "Clients send texts to the leader, to be processed, counted or hashed by one team or by \
+            both.",
+    client: |client| Box::pin(run_client(client)),
+    finish: Some(|client| Box::pin(finish(client))),
+    check: checkers::check,
+    limits: &[
+        (
+            "overlay/responses",
+            "Unless the leader is killed or frozen. A full queue responds with an error",
+        ),
+        ("overlay/missing-reported", "The processes behind a missing one are not named"),
+        (
+            "overlay/only-faulty-missing",
+            "A process that pauses until the deadline or for OVERLAY_FAILURE_TIMEOUT_MS counts as \
+             faulty",
+        ),
+        (
+            "overlay/correct-result",
+            "An incomplete count covers the processed parts, and an incomplete digest is empty",
+        ),
+        ("overlay/limits", "None"),
+    ],
+    nemesis: NemesisConfig {
+        kinds: &[
+            FaultKind::Kill,
+            FaultKind::KillAll,
+            FaultKind::Restart,
+            FaultKind::RestartAll,
+            FaultKind::Freeze,
+            FaultKind::MajorityLoss,
+            FaultKind::Partition,
+            FaultKind::OneWayPartition,
+            FaultKind::Bridge,
+            FaultKind::Delay,
+            FaultKind::Loss,
+            FaultKind::Bandwidth,
+        ],
+        max_faulty: |nodes| nodes / 2,
+        is_recovered: |views| views.iter().all(reaches_all_neighbours),
+        // The longest timeout is that of a request without a deadline. A view shows the end of a
+        // fault after one heartbeat in each direction.
+        timing: Timing {
+            settings: &[],
+            long_fault: Duration::from_secs(11),
+            recovery_time: Duration::from_secs(1),
+        },
+        quick_timing: Timing {
+            settings: &[("OVERLAY_HEARTBEAT_MS", "100"), ("OVERLAY_FAILURE_TIMEOUT_MS", "1000")],
+            long_fault: Duration::from_millis(2_500),
+            recovery_time: Duration::from_millis(200),
+        },
+        ..NemesisConfig::of_processes("overlay")
+    },
+    in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
+    bugs: bugs::BUGS,
+};
+
+fn reaches_all_neighbours(view: &Value) -> bool {
+    view["neighbours"].as_array().is_some_and(|all| all.iter().all(|it| it[1] == true))
+}
+
+async fn connect(client: &Client) -> anyhow::Result<client::Client> {
+    let leader = client.addresses("overlay-leader").into_iter().next().unwrap_or_default();
+    client::Client::connect(&client.connector(), &leader, MARGIN).await
+}
+
+async fn run_client(mut client: Client) -> Result<(), Failure> {
+    // The processes connect to each other after their start.
+    wait_until_complete(&mut client, |_| None).await;
+    let mut connection = None;
+    let mut requests = JoinSet::new();
+    while client.next().await {
+        while let Some(is_connected) = match requests.len() {
+            REQUESTS_LIMIT => requests.join_next().await,
+            _ => requests.try_join_next(),
+        } {
+            if !is_connected? {
+                connection = None;
+            }
+        }
+        let Text { words, text, .. } = TEXTS.choose(&mut client.random).expect("there are some");
+        let (operation_name, operation) =
+            *OPERATIONS.choose(&mut client.random).expect("there are some");
+        let (team_name, team) = *TEAMS.choose(&mut client.random).expect("there are some");
+        let input = json!({ "operation": operation_name, "team": team_name, "words": words });
+        let call = client.begin("forward", input);
+        let leader = match connection.clone() {
+            Some(leader) => Ok(leader),
+            None => connect(&client).await,
+        };
+        match leader {
+            Ok(leader) => {
+                connection = Some(leader.clone());
+                requests.spawn(async move {
+                    let payload = text.clone().into();
+                    let response =
+                        leader.forward_with_margin(payload, operation, team, DEADLINE, MARGIN);
+                    record(call, response).await
+                });
+            }
+            Err(error) => call.unknown(error),
+        }
+    }
+    requests.join_all().await;
+    Ok(())
+}
+
+/// Records the outcome of a request. Returns whether the leader has responded.
+async fn record(
+    call: PendingOperation,
+    response: impl Future<Output = Result<client::Response, Error>>,
+) -> bool {
+    let began = Instant::now();
+    match response.await {
+        Ok(response) => call.succeeded(summary(&response)),
+        Err(error @ Error::Exhausted(_)) => call.failed(error),
+        // The leader responds like this to a request that was still queued at its deadline.
+        Err(Error::Expired) if began.elapsed() < DEADLINE + MARGIN / 2 => {
+            call.failed("the deadline passed in the queue");
+        }
+        Err(error) => {
+            call.unknown(error);
+            return false;
+        }
+    }
+    true
+}
+
+/// Returns the fields of a response that the checkers read. A part is an offset and a length.
+fn summary(response: &client::Response) -> Value {
+    let client::Response { result, complete, visits, missing, detours } = response;
+    let range = |part: client::Part| [part.offset, part.length];
+    json!({
+        "result": result,
+        "complete": complete,
+        "visits": visits.iter().map(|it| &*it.process).collect::<Value>(),
+        "missing": missing.iter().map(|it| &*it.process).collect::<Value>(),
+        "reasons": missing.iter().map(|it| &*it.reason).collect::<Value>(),
+        "detours": detours.iter().map(|it| &*it.through).collect::<Value>(),
+        "parts": visits.iter().filter_map(|it| it.part).map(range).collect::<Value>(),
+        "missing_parts": missing.iter().filter_map(|it| it.part).map(range).collect::<Value>(),
+    })
+}
+
+/// Records requests until all processes take part again, so that the checkers notice one that
+/// stays missing.
+async fn finish(mut client: Client) -> Result<(), Failure> {
+    let input = json!({ "operation": "process", "team": "both" });
+    wait_until_complete(&mut client, |client| Some(client.begin("forward", &input))).await;
+    Ok(())
+}
+
+/// Sends requests until a response is complete, for a limited time. `begin` may record them.
+async fn wait_until_complete(
+    client: &mut Client,
+    begin: impl Fn(&Client) -> Option<PendingOperation>,
+) {
+    let end = Instant::now() + COMPLETE_TIMEOUT;
+    let mut is_complete = false;
+    while !is_complete && Instant::now() < end && client.next().await {
+        let Ok(leader) = connect(client).await else { continue };
+        let call = begin(client);
+        let response = async {
+            let operation = Operation::Process;
+            let team = Team::Unspecified;
+            let response =
+                leader.forward_with_margin(Vec::new(), operation, team, DEADLINE, MARGIN);
+            response.await.inspect(|response| is_complete = response.missing.is_empty())
+        };
+        match call {
+            Some(call) => _ = record(call, response).await,
+            None => _ = response.await,
+        }
+    }
+}

@@ -1,0 +1,339 @@
+//! The checkers of `ensemble test overlay`. They count words themselves, and know the digests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use fault_test::{CheckResult, Fault, History, Operation, Outcome, Violation};
+use overlay::TWO_HOSTS;
+use overlay::config::{Config, Process};
+use serde_json::Value;
+
+use crate::checks::{expected, unreported};
+
+const LEADER: &str = "A";
+/// How long a fault may still have an effect after the views have shown the recovery.
+const RECOVERY_MARGIN_US: u64 = 2_000_000;
+/// A process that takes part in no response for this long was paused, as on a busy machine.
+const MIN_PAUSE_US: u64 = 500_000;
+/// How long after a pause a process may be missing, and how long the pause may last.
+const MAX_PAUSE_US: u64 = 3_000_000;
+
+type Processes = BTreeMap<String, Process>;
+
+/// A payload: the numbers from 0, nine in each line.
+pub(super) struct Text {
+    pub(super) words: u64,
+    pub(super) text: String,
+    /// The output of `b3sum`.
+    digest: &'static str,
+}
+
+/// The payloads. The longest is split among the workers.
+pub(super) static TEXTS: LazyLock<[Text; 3]> = LazyLock::new(|| {
+    let word = |number| format!("{number}{}", if number % 9 == 8 { '\n' } else { ' ' });
+    [
+        (1, "60d6557da2a30eefab89b12d9a30b64589d2e3ea36d40f7c4d028075d6aa0053"),
+        (100, "abb45901874a462000f8da8cc0dd6c535e5a7263353eac80a61c3fab491ac048"),
+        (10_000, "5574ba0e3d0d3a5317899b2afdb898d0146f8c213734442a3c5724413598be72"),
+    ]
+    .map(|(words, digest)| Text { words, text: (0..words).map(word).collect(), digest })
+});
+
+pub(super) fn check(history: &History) -> Vec<CheckResult> {
+    let processes = Config::parse(TWO_HOSTS).expect("it is valid").processes;
+    let payload = |input: &Value| TEXTS.iter().find(|it| input["words"] == it.words);
+    let title = "A response is complete, or names the missing processes and parts";
+    let missing =
+        history.check_responses(
+            "overlay/missing-reported",
+            title,
+            |input, response| match payload(input).filter(|_| input["operation"] != "process") {
+                Some(Text { text, .. }) => check_parts(text, response),
+                None => check_visits(&processes, input, response),
+            },
+        );
+    let title = "Every count and digest is correct";
+    let results = history.check_responses("overlay/correct-result", title, |input, response| {
+        let expected = match (input["operation"].as_str(), payload(input)) {
+            (Some("word-count"), Some(Text { text, .. })) => count(text, response),
+            (Some("digest"), Some(Text { digest, .. })) if response["complete"] == true => {
+                (*digest).into()
+            }
+            (Some("digest"), _) => String::new(),
+            (_, _) => return Ok(()),
+        };
+        if response["result"] == expected {
+            Ok(())
+        } else {
+            Err(format!("{} instead of {expected:?}", response["result"]))
+        }
+    });
+    vec![check_responded(history), missing, check_only_faulty_missing(history, &processes), results]
+}
+
+fn strings<'a>(response: &'a Value, field: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    response[field].as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+/// Returns the start and the end of each part.
+fn parts(response: &Value, field: &str) -> Vec<(usize, usize)> {
+    let number = |value: &Value| value.as_u64().unwrap_or_default() as usize;
+    let parts = response[field].as_array().into_iter().flatten();
+    parts.map(|part| (number(&part[0]), number(&part[0]) + number(&part[1]))).collect()
+}
+
+/// Returns the lines, words and bytes of a text, or of the processed parts if some are missing.
+fn count(text: &str, response: &Value) -> String {
+    let part = |(start, end)| text.get(start..end).unwrap_or_default();
+    let parts: Vec<_> = if response["complete"] == true {
+        vec![text]
+    } else {
+        parts(response, "parts").into_iter().map(part).collect()
+    };
+    let sum = |count: fn(&str) -> usize| parts.iter().map(|part| count(part)).sum::<usize>();
+    let lines = sum(|part| part.matches('\n').count());
+    format!("{lines} {} {}", sum(|part| part.split_ascii_whitespace().count()), sum(str::len))
+}
+
+fn check_complete(response: &Value, is_complete: bool) -> Result<(), String> {
+    match (response["complete"] == true, is_complete) {
+        (true, false) => Err("the response lacks a part, but claims to be complete".to_owned()),
+        (false, true) => Err("the response is incomplete, but nothing is missing".to_owned()),
+        (_, _) => Ok(()),
+    }
+}
+
+/// Checks that each byte of a payload that was split is in one part, processed or missing.
+fn check_parts(text: &str, response: &Value) -> Result<(), String> {
+    let missing = parts(response, "missing_parts");
+    check_complete(response, missing.is_empty())?;
+    let mut all = [parts(response, "parts"), missing].concat();
+    all.sort_unstable();
+    all.push((text.len(), text.len()));
+    let mut covered = 0;
+    for (start, end) in all {
+        if start < covered {
+            return Err(format!("byte {start} is in two parts"));
+        } else if covered < start {
+            return Err(format!(
+                "the bytes {covered} to {start} are neither processed nor missing"
+            ));
+        }
+        covered = end;
+    }
+    Ok(())
+}
+
+/// Checks that every process of the requested teams took part, is named as missing, or is behind a
+/// missing one.
+fn check_visits(processes: &Processes, input: &Value, response: &Value) -> Result<(), String> {
+    let names = |field| strings(response, field).collect::<BTreeSet<_>>();
+    let visits = names("visits");
+    let missing = names("missing");
+    let detours = names("detours");
+    check_complete(response, missing.is_empty())?;
+    let root = response["visits"][0].as_str().ok_or("no process took part")?;
+    let expected = expected(processes, root, input["team"].as_str().unwrap_or_default());
+    if let Some(process) = unreported(&expected, &visits, &missing) {
+        return Err(format!("{process} did not take part, and is not named as missing"));
+    }
+    let is_expected = |name: &&str| {
+        *name == root || detours.contains(*name) || expected.iter().any(|(it, _)| it == name)
+    };
+    if let Some(unexpected) = visits.iter().find(|name| !is_expected(name)) {
+        return Err(format!("{unexpected} took part, but should not have"));
+    }
+    if let Some(process) = visits.intersection(&missing).next() {
+        return Err(format!("{process} took part, but is named as missing"));
+    }
+    let processed = response["result"].as_str().unwrap_or_default().split(['|', ';']);
+    let processed: BTreeSet<_> =
+        processed.filter_map(|part| part.strip_suffix("-processed")).collect();
+    // The leader only forwards.
+    match visits.iter().find(|name| !processed.contains(*name) && **name != LEADER) {
+        Some(process) => Err(format!("{process} took part, and its result is missing")),
+        None => Ok(()),
+    }
+}
+
+/// Whether a fault has hit a process during an operation. The service of `B` is `overlay-b`, and
+/// the name of its pod has a suffix.
+fn has_hit(fault: &Fault, process: &str, operation: &Operation) -> bool {
+    let is_process = |node: &String| {
+        let mut parts = node.trim_start_matches("overlay-").split('-');
+        parts.next().is_some_and(|name| name.eq_ignore_ascii_case(process))
+    };
+    fault.began_us <= operation.ended_us
+        && operation.began_us <= fault.recovered_us.saturating_add(RECOVERY_MARGIN_US)
+        && fault.nodes.iter().any(is_process)
+}
+
+fn check_responded(history: &History) -> CheckResult {
+    let violation = history.of("forward").find_map(|(index, request)| {
+        let Outcome::Unknown(reason) = &request.outcome else { return None };
+        // Faults of the network do not affect the clients.
+        let mut faults = history.faults.iter().filter(|fault| !fault.kind.is_network_fault());
+        let reason = format!("a request to a running process got no response: {reason}");
+        (!faults.any(|fault| has_hit(fault, LEADER, request)))
+            .then(|| Violation { reason, operations: vec![index] })
+    });
+    let title = "Every request gets a response by its deadline";
+    CheckResult::new("overlay/responses", title, history.of("forward").count(), violation)
+}
+
+fn check_only_faulty_missing(history: &History, processes: &Processes) -> CheckResult {
+    let mut visit_times = BTreeMap::<_, BTreeSet<_>>::new();
+    for (_, request, response) in history.succeeded("forward") {
+        for process in strings(response, "visits") {
+            visit_times.entry(process).or_default().insert(request.ended_us);
+        }
+    }
+    let violation = history.succeeded("forward").find_map(|(index, request, response)| {
+        let mut missing = strings(response, "missing").zip(strings(response, "reasons"));
+        let (process, reason) = missing.find(|&(process, reason)| {
+            let has_fault = |other| history.faults.iter().any(|it| has_hit(it, other, request));
+            let is_slow = || {
+                visit_times.get(process).is_some_and(|it| has_paused(it, request.ended_us))
+                    && !(reason == "timed_out" && is_overtaken(history, index, process))
+            };
+            !route(processes, process, reason).into_iter().any(has_fault) && !is_slow()
+        })?;
+        let reason = format!("{process} is missing ({reason}), but it and its route had no fault");
+        Some(Violation { reason, operations: vec![index] })
+    });
+    let title = "A process is missing only if it or its route has a fault";
+    let checked = history.succeeded("forward").count();
+    CheckResult::new("overlay/only-faulty-missing", title, checked, violation)
+}
+
+/// Returns a process and those that forward to it. After a timeout, also those it waits for.
+fn route<'a>(processes: &'a Processes, process: &'a str, reason: &str) -> Vec<&'a str> {
+    let mut route = vec![LEADER, process];
+    if let Some(process) = processes.get(process) {
+        let neighbours = process.neighbors.iter().filter_map(|id| processes.get(id));
+        let neighbours = neighbours.filter(|it| it.role < process.role || reason == "timed_out");
+        route.extend(neighbours.map(|it| &*it.id));
+    }
+    route
+}
+
+/// Whether a process has completed several later requests of the same client before this one ended.
+/// The operation `process` is served in order, so this request was lost and not slow.
+fn is_overtaken(history: &History, index: usize, process: &str) -> bool {
+    let request = &history.operations[index];
+    let is_ordered =
+        |it: &Operation| it.client == request.client && it.input["operation"] == "process";
+    let is_served =
+        |it: &Value| it["complete"] == true && strings(it, "visits").any(|name| name == process);
+    let later = history.operations[index..].iter().take_while(|it| it.began_us < request.ended_us);
+    let mut overtaking = later.filter(|it| {
+        is_ordered(it) && it.ended_us < request.ended_us && it.response().is_some_and(is_served)
+    });
+    is_ordered(request) && overtaking.nth(2).is_some()
+}
+
+/// Whether the responses with a process have had a short gap before `now_us`.
+fn has_paused(visit_times: &BTreeSet<u64>, now_us: u64) -> bool {
+    let from_us = now_us.saturating_sub(MAX_PAUSE_US);
+    let before = visit_times.range(..from_us).next_back();
+    let before = before.filter(|time| from_us - **time <= MAX_PAUSE_US);
+    let recent = before.into_iter().chain(visit_times.range(from_us..=now_us));
+    // The clients begin when all processes take part.
+    let start = (from_us == 0).then_some(0);
+    let times: Vec<_> = start.into_iter().chain(recent.copied()).chain([now_us]).collect();
+    times.windows(2).any(|pair| MIN_PAUSE_US <= pair[1] - pair[0])
+}
+
+#[cfg(test)]
+mod tests {
+    use fault_test::FaultKind;
+    use serde_json::json;
+
+    use super::*;
+
+    fn request(operation: &str, at_ms: u64, outcome: Outcome) -> Operation {
+        let input = json!({ "operation": operation, "team": "green", "words": 100 });
+        let at_us = at_ms * 1_000;
+        Operation { client: 0, name: "forward", input, began_us: at_us, ended_us: at_us, outcome }
+    }
+
+    fn process(at_ms: u64, has_c: bool) -> Operation {
+        let response = if has_c {
+            json!({ "result": "A|B|C-processed;B-processed", "complete": true,
+                "visits": ["A", "B", "C"] })
+        } else {
+            json!({ "result": "A|B|B-processed", "complete": false, "visits": ["A", "B"],
+                "missing": ["C"], "reasons": ["unreachable"] })
+        };
+        request("process", at_ms, Outcome::Succeeded(response))
+    }
+
+    /// Returns the ids of the checks that fail. The fault lasts from second 9 to second 11.
+    fn failures(operations: Vec<Operation>, fault: Option<(FaultKind, &str)>) -> String {
+        let fault = fault.map(|(kind, node)| Fault {
+            kind,
+            nodes: vec![node.into()],
+            description: node.into(),
+            began_us: 9_000_000,
+            ended_us: 11_000_000,
+            recovered_us: 11_000_000,
+            problem: None,
+        });
+        let results = check(&History { operations, faults: fault.into_iter().collect() });
+        results.iter().filter(|it| it.violation.is_some()).map(|it| it.id).collect()
+    }
+
+    #[test]
+    fn only_a_fault_of_the_leader_process_may_lose_a_request() {
+        let lost = || vec![request("process", 10_000, Outcome::Unknown("no response".into()))];
+        assert_eq!(failures(lost(), Some((FaultKind::Kill, "overlay-a"))), "");
+        for fault in [(FaultKind::Kill, "overlay-b"), (FaultKind::Partition, "overlay-a")] {
+            assert_eq!(failures(lost(), Some(fault)), "overlay/responses");
+        }
+    }
+
+    #[test]
+    fn missing_process_needs_a_fault_on_its_route_or_a_short_pause() {
+        const FAILED: &str = "overlay/only-faulty-missing";
+        let complete_until = |end_ms: u64| {
+            let complete = (0..end_ms).step_by(100).map(|at_ms| process(at_ms, true));
+            complete.chain([process(10_000, false)]).collect()
+        };
+        for (node, expected) in [("overlay-c", ""), ("overlay-b", ""), ("overlay-e", FAILED)] {
+            assert_eq!(failures(complete_until(10_000), Some((FaultKind::Kill, node))), expected);
+        }
+        for (end_ms, expected) in [(10_000, FAILED), (8_000, ""), (2_000, FAILED), (0, FAILED)] {
+            assert_eq!(failures(complete_until(end_ms), None), expected, "{end_ms}");
+        }
+    }
+
+    #[test]
+    fn pause_does_not_explain_a_timeout_while_later_requests_complete() {
+        let mut lost = Operation { ended_us: 2_000_000, ..process(0, false) };
+        let Outcome::Succeeded(response) = &mut lost.outcome else { panic!("it has a response") };
+        response["reasons"][0] = "timed_out".into();
+        assert_eq!(failures(vec![process(0, true), lost.clone()], None), "");
+        let overtaken = vec![lost, process(100, true), process(200, true), process(300, true)];
+        assert_eq!(failures(overtaken, None), "overlay/only-faulty-missing");
+    }
+
+    #[test]
+    fn parts_cover_the_payload_and_agree_with_the_result() {
+        let reported = "overlay/missing-reported";
+        let correct = "overlay/correct-result";
+        for (result, complete, parts, missing_parts, expected) in [
+            ("11 100 290", true, json!([[0, 20], [20, 270]]), json!([]), ""),
+            ("1 10 20", false, json!([[0, 20]]), json!([[20, 270]]), ""),
+            ("11 101 290", true, json!([[0, 290]]), json!([]), correct),
+            ("11 100 290", false, json!([[0, 290]]), json!([]), reported),
+            ("11 100 290", true, json!([[0, 20]]), json!([]), reported),
+            ("11 100 290", true, json!([[0, 20]]), json!([[20, 270]]), reported),
+            ("11 100 290", true, json!([[0, 30], [20, 270]]), json!([]), reported),
+        ] {
+            let response = json!({ "result": result, "complete": complete, "parts": parts,
+                "missing_parts": missing_parts });
+            let request = request("word-count", 0, Outcome::Succeeded(response.clone()));
+            assert_eq!(failures(vec![request], None), expected, "{response}");
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! `ensemble pipeline …`, in the terminal, the shell and the console.
+
+use anyhow::Context as _;
+use chassis::client::AnyNode;
+use clap::Parser;
+use command::{Cell, Certs, Check, Colour, Commands, Failure, File, Run, Session, Table, Usage};
+use num_bigint::BigInt;
+use pipeline::client::Client;
+use pipeline::source::{DIGITS_LIMIT, read_number, receive};
+use pipeline::{Member, State, master, tls};
+use serde_json::json;
+use tokio::time::timeout;
+use tokio_stream::StreamExt as _;
+
+use crate::PANEL;
+
+/// The commands of the pipeline.
+pub static COMMANDS: Commands = Commands::of::<Pipeline>();
+
+/// Receive numbers, square them, and list the members
+#[derive(Debug, Parser)]
+#[command(
+    name = "pipeline",
+    after_help = "Examples:
+  ensemble pipeline receive --tls
+  ensemble pipeline assign 12
+  ensemble pipeline members
+  ensemble pipeline results
+
+In a terminal:
+  ensemble pipeline results --follow"
+)]
+enum Pipeline {
+    /// Receive a number from the source
+    Receive {
+        /// Encrypt the connection, and check the certificate of the source
+        #[arg(long)]
+        tls: bool,
+        /// Trust exactly this certificate, such as the server.crt of a legacy server
+        #[arg(long, value_name = "FILE", requires = "tls")]
+        trust: Option<File>,
+        /// Receive from this process, such as a legacy server; the same as --endpoints
+        #[arg(long, value_name = "HOST:PORT")]
+        at: Option<String>,
+    },
+    /// Send a number to a worker, and show its square
+    Assign {
+        /// A whole number of any size
+        #[arg(allow_negative_numbers = true)]
+        number: BigInt,
+        /// Assign it to this process, such as a legacy server; the same as --endpoints
+        #[arg(long, value_name = "HOST:PORT")]
+        at: Option<String>,
+    },
+    /// List the processes, and whether they are alive
+    Members,
+    /// List the last results
+    Results {
+        /// Keep showing new results
+        #[arg(long, short)]
+        follow: bool,
+    },
+    Check(Check),
+}
+
+impl Run for Pipeline {
+    fn usage(&self) -> Usage {
+        let certs = match self {
+            Self::Receive { tls: true, .. }
+            | Self::Members
+            | Self::Results { .. }
+            | Self::Check(_) => Certs::Always,
+            Self::Receive { at: Some(_), .. } | Self::Assign { at: Some(_), .. } => Certs::Never,
+            Self::Receive { .. } | Self::Assign { .. } => Certs::ToFindNodes,
+        };
+        let endpoints =
+            !matches!(self, Self::Receive { at: Some(_), .. } | Self::Assign { at: Some(_), .. });
+        let until_ctrl_c = matches!(self, Self::Results { follow: true });
+        Usage { endpoints, certs, until_ctrl_c, ..Usage::REQUEST }
+    }
+
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        let registry = session.client("pipeline-registry", |addresses| {
+            AnyNode::new(session.connector().clone(), addresses, session.deadline())
+                .map(Client::new)
+        })?;
+        match self {
+            Self::Receive { tls, trust, at } => {
+                let field = if tls { "tls_port" } else { "port" };
+                let is_named = at.is_some() || has_endpoints(session);
+                let address = address(session, at, "pipeline-source", field).await?;
+                let number = if tls {
+                    let registry = (!is_named).then_some(&registry);
+                    receive_by_tls(session, &address, trust, registry).await?
+                } else {
+                    receive(&address, session.deadline()).await.context(address)?
+                };
+                let number = number.to_string();
+                session.respond(&number, json!({ "number": number })).await;
+            }
+            Self::Assign { number, at } => {
+                let address = address(session, at, "pipeline-worker", "port").await?;
+                let square = master::assign(&address, &number, session.deadline()).await;
+                let square = square.context(address)?.to_string();
+                let json = json!({ "number": number.to_string(), "square": square });
+                session.respond(square, json).await;
+            }
+            Self::Members => {
+                let members = registry.members().await?;
+                session.respond(table(&members), &members).await;
+            }
+            Self::Results { follow: false } => {
+                for result in registry.results().await? {
+                    session.respond(&result, &result).await;
+                }
+            }
+            Self::Results { follow: true } => follow(&registry, session).await?,
+            Self::Check(check) => check.run(session, &PANEL).await?,
+        }
+        Ok(())
+    }
+}
+
+/// Whether the user passed `--endpoints`. Each node then has its address as its id.
+fn has_endpoints(session: &Session) -> bool {
+    session.nodes("pipeline").iter().any(|node| node.id == node.address)
+}
+
+/// The address at which a process of this role serves the compat protocol (`docs/origin.md`).
+async fn address(
+    session: &Session,
+    at: Option<String>,
+    role: &str,
+    field: &str,
+) -> Result<String, Failure> {
+    match at {
+        Some(_) if has_endpoints(session) => {
+            Err(Failure::new("--at and --endpoints both name the server").remedy("use one").code(2))
+        }
+        Some(address) => Ok(address),
+        None => session.other_address(role, field).await,
+    }
+}
+
+async fn receive_by_tls(
+    session: &Session,
+    address: &str,
+    trust: Option<File>,
+    registry: Option<&Client>,
+) -> Result<BigInt, Failure> {
+    let config = match (trust, session.connector().tls(), registry) {
+        (Some(file), ..) => tls::trusting(&session.read(&file).await?).context("--trust")?,
+        (None, Some(tls), _) => tls.client(),
+        // The source has signed its own certificate, which the registry knows.
+        (None, None, Some(registry)) => {
+            let members = registry.members().await?;
+            let sources = members.iter().filter(|member| member.role == "source");
+            let source = sources.min_by_key(|member| member.state);
+            let certificate = source.and_then(|member| member.labels.get("certificate"));
+            tls::trusting(certificate.context("no source is registered")?.as_bytes())?
+        }
+        (None, None, None) => {
+            let reason = format!("the certificate of {address} is unknown");
+            return Err(Failure::new(reason).remedy("name its file with --trust server.crt"));
+        }
+    };
+    let receiving = async { read_number(tls::connect(address, config).await?, DIGITS_LIMIT).await };
+    let number = timeout(session.deadline(), receiving).await.context("no number in time");
+    Ok(number.flatten().with_context(|| address.to_owned())?)
+}
+
+/// Shows results as they are reported. Reconnects if the registry restarts.
+async fn follow(registry: &Client, session: &Session) -> Result<(), Failure> {
+    let mut last = 0;
+    loop {
+        let mut results = registry.follow(last).await?;
+        while let Some(squares) = results.next().await {
+            for square in squares {
+                if last > 0 && square.index > last + 1 {
+                    let first = last + 1;
+                    let end = square.index - 1;
+                    session.progress(format!("results {first} to {end} are no longer kept")).await;
+                }
+                last = square.index;
+                session.respond(&square, &square).await;
+            }
+        }
+    }
+}
+
+fn table(members: &[Member]) -> Table {
+    let mut table = Table::new(["ID", "ROLE", "STATE", "ADDRESS", "EPOCH"]);
+    for Member { id, role, address, state, epoch, .. } in members {
+        let state = match state {
+            State::Alive => Cell::painted("alive", Colour::Green),
+            State::Suspect => Cell::painted("suspect", Colour::Yellow),
+            State::Failed => Cell::painted("failed", Colour::Red),
+        };
+        let epoch = if *epoch > 0 { epoch.to_string() } else { String::new() };
+        table.row([id.into(), role.into(), state, address.into(), epoch.into()]);
+    }
+    table
+}

@@ -1,0 +1,34 @@
+//! The tools that a person uses on the pipeline. No role contains them.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `commands.rs` | `ensemble pipeline …`, in the terminal, the shell and the console |
+//! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `workload.rs` | `ensemble test pipeline`: its clients and its checkers |
+//! | `../panel/` | the drawing and the actions in the console |
+
+mod checks;
+mod commands;
+mod workload;
+
+use command::{Leader, Panel};
+pub use pipeline::ROLES;
+
+pub use self::commands::COMMANDS;
+pub use self::workload::WORKLOAD;
+
+/// `pipeline:leader` is the active master.
+pub static LEADER_TARGET: Leader = Leader {
+    role: "pipeline-master",
+    term: Some(|view| view["epoch"].as_u64().filter(|_| view["role"] == "active")),
+};
+
+/// The panel in the console.
+pub static PANEL: Panel = Panel {
+    system: "pipeline",
+    title: "Pipeline",
+    about: "Numbers leave a source, a master hands them to workers, and squares come back. Another \
+            master takes over when the active one fails.",
+    scripts: &[("pipeline.js", include_str!("../panel/pipeline.js"))],
+    checks: checks::all,
+};

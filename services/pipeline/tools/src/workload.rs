@@ -1,0 +1,198 @@
+//! The workload of `ensemble test pipeline`. One client is a source of unique numbers and another
+//! follows the results, so that the checkers can compare both ends of the pipeline. The others send
+//! numbers to the workers.
+
+mod checkers;
+
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+use chassis::client::AnyNode;
+use fault_test::{Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload};
+use pipeline::{Member, client, heartbeats};
+use rand::Rng as _;
+use rand::seq::IndexedRandom as _;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_stream::StreamExt as _;
+
+/// How long a client waits for a worker. A worker on a busy machine responds well within this time.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The TTL of the client that is a source.
+const SOURCE_TTL_MS: u32 = 10_000;
+/// The masters take 20 numbers per second, so that each fault meets some.
+const INTERVAL: (&str, &str) = ("PIPELINE_INTERVAL_MS", "50");
+
+/// The fault test of the pipeline.
+pub static WORKLOAD: Workload = Workload {
+    system: "pipeline",
+    about: "One client gives numbers to the masters, and one follows their results. The others \
+            send numbers to workers.",
+    client: |client| match client.number {
+        0 => Box::pin(follow(client)),
+        1 => Box::pin(give_numbers(client)),
+        _ => Box::pin(assign(client)),
+    },
+    finish: Some(|client| Box::pin(read_last_results(client))),
+    check: checkers::check,
+    limits: &[
+        ("pipeline/correct-squares", "None"),
+        ("pipeline/workers", "Unless that worker has a fault; a master then asks the next one"),
+        (
+            "pipeline/no-loss",
+            "A master that is killed or replaced loses the number that it is processing, one at \
+             most",
+        ),
+        ("pipeline/results", "The registry keeps the last 100 results"),
+        (
+            "pipeline/progress",
+            "After a pause of at most 12 s; the registry and the source must be alive too",
+        ),
+        ("pipeline/squares", "None"),
+        ("pipeline/outcomes", "The counters begin again at 0 when the master restarts"),
+        (
+            "pipeline/epochs",
+            "A master that was replaced may still believe that it is active in its old epoch",
+        ),
+    ],
+    nemesis: NemesisConfig {
+        role: "pipeline",
+        kinds: &[
+            FaultKind::Kill,
+            FaultKind::KillAll,
+            FaultKind::PowerLoss,
+            FaultKind::Restart,
+            FaultKind::RestartAll,
+            FaultKind::Freeze,
+            FaultKind::MajorityLoss,
+            FaultKind::Partition,
+            FaultKind::OneWayPartition,
+            FaultKind::Delay,
+            FaultKind::Loss,
+        ],
+        max_faulty: |nodes| nodes / 2,
+        is_target: |view| view["role"] == "active",
+        is_recovered,
+        fails_over: false,
+        // A long fault exceeds the 10 s of a legacy node, and the longest pause of the results.
+        timing: Timing {
+            settings: &[INTERVAL],
+            ..Timing::with_long_fault(Duration::from_secs(15))
+        },
+        quick_timing: Timing {
+            settings: &[INTERVAL, ("PIPELINE_TTL_MS", "1500")],
+            ..Timing::with_long_fault(Duration::from_millis(5_200))
+        },
+    },
+    in_kubernetes: InKubernetes::Unsupported {
+        reason: "the masters must connect to a process that the test runs",
+    },
+    bugs: &[],
+};
+
+/// Whether the registry counts all processes as alive, and one master reports in its epoch.
+fn is_recovered(views: &[Value]) -> bool {
+    let Some(registry) = views.iter().find(|view| view["members"].is_array()) else { return false };
+    let members = registry["members"].as_array().into_iter().flatten();
+    let is_process =
+        |member: &&Value| member[0].as_str().is_some_and(|id| !id.starts_with("test-"));
+    let alive = members.filter(is_process).filter(|member| member[1] == "alive").count();
+    let active: Vec<_> = views.iter().filter(|view| view["role"] == "active").collect();
+    views.len() - 1 <= alive
+        && matches!(active[..], [master] if master["last"]["epoch"] == registry["epoch"])
+}
+
+fn registry(client: &Client) -> Result<client::Client, Failure> {
+    let connector = client.connector();
+    let addresses = client.addresses("pipeline-registry");
+    Ok(client::Client::new(AnyNode::new(connector, &addresses, client.deadline())?))
+}
+
+/// Records the results of the masters as they are reported. After each restart of the registry it
+/// reads the earlier ones again, which must not have changed.
+async fn follow(mut client: Client) -> Result<(), Failure> {
+    let registry = registry(&client)?;
+    while client.next().await {
+        // The registry may be down.
+        let Ok(mut results) = registry.follow(0).await else { continue };
+        while let Some(Some(squares)) = client.wait_for(results.next()).await {
+            squares.into_iter().for_each(|it| client.begin("result", json!({})).succeeded(it));
+        }
+    }
+    Ok(())
+}
+
+/// Records results until two new ones were reported. The masters take one number at a time, so all
+/// numbers of the test have then been reported or lost.
+async fn read_last_results(mut client: Client) -> Result<(), Failure> {
+    let registry = registry(&client)?;
+    let mut first = None;
+    let mut last = 0;
+    while first.is_none_or(|first| last < first + 2) && client.next().await {
+        let Ok(mut squares) = registry.results().await else { continue };
+        squares.retain(|square| last < square.index);
+        last = squares.last().map_or(last, |square| square.index);
+        first.get_or_insert(last);
+        squares.into_iter().for_each(|it| client.begin("result", json!({})).succeeded(it));
+    }
+    Ok(())
+}
+
+/// Registers as a second source, and gives each master that connects a number that is unique.
+async fn give_numbers(mut client: Client) -> Result<(), Failure> {
+    let registry = registry(&client)?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let id = format!("test-{}", client.run());
+    let address = listener.local_addr()?.to_string();
+    let role = "source".to_owned();
+    let member = Member { id, role, address, ttl_ms: SOURCE_TTL_MS, ..Member::default() };
+    // The registry may still have results of an earlier run.
+    let mut number = u64::from_str_radix(client.run(), 16)? % 1_000_000 * 10_000_000 + 1_000;
+    let giving = async {
+        while let Some(accepted) = client.wait_for(listener.accept()).await {
+            let mut stream = accepted?.0.into_std()?;
+            // A master that has given up waiting takes no number.
+            if stream.peek(&mut [0]).is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock) {
+                number += 1;
+                let operation = client.begin("give", json!({ "number": number.to_string() }));
+                match stream.write_all(number.to_string().as_bytes()) {
+                    Ok(()) => operation.succeeded(()),
+                    Err(error) => operation.failed(error),
+                }
+            }
+        }
+        Ok(())
+    };
+    let (_, giving) =
+        heartbeats::send_during(giving, Some(registry), member, watch::Sender::default());
+    giving.await
+}
+
+/// Sends numbers to random workers, as a master does.
+async fn assign(mut client: Client) -> Result<(), Failure> {
+    let addresses = client.other_addresses("pipeline-worker", "port").await?;
+    let workers: Vec<_> = client.nodes("pipeline-worker").into_iter().zip(addresses).collect();
+    while client.next().await {
+        let number = client.random.random::<i64>().to_string();
+        let (worker, address) = workers.choose(&mut client.random).expect("there is at least one");
+        let call = client.begin("assign", json!({ "number": number, "worker": worker.service }));
+        let exchange = async {
+            let mut stream = TcpStream::connect(address).await?;
+            let mut square = String::new();
+            stream.write_all(format!("{number}\n").as_bytes()).await?;
+            stream.read_to_string(&mut square).await?;
+            io::Result::Ok(square)
+        };
+        // Workers are stateless, so a failed request has no effect.
+        match timeout(WORKER_TIMEOUT, exchange).await {
+            Ok(Ok(square)) if square.is_empty() => call.failed("the worker closed the connection"),
+            Ok(Ok(square)) => call.succeeded(json!({ "square": square })),
+            Ok(Err(error)) => call.failed(error),
+            Err(_) => call.failed("no response in time"),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,29 @@
+//! The tools that a person uses on the primes server. No role contains them.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `commands.rs` | `ensemble primes …`, in the terminal, the shell and the console |
+//! | `load.rs` | the clients of `ensemble primes load` |
+//! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `workload.rs` | `ensemble test primes`: its clients and its checkers |
+//! | `../panel/` | the drawing and the actions in the console |
+
+mod checks;
+mod commands;
+mod load;
+mod workload;
+
+use command::Panel;
+pub use primes::ROLES;
+
+pub use self::commands::COMMANDS;
+pub use self::workload::WORKLOAD;
+
+/// The page in the console.
+pub static PANEL: Panel = Panel {
+    system: "primes",
+    title: "Primes",
+    about: "Tests numbers for primality over TCP, for many clients at once.",
+    scripts: &[("primes.js", include_str!("../panel/primes.js"))],
+    checks: checks::all,
+};

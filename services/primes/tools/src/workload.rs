@@ -1,0 +1,164 @@
+//! The fault test `ensemble test primes`: clients send numbers whose response is known while faults
+//! are injected. The checkers share no code with the server, and so notice a wrong algorithm.
+
+mod numbers;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use fault_test::{
+    CheckResult, Client, Failure, History, InKubernetes, NemesisConfig, Operation, Outcome,
+    Violation, Workload,
+};
+use primes::client;
+use serde_json::json;
+
+/// The deadline of a request. It is long, so that a busy machine does not miss it.
+const DEADLINE: Duration = Duration::from_secs(10);
+/// The number of requests after the last fault.
+const FINAL_REQUESTS: usize = 200;
+
+/// The fault test of the primes server.
+pub static WORKLOAD: Workload = Workload {
+    system: "primes",
+    about: "Clients send primes, products and pseudoprimes, and request explanations.",
+    client: |client| Box::pin(run_client(client)),
+    finish: Some(|client| Box::pin(finish(client))),
+    check: |history| vec![check_correctness(history), check_progress(history)],
+    limits: &[
+        (
+            "primes/correct-responses",
+            "Beyond 64 bits the test is probabilistic, but no composite number is known to pass it",
+        ),
+        ("primes/progress", "Within 10 s, on a connection that has survived the earlier faults"),
+        (
+            "primes/busy-workers",
+            "A number of at most 64 bits needs a worker only for an explanation or a sleep",
+        ),
+    ],
+    nemesis: NemesisConfig::of_processes("primes"),
+    in_kubernetes: InKubernetes::Unsupported {
+        reason: "its clients use a TCP port that the test does not forward",
+    },
+    bugs: &[],
+};
+
+async fn run_client(mut client: Client) -> Result<(), Failure> {
+    let address = client.other_addresses("primes", "port").await?.remove(0);
+    let mut connection = None;
+    while client.next().await {
+        send_request(&mut client, &address, &mut connection).await;
+    }
+    Ok(())
+}
+
+/// Sends requests after the last fault, when nothing excuses a lost one.
+async fn finish(mut client: Client) -> Result<(), Failure> {
+    let address = client.other_addresses("primes", "port").await?.remove(0);
+    let mut connection = None;
+    for _ in 0..FINAL_REQUESTS {
+        send_request(&mut client, &address, &mut connection).await;
+    }
+    Ok(())
+}
+
+/// Sends a random request, and records it in the history.
+async fn send_request(client: &mut Client, address: &str, connection: &mut Option<client::Client>) {
+    let (line, expected) = numbers::random_request(&mut client.random);
+    let name = if line.starts_with("explain") { "explain" } else { "isprime" };
+    let operation = client.begin(name, json!({ "line": line, "expected": expected }));
+    let exchange = async {
+        let server = match connection {
+            Some(server) => server,
+            None => connection.insert(client::Client::connect(address, DEADLINE).await?),
+        };
+        server.request(&line).await
+    };
+    match exchange.await {
+        Ok(response) => operation.succeeded(response),
+        Err(error) => {
+            // Requests have no side effects. Reconnects, so that a late response is not taken for
+            // the next one.
+            operation.failed(format!("{error:#}"));
+            *connection = None;
+        }
+    }
+}
+
+fn check_correctness(history: &History) -> CheckResult {
+    let title = "Every response is correct, and matches its request";
+    history.check_responses("primes/correct-responses", title, |input, response| {
+        let line = &input["line"];
+        let expected = &input["expected"];
+        let violation = || format!("the response to {line} is {response}, but must be {expected}");
+        if response == expected { Ok(()) } else { Err(violation()) }
+    })
+}
+
+fn check_progress(history: &History) -> CheckResult {
+    let mut previous_starts = BTreeMap::new();
+    let mut checked = 0;
+    let mut violation = None;
+    for (index, operation) in history.operations.iter().enumerate() {
+        // A fault since the client's previous request may have broken its connection.
+        let previous = previous_starts.insert(operation.client, operation.began_us);
+        let began_us = previous.unwrap_or(operation.began_us);
+        if !history.is_fault_free(&Operation { began_us, ..operation.clone() }) {
+            continue;
+        }
+        checked += 1;
+        if let Outcome::Failed(error) | Outcome::Unknown(error) = &operation.outcome {
+            let reason = format!("a request failed without a fault: {error}");
+            violation.get_or_insert(Violation { reason, operations: vec![index] });
+        }
+    }
+    let title = "Every request gets a response while there is no fault";
+    CheckResult::new("primes/progress", title, checked, violation)
+}
+
+#[cfg(test)]
+mod tests {
+    use fault_test::{Fault, FaultKind, Verdict};
+
+    use super::*;
+
+    /// Requests for 561 at the times 0, 10, 20 and so on. `None` is a request without a response.
+    fn history(responses: &[Option<&str>]) -> History {
+        let operation = |(began_us, response): (u64, &Option<&str>)| Operation {
+            client: 0,
+            name: "isprime",
+            input: json!({ "line": "561", "expected": "is not prime" }),
+            began_us,
+            ended_us: began_us + 1,
+            outcome: response
+                .map_or(Outcome::Failed("closed".to_owned()), |it| Outcome::Succeeded(it.into())),
+        };
+        let operations = (0..).step_by(10).zip(responses).map(operation).collect();
+        History { operations, faults: Vec::new() }
+    }
+
+    #[test]
+    fn wrong_response_is_a_violation() {
+        let verdict = |response| check_correctness(&history(&[Some(response)])).verdict();
+        assert_eq!(verdict("is not prime"), Verdict::Passed);
+        assert_eq!(verdict("is prime"), Verdict::Failed);
+    }
+
+    #[test]
+    fn only_the_first_request_after_a_kill_may_be_lost() {
+        let kill = Fault {
+            kind: FaultKind::Kill,
+            nodes: Vec::new(),
+            description: String::new(),
+            began_us: 3,
+            ended_us: 5,
+            recovered_us: 7,
+            problem: None,
+        };
+        let verdict = |responses| {
+            check_progress(&History { faults: vec![kill.clone()], ..history(responses) }).verdict()
+        };
+        assert_eq!(verdict(&[Some("is not prime"), None, Some("is not prime")]), Verdict::Passed);
+        assert_eq!(verdict(&[Some("is not prime"), None, None]), Verdict::Failed);
+    }
+}

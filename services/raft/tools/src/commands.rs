@@ -1,0 +1,285 @@
+//! `ensemble raft …`, in the terminal, the shell and the console.
+
+mod backup;
+mod backup_file;
+mod items;
+mod keys;
+mod leases;
+mod lock;
+mod maintenance;
+mod members;
+mod status;
+mod txn;
+
+use std::fmt::Display;
+
+use chassis::client::channel::is_address;
+use clap::Parser;
+use command::{Check, Commands, Failure, Run, Session, Usage};
+use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb::ResponseHeader;
+use raft::client::{Client, Command, Error, Options};
+use serde_json::json;
+
+use self::backup::Backups;
+use self::keys::Keys;
+use self::leases::Leases;
+use self::lock::Lock;
+use self::maintenance::Maintenance;
+use self::members::Members;
+use self::txn::Txn;
+use crate::PANEL;
+
+/// The commands of the replicated store.
+pub static COMMANDS: Commands = Commands::of::<Raft>();
+
+/// The exit code when a condition does not hold, and when a lock is not acquired or is lost.
+const CONDITION_FAILED: u8 = 3;
+
+/// Read and write the replicated store, and manage its nodes
+#[derive(Debug, Parser)]
+#[command(
+    name = "raft",
+    after_help = "Examples:
+  ensemble raft put greeting hello
+  ensemble raft get greeting
+  ensemble raft list
+  ensemble raft status
+  ensemble raft transfer
+
+In a terminal:
+  ensemble raft watch
+  ensemble raft shell
+
+Exit codes: 0 success; 1 failure; 2 wrong usage; 3 the key does not exist, a condition does not
+hold, no lock, or a guarantee is violated"
+)]
+enum Raft {
+    #[command(flatten)]
+    Keys(Keys),
+    Txn(Txn),
+    Lock(Lock),
+    /// Show the state of every node; exit with 1 if one does not respond
+    Status {
+        /// Repeat at this interval
+        #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "1",
+            value_parser = seconds)]
+        watch: Option<f64>,
+    },
+    /// Show which node leads
+    Leader,
+    /// Transfer leadership to another node
+    Transfer {
+        /// The id of the next leader, which must be a voter [default: the one with the longest log]
+        to: Option<u64>,
+    },
+    /// Take a snapshot on a node and drop the log before it
+    Snapshot {
+        /// The node: its id, its service or HOST:PORT [default: every node]
+        node: Option<String>,
+    },
+    /// Disconnect a node from all others and from clients for a while
+    ///
+    /// A node that does not listen on loopback must run with ENSEMBLE_FAULTS=on.
+    #[command(allow_missing_positional = true)]
+    Suspend {
+        /// The node: its id, its service or HOST:PORT [default: the node that the shell is
+        /// connected to]
+        node: Option<String>,
+        /// For how long
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=600))]
+        seconds: u32,
+    },
+    /// Grant, keep, revoke, show and list leases
+    #[command(subcommand)]
+    Lease(Leases),
+    /// Add, promote, remove and list members
+    #[command(subcommand)]
+    Member(Members),
+    #[command(flatten)]
+    Maintenance(Maintenance),
+    #[command(flatten)]
+    Backups(Backups),
+    Check(Check),
+    /// Show which node leads, as the connected node sees it
+    #[command(hide = true)]
+    Getleader,
+    /// Set a key through the connected node
+    #[command(hide = true)]
+    Setval {
+        /// The key
+        key: String,
+        /// The value: the rest of the line
+        #[arg(value_name = "VALUE", required = true)]
+        text: Vec<String>,
+    },
+    /// Read a key through the connected node
+    #[command(hide = true)]
+    Getval {
+        /// The key
+        key: String,
+    },
+}
+
+impl Run for Raft {
+    const USAGE: Usage = Usage { value: true, escaped: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        if let Self::Backups(Backups::Recover { .. }) = self {
+            return Usage::LOCAL;
+        }
+        if let Self::Lock(lock) = self {
+            return lock.usage();
+        }
+        let has_address = matches!(self,
+            Self::Snapshot { node: Some(node) } | Self::Suspend { node: Some(node), .. }
+                if is_address(node));
+        Usage {
+            endpoints: !has_address,
+            value: matches!(
+                self,
+                Self::Keys(Keys::Get { .. }) | Self::Leader | Self::Getval { .. }
+            ),
+            escaped: matches!(self, Self::Keys(_) | Self::Txn(_)),
+            until_ctrl_c: matches!(
+                self,
+                Self::Keys(Keys::Watch { count: None, .. })
+                    | Self::Status { watch: Some(_) }
+                    | Self::Lease(Leases::Keep { once: false, .. })
+            ),
+            ..Usage::REQUEST
+        }
+    }
+
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        if let Self::Backups(Backups::Recover { directory }) = &self {
+            // It needs no node, so there may be no address for a client.
+            return backup::recover(session, directory).await;
+        }
+        let client = &session.client("raft", |addresses| {
+            let options = Options { deadline: session.deadline(), ..Options::default() };
+            Client::new(session.connector().clone(), addresses, options)
+        })?;
+        match self {
+            Self::Keys(command) => command.run(session, client).await?,
+            Self::Txn(command) => command.run(session, client).await?,
+            Self::Lock(command) => command.run(session, client).await?,
+            Self::Status { watch } => status::run(session, client, watch).await?,
+            Self::Leader => {
+                let leader = client.leader().await.map_err(failure("leader"))?;
+                let text = format!("{} {}", leader.id, leader.address);
+                session.value(format!("{}\n", leader.id), text, &leader).await;
+            }
+            Self::Transfer { to } => {
+                let request = pb::TransferLeadershipRequest { to };
+                let leader = client.send(request).await.map_err(failure("transfer"))?.leader;
+                let text = format!("node {leader} is the leader");
+                session.respond(text, json!({ "leader": leader })).await;
+            }
+            Self::Snapshot { node } => members::snapshot(session, client, node).await?,
+            Self::Suspend { node, seconds } => {
+                let node = match node {
+                    Some(name) => members::address(session, client, &name).await?,
+                    None if session.is_shell() => connected_address(session, client).await?,
+                    None => session.endpoint()?.ok_or_else(|| {
+                        Failure::new("the node is missing")
+                            .remedy("use suspend NODE SECONDS")
+                            .code(2)
+                    })?,
+                };
+                let request = pb::SuspendRequest { period: seconds };
+                client.send_to(&node, request).await.map_err(failure("suspend"))?;
+                let response = json!({ "done": true, "suspended": seconds });
+                session.respond(format!("suspended for {seconds} s"), response).await;
+            }
+            Self::Lease(command) => command.run(session, client).await?,
+            Self::Member(command) => command.run(session, client).await?,
+            Self::Maintenance(command) => command.run(session, client).await?,
+            Self::Backups(command) => command.run(session, client).await?,
+            Self::Check(check) => check.run(session, &PANEL).await?,
+            Self::Getleader => {
+                let leader = client.leader_of(&connected_address(session, client).await?).await?;
+                let text =
+                    leader.as_ref().map(|leader| format!("{} {}", leader.id, leader.address));
+                let text = text.unwrap_or_else(|| "there is no leader".into());
+                session.respond(text, json!({ "leader": leader })).await;
+                require_success(leader.is_some())?;
+            }
+            Self::Setval { key, text } => {
+                let request = pb::SetValRequest { key, value: text.join(" ") };
+                let success = client
+                    .send_to(&connected_address(session, client).await?, request)
+                    .await?
+                    .success;
+                let text = if success { "done" } else { "not done" };
+                session.respond(text, json!({ "success": success })).await;
+                require_success(success)?;
+            }
+            Self::Getval { key } => getval(session, client, key).await?,
+        }
+        Ok(())
+    }
+}
+
+/// Reads a key as the legacy client does.
+async fn getval(session: &Session, client: &Client, key: String) -> Result<(), Failure> {
+    let request = pb::GetValRequest { key: key.clone() };
+    let found = client.send_to(&connected_address(session, client).await?, request).await?;
+    let value = found.success.then_some(found.value);
+    let response = json!({ "success": found.success, "value": value });
+    let text = value.as_deref().unwrap_or("None");
+    session.value(format!("{text}\n"), text, response).await;
+    if !found.success && !session.is_shell() {
+        // The legacy response does not distinguish the two.
+        let reason = format!("{key}: there is no such key, or the node cannot read it");
+        return Err(Failure::new(reason).remedy("`get` shows which"));
+    }
+    require_success(found.success)
+}
+
+/// The address of the node that `connect` or `--endpoints` names, or else that of the leader.
+async fn connected_address(session: &Session, client: &Client) -> Result<String, Failure> {
+    if let Some(address) = session.endpoint()? {
+        return Ok(address);
+    }
+    let leader = client.leader().await.map_err(failure("leader"))?;
+    members::address(session, client, &leader.id.to_string()).await
+}
+
+/// Returns exit code 1 if a command of the legacy client (see `docs/origin.md`) did not succeed.
+fn require_success(success: bool) -> Result<(), Failure> {
+    if success { Ok(()) } else { Err(Failure::silent(1)) }
+}
+
+/// Runs a write in a session, so that it takes effect only once, however often it is sent.
+async fn send_in_session<Q: Command>(client: &Client, write: Q) -> Result<Q::Response, Error> {
+    let mut session = client.session();
+    let outcome = session.send(write).await;
+    // A session that cannot be closed expires after an hour.
+    let _ = session.close().await;
+    outcome
+}
+
+/// Turns an error into a failure that names the key or the command, and the remedy.
+fn failure(subject: impl Display) -> impl FnOnce(Error) -> Failure {
+    move |error| {
+        let failure = Failure::new(format!("{subject}: {error}")).remedy(error.remedy());
+        Failure { unreachable: matches!(error, Error::Unavailable(_)), ..failure }
+    }
+}
+
+/// The revision of the store after a request.
+fn revision_of(header: Option<ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
+}
+
+/// Parses a revision.
+fn revision(argument: &str) -> Result<i64, &'static str> {
+    argument.parse().ok().filter(|revision| *revision >= 0).ok_or("use a whole number from 0 on")
+}
+
+/// Parses a duration in seconds.
+fn seconds(argument: &str) -> Result<f64, &'static str> {
+    let seconds = argument.parse().ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
+    seconds.ok_or("use 0.1 to 86,400 seconds")
+}

@@ -1,0 +1,290 @@
+//! `ensemble raft lock`: etcd's recipe for a mutex, so that it also excludes `etcdctl lock`.
+//!
+//! Each contender creates the key `NAME/LEASE` with its own lease. The key with the lowest create
+//! revision holds the lock. A contender watches only the key before its own, so that a release
+//! wakes one contender.
+//!
+//! A holder that stops renewing is dead before its lease ends. A holder whose key or lease another
+//! client deletes notices that only afterwards, so the guarded resource should check the fencing
+//! token, which is the create revision.
+
+use std::ffi::OsString;
+use std::future::pending;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chassis::platform::shim::Cause;
+use command::{Failure, INTERRUPTED, Session, Usage, exit_result};
+use proto::etcdserverpb::compare::{CompareResult, TargetUnion};
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use proto::etcdserverpb::request_op::Request as Operation;
+use proto::etcdserverpb::watch_create_request::FilterType;
+use proto::etcdserverpb::{self as etcd, RangeRequest, RangeResponse};
+use raft::client::{Client, Error, prefix_end};
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::leases::{RETRY_DELAY, keep_alive};
+use super::txn::{compare, operations};
+use super::{CONDITION_FAILED, failure, revision_of, send_in_session};
+
+const KEY_DELETED: &str = "its key was deleted";
+const LEASE_ENDED: &str = "its lease has ended";
+
+/// Wait for a lock, run a command, and release the lock
+///
+/// Clients get the lock in the order of their arrival, `etcdctl lock` included. The command gets
+/// the fencing token in ENSEMBLE_FENCE. If the lock is lost or cannot be renewed, its process group
+/// gets SIGTERM, and SIGKILL before the lease can have ended. Without a command, the lock is held
+/// until Ctrl-C.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  ensemble raft lock deploy -- ./deploy.sh
+  ensemble raft --timeout 60 lock deploy -- sh -c 'echo fencing token $ENSEMBLE_FENCE'
+
+Exit codes: 3 the lock was not acquired within --timeout, or was lost; else that of the command")]
+pub(super) struct Lock {
+    /// The name of the lock, which is the prefix of its keys
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    /// How long the lock outlives a holder that has died
+    #[arg(long, value_name = "SECONDS", default_value_t = 10,
+        value_parser = clap::value_parser!(u32).range(1..=86_400))]
+    ttl: u32,
+    /// The command and its arguments, run without a shell
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+/// A client that waits for the lock or holds it.
+struct Contender {
+    client: Client,
+    prefix: Bytes,
+    key: Bytes,
+    lease: i64,
+    ttl: Duration,
+    /// When the last acknowledged renewal was sent. It is closed when the lease has ended.
+    renewed: watch::Receiver<Instant>,
+    /// The task that renews the lease.
+    renewals: JoinSet<()>,
+}
+
+impl Lock {
+    pub(super) fn usage(&self) -> Usage {
+        // A program prints its own output.
+        let has_output = self.command.is_empty();
+        Usage { json: has_output, value: has_output, escaped: true, ..Usage::REQUEST }
+    }
+
+    pub(super) async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
+        let mut contender = Contender::new(client, session.bytes(&self.name)?, self.ttl).await?;
+        let result = self.contend(session, &contender).await;
+        contender.renewals.abort_all();
+        // This deletes the key too. A second revocation is harmless, so it needs no session.
+        let revoke = etcd::LeaseRevokeRequest { id: contender.lease };
+        let mut revoked = client.send(revoke).await;
+        if let Err(Error::Unknown(_)) = revoked {
+            revoked = client.send(revoke).await;
+        }
+        if let Err(error) = revoked
+            && !matches!(error, Error::NoLease(_))
+        {
+            session.progress(format!("the lock is released when its lease ends: {error}")).await;
+        }
+        result
+    }
+
+    async fn contend(&self, session: &Session, contender: &Contender) -> Result<(), Failure> {
+        let timeout = async {
+            match session.timeout() {
+                Some(timeout) => sleep(timeout).await,
+                None => pending().await,
+            }
+        };
+        let not_acquired = |reason| {
+            Failure::new(format!("{}: the lock was not acquired: {reason}", self.name))
+                .code(CONDITION_FAILED)
+        };
+        let fencing_token = tokio::select! {
+            acquired = contender.acquire(session) => {
+                acquired.map_err(failure(&self.name))?.ok_or_else(|| not_acquired(KEY_DELETED))?
+            }
+            () = contender.lease_ended() => return Err(not_acquired(LEASE_ENDED)),
+            () = timeout => return Err(not_acquired("the timeout has passed")),
+            () = session.interrupted() => return Err(Failure::silent(INTERRUPTED)),
+        };
+        if !self.command.is_empty() {
+            return self.run_command(session, contender, fencing_token).await;
+        }
+        let text = format!("locked with fencing token {fencing_token}");
+        let json = json!({ "fencing_token": fencing_token, "lease": contender.lease });
+        session.value(format!("{fencing_token}\n"), text, json).await;
+        tokio::select! {
+            () = session.interrupted() => Ok(()),
+            reason = contender.lost(fencing_token) => Err(self.lost(&reason)),
+        }
+    }
+
+    /// Runs the command while the lock is held. Returns its exit code as a failure, unless it is 0.
+    async fn run_command(
+        &self,
+        session: &Session,
+        contender: &Contender,
+        fencing_token: i64,
+    ) -> Result<(), Failure> {
+        let variables = [("ENSEMBLE_FENCE", fencing_token.to_string())];
+        // The margin is for clocks that run at different rates, and for the time that dying takes.
+        let kill_time = |renewed: Instant| (renewed + contender.ttl * 7 / 8).into_std();
+        let mut renewed = contender.renewed.clone();
+        let kill_at = kill_time(*renewed.borrow_and_update());
+        let mut program = session.start_program(&self.command, &variables, kill_at)?;
+        let mut lost = pin!(contender.lost(fencing_token));
+        let mut lost_reason = None;
+        let exit = loop {
+            tokio::select! {
+                exit = program.ended() => break exit?,
+                // The program gets Ctrl-C, and decides what it means.
+                () = session.interrupted() => (),
+                Ok(()) = renewed.changed(), if lost_reason.is_none() => {
+                    program.renew(kill_time(*renewed.borrow()));
+                }
+                reason = &mut lost, if lost_reason.is_none() => {
+                    program.terminate();
+                    lost_reason = Some(reason);
+                }
+            }
+        };
+        let has_expired = exit.stopped == Some(Cause::Lease);
+        match lost_reason.as_deref().or(has_expired.then_some(LEASE_ENDED)) {
+            Some(reason) => Err(self.lost(reason)),
+            None => exit_result(exit),
+        }
+    }
+
+    fn lost(&self, reason: &str) -> Failure {
+        Failure::new(format!("{}: the lock is lost: {reason}", self.name)).code(CONDITION_FAILED)
+    }
+}
+
+impl Contender {
+    /// Gets a lease, and starts to renew it.
+    async fn new(client: &Client, name: Vec<u8>, ttl: u32) -> Result<Self, Failure> {
+        let (sender, renewed) = watch::channel(Instant::now());
+        let request = etcd::LeaseGrantRequest { ttl: ttl.into(), id: 0 };
+        let lease = send_in_session(client, request).await.map_err(failure("lock"))?.id;
+        let ttl = Duration::from_secs(ttl.into());
+        let mut renewals = JoinSet::new();
+        let renewer = client.clone();
+        renewals.spawn(async move {
+            keep_alive(&renewer, lease, ttl, |sent| _ = sender.send_replace(sent)).await;
+        });
+        let prefix = Bytes::from([&name[..], b"/"].concat());
+        let key = [&prefix, format!("{lease:x}").as_bytes()].concat().into();
+        Ok(Self { client: client.clone(), prefix, key, lease, ttl, renewed, renewals })
+    }
+
+    /// Waits for the lock and returns its fencing token, or `None` if the own key was deleted.
+    async fn acquire(&self, session: &Session) -> Result<Option<i64>, Error> {
+        let key = self.key.clone();
+        let lease = self.lease;
+        let put = etcd::PutRequest { key: key.clone(), lease, ..<_>::default() };
+        let create = etcd::TxnRequest {
+            compare: vec![compare(key, CompareResult::Equal, TargetUnion::CreateRevision(0))],
+            success: operations([Operation::RequestPut(put)]),
+            failure: Vec::new(),
+        };
+        let created = send_in_session(&self.client, create).await?;
+        if !created.succeeded {
+            return Err(Error::Rejected("another client uses the key of this lease".into()));
+        }
+        let fencing_token = revision_of(created.header);
+        let predecessor = RangeRequest {
+            key: self.prefix.clone(),
+            range_end: prefix_end(&self.prefix),
+            max_create_revision: fencing_token - 1,
+            sort_target: SortTarget::Create.into(),
+            sort_order: SortOrder::Descend.into(),
+            limit: 1,
+            keys_only: true,
+            ..<_>::default()
+        };
+        let mut is_first_wait = true;
+        loop {
+            let mut found = self.read(&predecessor).await?;
+            let Some(item) = found.kvs.pop() else { break };
+            if std::mem::take(&mut is_first_wait) {
+                session.status("waiting for the lock").await;
+            }
+            self.wait_for_deletion(item.key, revision_of(found.header)).await?;
+        }
+        // After an outage, too little of the lease may be known to remain.
+        let is_recent = |renewed: &Instant| renewed.elapsed() < self.ttl / 2;
+        let is_alive = self.renewed.clone().wait_for(is_recent).await.is_ok();
+        Ok((is_alive && self.confirm(fencing_token).await?.is_some()).then_some(fencing_token))
+    }
+
+    /// Returns the revision of the store, if the own key still exists.
+    async fn confirm(&self, fencing_token: i64) -> Result<Option<i64>, Error> {
+        let found = self.read(&RangeRequest { key: self.key.clone(), ..<_>::default() }).await?;
+        let exists = found.kvs.iter().any(|item| item.create_revision == fencing_token);
+        Ok(exists.then_some(revision_of(found.header)))
+    }
+
+    /// Waits until the lock is lost or may soon be, and returns the reason.
+    async fn lost(&self, fencing_token: i64) -> String {
+        let deleted = async {
+            while let Some(revision) = self.confirm(fencing_token).await? {
+                if self.wait_for_deletion(self.key.clone(), revision).await? {
+                    break;
+                }
+            }
+            Ok::<_, Error>(())
+        };
+        let not_renewed = async {
+            let mut renewed = self.renewed.clone();
+            loop {
+                let limit = *renewed.borrow_and_update() + self.ttl * 2 / 3;
+                match timeout_at(limit, renewed.changed()).await {
+                    Ok(Ok(())) => (),
+                    Ok(Err(_)) => return LEASE_ENDED,
+                    Err(_) => return "its lease could not be renewed",
+                }
+            }
+        };
+        tokio::select! {
+            deleted = deleted => deleted.map_or_else(|it| it.to_string(), |()| KEY_DELETED.into()),
+            reason = not_renewed => reason.into(),
+        }
+    }
+
+    async fn lease_ended(&self) {
+        let mut renewed = self.renewed.clone();
+        while renewed.changed().await.is_ok() {}
+    }
+
+    /// Reads keys, and retries for as long as the cluster is not available.
+    async fn read(&self, request: &RangeRequest) -> Result<RangeResponse, Error> {
+        loop {
+            match self.client.send(request.clone()).await {
+                Err(Error::Unavailable(_)) => sleep(RETRY_DELAY).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Waits until a key is deleted after a revision. Returns false if the watch has ended first,
+    /// so that the caller has to read the key again.
+    async fn wait_for_deletion(&self, key: Bytes, after: i64) -> Result<bool, Error> {
+        let start_revision = after + 1;
+        let filters = vec![FilterType::Noput.into()];
+        let request = etcd::WatchCreateRequest { key, start_revision, filters, ..<_>::default() };
+        match async { self.client.watch(request).await?.next().await }.await {
+            Ok(_) => Ok(true),
+            Err(Error::Unavailable(_) | Error::Compacted { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! `ensemble raft member`, and how the other commands find a node.
+
+use clap::Subcommand;
+use command::{Failure, Session, Table};
+use proto::ensemble::raft::v1 as pb;
+use raft::client::{Client, Error};
+use serde_json::json;
+
+use super::status::{Member, members_of};
+use super::{failure, status};
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  ensemble raft member list
+  ensemble raft member add 6 127.0.0.1:50076
+  ensemble raft member add 7 127.0.0.1:50077 --learner
+  ensemble raft member promote 7
+  ensemble raft member remove 6")]
+pub(super) enum Members {
+    /// Add a member, which votes once it has caught up, or change the address of a member
+    ///
+    /// The node must already run and respond at the address.
+    Add {
+        /// Its id, which no other member has
+        id: u64,
+        /// Where it listens, as HOST:PORT
+        address: String,
+        /// Keep it a learner, which receives the log but does not vote
+        #[arg(long)]
+        learner: bool,
+    },
+    /// Make a learner a voter, if it has caught up
+    Promote {
+        /// The learner
+        id: u64,
+    },
+    /// Remove a member, which may be the leader
+    Remove {
+        /// The member
+        id: u64,
+        /// Succeed if it is not a member
+        #[arg(long)]
+        if_member: bool,
+    },
+    /// List the members
+    List,
+}
+
+impl Members {
+    pub(super) async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
+        let (id, result, text) = match self {
+            Self::List => return list(session, client).await,
+            Self::Add { id, address, learner } => {
+                let text = format!("node {id} is a member at {address}");
+                let request = pb::AddMemberRequest { id, address, learner };
+                (id, client.send(request).await.map(drop), text)
+            }
+            Self::Promote { id } => {
+                let result = client.send(pb::PromoteMemberRequest { id }).await.map(drop);
+                (id, result, format!("node {id} votes"))
+            }
+            Self::Remove { id, if_member } => {
+                let mut result = client.send(pb::RemoveMemberRequest { id }).await.map(drop);
+                let is_rejected = matches!(result, Err(Error::Rejected(_)));
+                if if_member && is_rejected && is_absent(session, client, id).await {
+                    result = Ok(());
+                }
+                (id, result, format!("node {id} is removed"))
+            }
+        };
+        result.map_err(failure(format!("member {id}")))?;
+        session.respond(text, json!({ "done": true })).await;
+        Ok(())
+    }
+}
+
+/// Whether the latest configuration lacks this node.
+async fn is_absent(session: &Session, client: &Client, id: u64) -> bool {
+    let rows = status::rows(session, client).await;
+    status::latest(&rows).is_some_and(|it| members_of(it).iter().all(|member| member.id != id))
+}
+
+async fn list(session: &Session, client: &Client) -> Result<(), Failure> {
+    let rows = status::rows(session, client).await;
+    let Some(status) = status::latest(&rows) else { return Err(status::unreachable()) };
+    let mut table = Table::new(["NODE", "ADDRESS", "ROLE", "MATCH", "SILENT"]);
+    let members = members_of(status);
+    for Member { id, address, role, match_index, silent_ms, snapshot } in &members {
+        let progress = if *snapshot {
+            "receives a snapshot".into()
+        } else {
+            match_index.map_or_else(|| "-".into(), |index| index.to_string())
+        };
+        let silent = silent_ms.map_or_else(|| "-".into(), |silent| format!("{silent} ms"));
+        let role = (*role).into();
+        table.row([id.into(), address.into(), role, progress.into(), silent.into()]);
+    }
+    session.respond(table, members).await;
+    Ok(())
+}
+
+/// The address of the node with this id, service or address, even if only the other nodes know it.
+pub(super) async fn address(
+    session: &Session,
+    client: &Client,
+    name: &str,
+) -> Result<String, Failure> {
+    let unknown = match session.node("raft", name) {
+        Ok(node) => return Ok(node.address),
+        Err(unknown) => unknown,
+    };
+    let mut rows = status::rows(session, client).await.into_iter();
+    let row = rows.find(|row| row.node.is_some_and(|id| id.to_string() == name));
+    Ok(row.ok_or(unknown)?.address)
+}
+
+/// Takes a snapshot on one node, or on all of them one after another.
+pub(super) async fn snapshot(
+    session: &Session,
+    client: &Client,
+    name: Option<String>,
+) -> Result<(), Failure> {
+    let addresses = match name {
+        Some(name) => vec![address(session, client, &name).await?],
+        None => status::rows(session, client).await.into_iter().map(|row| row.address).collect(),
+    };
+    let mut result = Ok(());
+    for address in addresses {
+        match client.send_to(&address, pb::TakeSnapshotRequest {}).await {
+            Ok(pb::TakeSnapshotResponse { last_index }) => {
+                let text =
+                    format!("{address}: the snapshot contains all entries up to {last_index}");
+                let response = json!({ "address": address, "last_index": last_index });
+                session.respond(text, response).await;
+            }
+            Err(error) => {
+                session.progress(format!("snapshot: {error}")).await;
+                result = Err(Failure::silent(1));
+            }
+        }
+    }
+    result
+}

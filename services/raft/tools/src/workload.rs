@@ -1,0 +1,306 @@
+//! The workload of `ensemble test raft`. All clients read and write a few shared keys, and their
+//! history must be linearizable. The first client also starts those of the other guarantees:
+//!
+//! | file | its client |
+//! |---|---|
+//! | `transactions.rs` | moves money between accounts, and reads all of them, now and in the past |
+//! | `watch.rs` | watches the shared keys and the accounts, also from old revisions |
+//! | `leases.rs` | holds short leases, which expire or are revoked |
+//! | `sessions.rs` | writes keys once in one session, and repeats its commands |
+//! | `members.rs` | removes and adds members, forces snapshots, and transfers leadership |
+//! | `copies.rs` | reads each node's own copy in the end |
+//!
+//! The operations on the shared keys call a key's `mod_revision` its version, as their model does.
+
+pub(crate) mod bugs;
+mod calls;
+mod copies;
+#[cfg(test)]
+mod histories;
+mod leases;
+mod limits;
+mod members;
+mod progress;
+mod sessions;
+mod transactions;
+mod watch;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd::request_op::Request;
+use etcd::response_op::Response;
+use fault_test::{
+    CheckResult, Client, Failure, FaultKind, History, InKubernetes, NemesisConfig, SequentialModel,
+    Timing, Workload,
+};
+use proto::etcdserverpb as etcd;
+use proto::mvccpb::KeyValue;
+use raft::client::{self, Error, Session};
+use rand::Rng as _;
+use serde_json::{Value, json};
+
+use self::calls::{connect, has_revision, operation, ranges, revision, text};
+
+/// Few keys, so that the clients contend for them.
+const KEYS: u32 = 5;
+/// More than one, so that a fault is more likely to hit the node of a watch.
+const WATCHES: usize = 2;
+
+/// The fault test of the replicated store.
+pub static WORKLOAD: Workload = Workload {
+    system: "raft",
+    about: "Clients read, set and delete five shared keys. Others run transactions over several \
+            keys, watch the changes, hold leases, repeat the commands of a session, and remove and \
+            add members.",
+    client: |client| match client.number {
+        0 => Box::pin(run_all_kinds(client)),
+        _ => Box::pin(read_and_write(client)),
+    },
+    finish: Some(|client| Box::pin(finish(client))),
+    check: |history| {
+        vec![
+            check_linearizability(history),
+            transactions::check(history),
+            copies::check(history),
+            progress::check(history),
+            sessions::check(history),
+            watch::check_order(history),
+            watch::check_atomicity(history),
+            watch::check_resumption(history),
+            watch::check_notifications(history),
+            watch::check_delay(history),
+            leases::check_duration(history),
+            leases::check_end(history),
+            members::check_listings(history),
+            members::check_complete(history),
+        ]
+    },
+    limits: limits::LIMITS,
+    nemesis: NemesisConfig {
+        role: "raft-node",
+        // The others reject a wiped node until an operator removes it and adds it again.
+        kinds: &[
+            FaultKind::Kill,
+            FaultKind::KillAll,
+            FaultKind::PowerLoss,
+            FaultKind::Restart,
+            FaultKind::RestartAll,
+            FaultKind::Stall,
+            FaultKind::Freeze,
+            FaultKind::MajorityLoss,
+            FaultKind::Partition,
+            FaultKind::OneWayPartition,
+            FaultKind::Bridge,
+            FaultKind::Delay,
+            FaultKind::Loss,
+            FaultKind::Bandwidth,
+        ],
+        // A majority keeps running.
+        max_faulty: |nodes| nodes.saturating_sub(1) / 2,
+        is_target: |view| view["role"] == "leader",
+        is_recovered: has_one_leader,
+        // The clients fail over themselves, which `progress` checks.
+        fails_over: false,
+        // With a short log, a node that was down for a few seconds needs a snapshot. A long fault
+        // exceeds the 10 s that a request, a watch or an outage may take.
+        timing: Timing {
+            settings: &[("RAFT_LOG_KIB", "64")],
+            ..Timing::with_long_fault(Duration::from_secs(13))
+        },
+        // A long fault exceeds a lease, and the time until a node closes its watches.
+        quick_timing: Timing {
+            settings: &[("RAFT_LOG_KIB", "16")],
+            ..Timing::with_long_fault(Duration::from_millis(2_500))
+        },
+    },
+    in_kubernetes: InKubernetes::Supported {
+        side_effects: "It leaves keys under a new prefix, which count towards the quota and can \
+            push old revisions out of the history. It removes members and adds them again.",
+    },
+    bugs: bugs::BUGS,
+};
+
+/// Whether all members follow one leader. The workload may have removed a node.
+fn has_one_leader(views: &[Value]) -> bool {
+    views.iter().filter(|view| view["role"] == "leader").any(|leader| {
+        let members = leader["members"].as_array().map_or(&[][..], Vec::as_slice);
+        let is_member = |view: &&Value| members.iter().any(|member| member["id"] == view["id"]);
+        views.iter().filter(is_member).all(|view| view["leader"] == leader["id"])
+    })
+}
+
+/// Runs a client of each kind, so that every guarantee is checked with any number of clients.
+async fn run_all_kinds(mut client: Client) -> Result<(), Failure> {
+    for _ in 0..WATCHES {
+        // It ends during `finish`.
+        tokio::spawn(watch::run(client.fork()));
+    }
+    let leases = leases::run(client.fork());
+    let sessions = sessions::run(client.fork());
+    let members = members::run(client.fork());
+    let registers = read_and_write(client.fork());
+    let replays = watch::replay_repeatedly(client.fork());
+    // Two clients, so that their transactions conflict.
+    let first = transactions::run(client.fork());
+    let second = transactions::run(client.fork());
+    let until_stopped = async {
+        let all = async { tokio::try_join!(leases, sessions, replays) };
+        client.wait_for(all).await.transpose()
+    };
+    tokio::try_join!(members, registers, first, second, until_stopped).map(drop)
+}
+
+/// Restores the members, completes what a short run has left unchecked, and reads every node.
+async fn finish(mut client: Client) -> Result<(), Failure> {
+    let needs_snapshot = !copies::has_forced_snapshot(&client.history());
+    // The checkers report a cluster that stays incomplete, so the other steps still run.
+    let restored = members::restore(&client, needs_snapshot).await;
+    transactions::finish(&mut client).await?;
+    watch::finish(&mut client).await?;
+    leases::finish(&client).await?;
+    let writer = sessions::finish(&mut client).await?;
+    if restored.is_ok() {
+        // A removal with an unknown outcome may have taken effect by now.
+        members::restore(&client, false).await?;
+    }
+    let nodes = members::list_at_each_node(&client).await?;
+    copies::read(&client, &nodes, writer.lease).await?;
+    writer.close().await;
+    restored
+}
+
+async fn read_and_write(mut client: Client) -> Result<(), Failure> {
+    let store = connect(&client)?;
+    let mut session = store.session();
+    let mut last_versions = BTreeMap::new();
+    let mut serial = 0;
+    while client.next().await {
+        let key = format!("k{}", client.random.random_range(1..=KEYS));
+        let name = format!("{}/{key}", client.run());
+        let expected =
+            client.random.random_bool(0.3).then(|| last_versions.get(&key).copied().unwrap_or(0));
+        let choice = client.random.random_range(0..10);
+        let (call, result) = if choice < 4 {
+            let call = client.begin("get", json!({ "key": key }));
+            let request = etcd::RangeRequest { key: name.into(), ..<_>::default() };
+            let found = |it: etcd::RangeResponse| json!({ "found": it.kvs.first().map(item_json) });
+            (call, store.send_to_any(request).await.map(found))
+        } else if choice < 5 {
+            let call = client.begin("delete", json!({ "key": key, "if_version": expected }));
+            (call, delete(&store, name, expected).await)
+        } else {
+            // Every value is written once, so that a read shows which write it saw.
+            serial += 1;
+            let value = format!("{}.{serial}", client.number);
+            let input = json!({ "key": key, "value": value, "if_version": expected });
+            let call = client.begin("put", input);
+            // A command of a session is retried until it has a response, and takes effect once.
+            let session = client.number.is_multiple_of(2).then_some(&mut session);
+            (call, put(&store, session, (name, value), expected).await)
+        };
+        match result {
+            Ok(response) => {
+                let version = [&response, &response["found"], &response["condition_failed"]]
+                    .map(|it| &it["version"]);
+                last_versions.insert(key, version.into_iter().find_map(Value::as_i64).unwrap_or(0));
+                call.succeeded(response);
+            }
+            Err(error) => {
+                if let Error::NoSession(_) = error {
+                    session = store.session();
+                }
+                if error.may_have_been_executed() {
+                    call.unknown(error)
+                } else {
+                    call.failed(error)
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn put(
+    store: &client::Client,
+    session: Option<&mut Session>,
+    (key, value): (String, String),
+    expected: Option<i64>,
+) -> Result<Value, Error> {
+    let name = key.clone().into();
+    let value = value.into();
+    let put = etcd::PutRequest { key: name, value, prev_kv: true, ..<_>::default() };
+    let Some(expected) = expected else {
+        let response = match session {
+            Some(session) => session.send(put).await?,
+            None => store.send(put).await?,
+        };
+        return Ok(change_json(revision(&response.header), response.prev_kv.as_ref()));
+    };
+    let txn = conditional(key, expected, Request::RequestPut(put));
+    Ok(conditional_json(&match session {
+        Some(session) => session.send(txn).await?,
+        None => store.send(txn).await?,
+    }))
+}
+
+async fn delete(
+    store: &client::Client,
+    key: String,
+    expected: Option<i64>,
+) -> Result<Value, Error> {
+    let delete =
+        etcd::DeleteRangeRequest { key: key.clone().into(), prev_kv: true, ..<_>::default() };
+    let Some(expected) = expected else {
+        let response = store.send(delete).await?;
+        return Ok(deletion_json(revision(&response.header), &response));
+    };
+    let txn = conditional(key, expected, Request::RequestDeleteRange(delete));
+    Ok(conditional_json(&store.send(txn).await?))
+}
+
+/// Executes the write if the key has the expected `mod_revision`, and reads the key otherwise.
+fn conditional(key: String, expected: i64, write: Request) -> etcd::TxnRequest {
+    let read = etcd::RangeRequest { key: key.clone().into(), ..<_>::default() };
+    etcd::TxnRequest {
+        compare: vec![has_revision(key, expected)],
+        success: vec![operation(write)],
+        failure: vec![operation(Request::RequestRange(read))],
+    }
+}
+
+fn conditional_json(txn: &etcd::TxnResponse) -> Value {
+    let version = revision(&txn.header);
+    match txn.responses.first().and_then(|first| first.response.as_ref()) {
+        Some(Response::ResponsePut(put)) => change_json(version, put.prev_kv.as_ref()),
+        Some(Response::ResponseDeleteRange(deletion)) => deletion_json(version, deletion),
+        Some(Response::ResponseRange(_) | Response::ResponseTxn(_)) | None => {
+            json!({ "condition_failed": ranges(txn).next().map(item_json) })
+        }
+    }
+}
+
+fn deletion_json(version: i64, deletion: &etcd::DeleteRangeResponse) -> Value {
+    match deletion.deleted {
+        // It is no change, and has no revision of its own.
+        0 => json!({ "found": null }),
+        _ => change_json(version, deletion.prev_kvs.first()),
+    }
+}
+
+fn change_json(version: i64, previous: Option<&KeyValue>) -> Value {
+    json!({ "version": version, "previous": previous.map(|item| item.mod_revision) })
+}
+
+fn item_json(item: &KeyValue) -> Value {
+    let version = item.mod_revision;
+    let created = item.create_revision;
+    json!({ "value": text(&item.value), "version": version, "created": created })
+}
+
+/// Checks that each operation takes effect at one instant between its invocation and its response.
+fn check_linearizability(history: &History) -> CheckResult {
+    let title = "Reads and writes are linearizable: every read sees the latest write";
+    let result = SequentialModel::Store.check(history, "raft/linearizable", title);
+    result.expect("the clients record the operations of this model")
+}

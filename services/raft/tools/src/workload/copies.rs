@@ -1,0 +1,200 @@
+//! Reads each node's own copy of the store in the end, and checks that nothing is missing from it.
+//!
+//! The copies have gone through restarts and snapshots. Most write-once keys are older than the
+//! logs, so only a snapshot can have preserved them, their lease and the session that wrote them.
+
+use std::collections::BTreeMap;
+
+use fault_test::{CheckResult, Client, Failure, History, Operation, Outcome, Violation};
+use proto::etcdserverpb as etcd;
+use raft::client::{self, Error};
+use serde_json::{Map, Value, json};
+
+use super::calls::{
+    Retries, catch_up, changed_version, connect_with_long_deadline, name, number, record, revision,
+    text, violation, with_prefix,
+};
+
+/// The number of keys in one response.
+const PAGE_KEYS: i64 = 1_000;
+
+/// Records the copy of each of these nodes, and whether it has the lease of the write-once keys.
+pub(super) async fn read(client: &Client, nodes: &[String], lease: i64) -> Result<(), Failure> {
+    let store = connect_with_long_deadline(client)?;
+    let retries = Retries::new();
+    let prefix = format!("{}/", client.run());
+    for address in nodes {
+        let read = async {
+            loop {
+                let result = read_copy(&store, address, &prefix, lease).await;
+                if result.is_ok() || !retries.wait().await {
+                    return result;
+                }
+            }
+        };
+        record(client, "read_copy", json!({ "node": address }), read, Clone::clone).await;
+    }
+    Ok(())
+}
+
+async fn read_copy(
+    store: &client::Client,
+    address: &str,
+    prefix: &str,
+    lease: i64,
+) -> Result<Value, Error> {
+    let required = catch_up(store, address).await?;
+    // A node responds to this from its own copy too.
+    let time_to_live = etcd::LeaseTimeToLiveRequest { id: lease, keys: false };
+    let has_lease = match store.send_to(address, time_to_live).await {
+        Err(Error::NoLease(_)) => false,
+        result => result?.ttl >= 0,
+    };
+    let mut range =
+        etcd::RangeRequest { serializable: true, limit: PAGE_KEYS, ..with_prefix(prefix) };
+    let mut items = Map::new();
+    loop {
+        let page = store.send_to(address, range.clone()).await?;
+        if revision(&page.header) < required {
+            return Err(Error::Unavailable("the node has restarted".to_owned()));
+        }
+        for item in &page.kvs {
+            let copy = json!({ "value": text(&item.value), "version": item.mod_revision });
+            items.insert(name(&item.key), copy);
+        }
+        match page.kvs.last().filter(|_| page.more) {
+            Some(last) => range.key = [&last.key[..], b"\0"].concat().into(),
+            None => return Ok(json!({ "has_lease": has_lease, "items": items })),
+        }
+    }
+}
+
+/// Whether a node was so far behind that it needed a snapshot.
+pub(super) fn has_forced_snapshot(history: &History) -> bool {
+    history.succeeded("compact").next().is_some()
+}
+
+/// The writes of one key.
+#[derive(Default)]
+struct Writes<'a> {
+    /// The acknowledged change with the highest version: the version, its index, and its value.
+    last: Option<(u64, usize, &'a Value)>,
+    /// The values of the writes with an unknown outcome. That of a delete is null.
+    unknown: Vec<&'a Value>,
+}
+
+fn writes(history: &History) -> BTreeMap<&str, Writes<'_>> {
+    let mut keys = BTreeMap::<_, Writes>::new();
+    let is_write =
+        |(_, it): &(usize, &Operation)| matches!(it.name, "put" | "delete" | "write_once");
+    for (index, call) in history.operations.iter().enumerate().filter(is_write) {
+        let writes = keys.entry(call.input["key"].as_str().unwrap_or_default()).or_default();
+        let version = match &call.outcome {
+            Outcome::Succeeded(response) if call.name == "write_once" => {
+                response["version"].as_u64()
+            }
+            Outcome::Succeeded(_) | Outcome::Failed(_) => changed_version(call),
+            Outcome::Unknown(_) => {
+                writes.unknown.push(&call.input["value"]);
+                None
+            }
+        };
+        if let Some(version) = version.filter(|it| writes.last.is_none_or(|last| last.0 < *it)) {
+            writes.last = Some((version, index, &call.input["value"]));
+        }
+    }
+    keys
+}
+
+/// Returns a key whose item is neither its last acknowledged write nor a later, unknown one.
+fn wrong_item(node: &str, copy: &Value, keys: &BTreeMap<&str, Writes>) -> Option<Violation> {
+    keys.iter().find_map(|(key, Writes { last, unknown })| {
+        let (version, index, value) = (*last)?;
+        let item = &copy["items"][key];
+        let found_value = &item["value"];
+        let found_version = number(item, "version");
+        let is_last = found_value == value && (item.is_null() || found_version == version);
+        let is_later =
+            unknown.contains(&found_value) && (item.is_null() || version < found_version);
+        (!is_last && !is_later).then(|| {
+            let found = if item.is_null() { "nothing".to_owned() } else { item.to_string() };
+            let reason = format!("the node at {node} has {found} for {key}, not version {version}");
+            violation(reason, [index])
+        })
+    })
+}
+
+/// Checks that each copy has the last acknowledged write of each key, and the lease.
+pub(super) fn check(history: &History) -> CheckResult {
+    let keys = writes(history);
+    let found = history.of("read_copy").find_map(|(index, call)| {
+        let node = call.input["node"].as_str().unwrap_or_default();
+        if let Outcome::Failed(_) = call.outcome {
+            return Some(violation(format!("the node at {node} does not catch up"), [index]));
+        }
+        let copy = call.response()?;
+        let reason = format!("the node at {node} has lost the lease of the write-once keys");
+        let lost_lease = (copy["has_lease"] != true).then(|| violation(reason, []));
+        wrong_item(node, copy, &keys).or(lost_lease)
+    });
+    let acknowledged = keys.values().filter(|writes| writes.last.is_some()).count();
+    let checked = acknowledged * history.succeeded("read_copy").count();
+    let title =
+        "Every node has every acknowledged write in the end, after crashes and snapshots too";
+    let result = CheckResult::new("raft/durability", title, checked, found);
+    if has_forced_snapshot(history) {
+        result
+    } else {
+        result.inconclusive("no node had to install a snapshot")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::histories::{assert_result, history, ok, unknown};
+    use super::*;
+
+    fn with_copy(has_lease: bool, items: &[(&str, &str, u64)]) -> History {
+        let write = |name, key, value: Option<&str>, version| {
+            let response = json!({ "version": version, "previous": 1 });
+            ok(version, name, json!({ "key": key, "value": value }), response)
+        };
+        let item = |(key, value, version): &(&str, &str, u64)| {
+            ((*key).to_owned(), json!({ "value": value, "version": version }))
+        };
+        let items: Map<_, _> = items.iter().map(item).collect();
+        history([
+            write("write_once", "once", Some("a"), 2),
+            write("put", "k1", Some("old"), 3),
+            write("put", "k1", Some("new"), 4),
+            write("delete", "k2", None, 5),
+            unknown(6, "put", json!({ "key": "k1", "value": "maybe" })),
+            ok(7, "compact", json!({}), json!({})),
+            ok(8, "read_copy", json!({}), json!({ "has_lease": has_lease, "items": items })),
+        ])
+    }
+
+    #[test]
+    fn copy_needs_the_last_write_of_each_key() {
+        let once = ("once", "a", 2);
+        let new = ("k1", "new", 4);
+        for (items, expected) in [
+            (&[once, new][..], "passed"),
+            (&[once, ("k1", "maybe", 6)], "passed"),
+            (&[new], "nothing for once"),
+            (&[once, ("k1", "old", 3)], "for k1, not version 4"),
+            (&[once, ("k1", "maybe", 1)], "for k1, not version 4"),
+            (&[once, new, ("k2", "deleted", 1)], "for k2, not version 5"),
+        ] {
+            assert_result(&check(&with_copy(true, items)), expected);
+        }
+        assert_result(&check(&with_copy(false, &[once, new])), "lost the lease");
+    }
+
+    #[test]
+    fn run_without_a_snapshot_is_inconclusive() {
+        let mut history = with_copy(true, &[("once", "a", 2), ("k1", "new", 4)]);
+        history.operations.retain(|operation| operation.name != "compact");
+        assert_result(&check(&history), "inconclusive");
+    }
+}

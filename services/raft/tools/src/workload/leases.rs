@@ -1,0 +1,318 @@
+//! A client that holds one short lease after another, and the checks of when their keys vanish.
+//!
+//! The client attaches keys to a lease, renews it a few times, and revokes it or lets it expire. It
+//! reads the keys through any node all the time, until they are gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use fault_test::{CheckResult, Client, Failure, History, Operation, Outcome, Violation};
+use proto::etcdserverpb as etcd;
+use raft::client;
+use rand::Rng as _;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::calls::{
+    Retries, SECOND_US, connect, connect_with_long_deadline, record, text, violation, with_prefix,
+};
+
+const READ_INTERVAL: Duration = Duration::from_millis(100);
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+/// The store's clock counts whole milliseconds.
+const CLOCK_RESOLUTION_US: u64 = 1_000;
+/// For how many seconds with successful reads the keys may outlive their lease.
+const EXPIRY_LIMIT: usize = 10;
+
+/// How a lease ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Expiry,
+    Revocation,
+}
+
+impl Ending {
+    fn ttl_seconds(self) -> i64 {
+        match self {
+            Self::Expiry => 2,
+            // On a busy machine, a short lease would expire before it is revoked.
+            Self::Revocation => 6,
+        }
+    }
+}
+
+struct Holder<'a> {
+    client: &'a Client,
+    store: &'a client::Client,
+    lease: i64,
+}
+
+/// Holds leases until the future is dropped.
+pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
+    let store = connect(&client)?;
+    for ending in [Ending::Revocation, Ending::Expiry].into_iter().cycle() {
+        let renewals = client.random.random_range(1..=2);
+        if let Some(holder) =
+            Holder::hold(&client, &store, ending.ttl_seconds(), renewals, ending).await
+        {
+            while !holder.is_gone().await {
+                sleep(READ_INTERVAL).await;
+            }
+        }
+        sleep(READ_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Waits for the end of the last lease, and holds more until one has expired and one was revoked.
+pub(super) async fn finish(client: &Client) -> Result<(), Failure> {
+    let store = connect_with_long_deadline(client)?;
+    let retries = Retries::new();
+    let mut last = client.history().succeeded("grant").last().and_then(|it| it.2["lease"].as_i64());
+    // On a busy machine, each attempt needs a longer lease.
+    for attempt in 1.. {
+        if let Some(lease) = last {
+            let holder = Holder { client, store: &store, lease };
+            let reads = Retries::new();
+            while !holder.is_gone().await && reads.wait().await {}
+        }
+        let Some(ending) = missing_ending(&leases(&client.history())) else { break };
+        if !retries.wait().await {
+            break;
+        }
+        let holder = Holder::hold(client, &store, attempt * ending.ttl_seconds(), 1, ending).await;
+        last = holder.map(|holder| holder.lease);
+    }
+    Ok(())
+}
+
+impl<'a> Holder<'a> {
+    /// Does everything but wait for the end. Returns `None` if no lease was granted, or it is gone.
+    async fn hold(
+        client: &'a Client,
+        store: &'a client::Client,
+        ttl: i64,
+        renewals: u32,
+        ending: Ending,
+    ) -> Option<Self> {
+        let grant = store.send(etcd::LeaseGrantRequest { ttl, id: 0 });
+        let to_json = |granted: &etcd::LeaseGrantResponse| json!({ "lease": granted.id });
+        let input = json!({ "ttl_ms": ttl * 1_000 });
+        let lease = record(client, "grant", input, grant, to_json).await?.id;
+        let holder = Self { client, store, lease };
+        tokio::join!(holder.attach("a"), holder.attach("b"), holder.attach("c"));
+        for _ in 0..renewals {
+            if tokio::join!(holder.is_gone(), sleep(RENEWAL_INTERVAL)).0 {
+                return None;
+            }
+            let renew = store.send(etcd::LeaseKeepAliveRequest { id: lease });
+            record(client, "renew", json!({ "lease": lease }), renew, |_| json!({})).await;
+        }
+        if ending == Ending::Revocation {
+            let revoke = store.send(etcd::LeaseRevokeRequest { id: lease });
+            record(client, "revoke", json!({ "lease": lease }), revoke, |_| json!({})).await;
+        }
+        Some(holder)
+    }
+
+    async fn attach(&self, name: &str) {
+        let key = format!("{}{name}", self.prefix()).into();
+        let lease = self.lease;
+        let put = self.store.send(etcd::PutRequest { key, lease, ..<_>::default() });
+        record(self.client, "attach", json!({ "lease": lease, "key": name }), put, |_| json!({}))
+            .await;
+    }
+
+    fn prefix(&self) -> String {
+        format!("{}/lease/{}/", self.client.run(), self.lease)
+    }
+
+    /// Reads the keys, and returns whether there are none.
+    async fn is_gone(&self) -> bool {
+        let prefix = self.prefix();
+        let range = with_prefix(&prefix);
+        let to_json = |found: &etcd::RangeResponse| {
+            let keys = found.kvs.iter().map(|item| text(&item.key).replacen(&prefix, "", 1));
+            json!({ "keys": keys.collect::<Vec<_>>() })
+        };
+        let input = json!({ "lease": self.lease });
+        let read = self.store.send_to_any(range);
+        let found = record(self.client, "read_lease", input, read, to_json).await;
+        found.is_some_and(|found| found.kvs.is_empty())
+    }
+}
+
+/// The operations on one lease that may have had an effect, with their indexes.
+#[derive(Default)]
+struct Lease<'a> {
+    ttl_ms: u64,
+    /// The grant and the renewals.
+    renewals: Vec<(usize, &'a Operation)>,
+    revocation: Option<(usize, &'a Operation)>,
+    /// The keys whose put was acknowledged. The reads begin after these.
+    keys: Vec<&'a Value>,
+    /// The successful reads, and the keys that each has found.
+    reads: Vec<(usize, &'a Operation, &'a [Value])>,
+}
+
+fn leases(history: &History) -> BTreeMap<u64, Lease<'_>> {
+    let mut leases = BTreeMap::<_, Lease>::new();
+    for (index, call) in history.operations.iter().enumerate() {
+        let response = call.response();
+        let id = response.filter(|_| call.name == "grant").unwrap_or(&call.input)["lease"].as_u64();
+        let Some(id) = id.filter(|_| !matches!(call.outcome, Outcome::Failed(_))) else { continue };
+        let lease = leases.entry(id).or_default();
+        lease.ttl_ms = call.input["ttl_ms"].as_u64().unwrap_or(lease.ttl_ms);
+        match (call.name, response) {
+            ("grant" | "renew", _) => lease.renewals.push((index, call)),
+            ("revoke", _) => lease.revocation = Some((index, call)),
+            ("attach", Some(_)) => lease.keys.push(&call.input["key"]),
+            ("read_lease", Some(response)) => {
+                let keys = response["keys"].as_array().map_or(&[][..], Vec::as_slice);
+                lease.reads.push((index, call, keys));
+            }
+            _ => (),
+        }
+    }
+    leases
+}
+
+/// Returns a way in which no lease has ended yet.
+fn missing_ending(leases: &BTreeMap<u64, Lease>) -> Option<Ending> {
+    let is_missing = |ending: &Ending| leases.values().all(|lease| lease.ending() != Some(*ending));
+    [Ending::Revocation, Ending::Expiry].into_iter().find(is_missing)
+}
+
+impl Lease<'_> {
+    /// How the lease has ended, if a read has shown that its keys are gone. An expiry counts only
+    /// after a renewal.
+    fn ending(&self) -> Option<Ending> {
+        self.reads.iter().find(|(_, _, keys)| keys.is_empty() && !self.keys.is_empty())?;
+        match self.revocation {
+            Some((_, revoke)) => revoke.response().map(|_| Ending::Revocation),
+            None => {
+                let acknowledged = self.renewals.iter().filter(|(_, it)| it.response().is_some());
+                (acknowledged.count() > 1).then_some(Ending::Expiry)
+            }
+        }
+    }
+
+    fn early_end(&self, id: u64) -> Option<Violation> {
+        let (renewal, renew) = self.renewals.iter().rfind(|(_, it)| it.response().is_some())?;
+        self.reads.iter().find_map(|(index, read, found)| {
+            let missing = self.keys.iter().find(|key| !found.contains(key))?;
+            let is_revoked = self.revocation.is_some_and(|(_, it)| it.began_us <= read.ended_us);
+            let age_us = read.ended_us.saturating_sub(renew.began_us);
+            let reason = format!(
+                "key {missing} of lease {id} was gone {} ms after the last renewal was sent, but \
+                 the time to live is {} ms",
+                age_us / 1_000,
+                self.ttl_ms
+            );
+            let is_early = !is_revoked && age_us + CLOCK_RESOLUTION_US < self.ttl_ms * 1_000;
+            is_early.then(|| violation(reason, [*renewal, *index]))
+        })
+    }
+
+    fn partial_end(&self, id: u64) -> Option<Violation> {
+        self.reads.iter().find_map(|(index, _, found)| {
+            let kept = found.first()?;
+            let missing = self.keys.iter().find(|it| !found.contains(it))?;
+            Some(violation(format!("lease {id} lost key {missing}, but kept key {kept}"), [*index]))
+        })
+    }
+
+    fn late_end(&self, id: u64) -> Option<Violation> {
+        let reads_after = |at_us: u64| {
+            self.reads
+                .iter()
+                .filter(move |(_, read, keys)| at_us < read.began_us && !keys.is_empty())
+        };
+        if let Some((revocation, revoke)) = self.revocation.filter(|it| it.1.response().is_some()) {
+            let (index, ..) = reads_after(revoke.ended_us).next()?;
+            let reason = format!("lease {id} still had keys after it was revoked");
+            return Some(violation(reason, [revocation, *index]));
+        }
+        let (renewal, renew) = self.renewals.last()?;
+        let mut late = reads_after(renew.ended_us + self.ttl_ms * 1_000);
+        let seconds: BTreeSet<_> = late.clone().map(|it| it.1.began_us / SECOND_US).collect();
+        let (index, ..) = late.next_back()?;
+        let count = seconds.len();
+        let reason = format!("lease {id} still had keys {count} s after its time to live");
+        (count > EXPIRY_LIMIT).then(|| violation(reason, [*renewal, *index]))
+    }
+}
+
+/// Checks that no key vanishes while its lease must last.
+pub(super) fn check_duration(history: &History) -> CheckResult {
+    let leases = leases(history);
+    let found = leases.iter().find_map(|(id, lease)| lease.early_end(*id));
+    let with_keys = leases.values().filter(|lease| !lease.keys.is_empty());
+    let checked = with_keys.map(|lease| lease.reads.len()).sum();
+    let title = "The keys of a lease stay for its time to live after each acknowledged renewal";
+    CheckResult::new("raft/lease-duration", title, checked, found)
+}
+
+/// Checks that the keys of a lease vanish, and all at once.
+pub(super) fn check_end(history: &History) -> CheckResult {
+    let leases = leases(history);
+    let found = leases.iter().find_map(|(id, it)| it.partial_end(*id).or_else(|| it.late_end(*id)));
+    let checked = leases.values().filter_map(Lease::ending).count();
+    let title = "The keys of a lease vanish together when it expires or is revoked";
+    let result = CheckResult::new("raft/lease-end", title, checked, found);
+    match missing_ending(&leases) {
+        Some(Ending::Expiry) => result.inconclusive("no lease has expired after a renewal"),
+        Some(Ending::Revocation) => result.inconclusive("no lease was revoked"),
+        None => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::histories::{assert_result, history, ok, unknown};
+    use super::*;
+
+    fn on_lease(at_ms: u64, name: &'static str, lease: u64) -> Operation {
+        ok(at_ms, name, json!({ "lease": lease }), json!({}))
+    }
+
+    fn read(at_ms: u64, lease: u64, keys: &[&str]) -> Operation {
+        ok(at_ms, "read_lease", json!({ "lease": lease }), json!({ "keys": keys }))
+    }
+
+    /// Leases 1 and 2 with the keys `a` and `b`. Lease 2 is revoked, and lease 1 renewed at 500 ms.
+    fn held(rest: impl IntoIterator<Item = Operation>) -> History {
+        let granted = [1, 2].into_iter().flat_map(|lease| {
+            let attach = |key| ok(10, "attach", json!({ "lease": lease, "key": key }), json!({}));
+            [
+                ok(0, "grant", json!({ "ttl_ms": 1_000 }), json!({ "lease": lease })),
+                attach("a"),
+                attach("b"),
+            ]
+        });
+        let ends = [on_lease(20, "revoke", 2), read(40, 2, &[]), on_lease(500, "renew", 1)];
+        history(granted.chain(ends).chain(rest))
+    }
+
+    #[test]
+    fn expiry_after_the_last_acknowledged_renewal_passes() {
+        let lost_renewal = unknown(900, "renew", json!({ "lease": 1 }));
+        let history = held([lost_renewal, read(1_400, 1, &["a", "b"]), read(1_500, 1, &[])]);
+        assert_result(&check_duration(&history), "passed");
+        assert_result(&check_end(&history), "passed");
+        assert_result(&check_end(&held([])), "inconclusive");
+    }
+
+    #[test]
+    fn expiry_that_ignores_a_renewal_fails() {
+        assert_result(&check_duration(&held([read(1_100, 1, &[])])), "gone 601 ms after");
+    }
+
+    #[test]
+    fn keys_that_remain_fail() {
+        assert_result(&check_end(&held([read(1_600, 1, &["b"])])), "but kept key");
+        assert_result(&check_end(&held([read(30, 2, &["a", "b"])])), "after it was revoked");
+        let reads = (2..14).map(|second| read(second * 1_000, 1, &["a", "b"]));
+        assert_result(&check_end(&held(reads)), "12 s after its time to live");
+    }
+}

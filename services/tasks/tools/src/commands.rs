@@ -1,0 +1,158 @@
+//! The commands `ensemble tasks …`. The terminal, the shell and the console share them.
+
+pub(crate) mod crontab;
+mod options;
+mod run;
+mod schedule_file;
+mod schedules;
+mod tables;
+
+use clap::Parser;
+use command::{Check, Commands, Failure, Run, Session, Usage};
+use serde_json::json;
+use tasks::TokenSource;
+use tasks::client::Client;
+use tasks::task::State;
+
+use self::options::{FilterOptions, SpecOptions};
+use crate::PANEL;
+
+/// The commands of the job runner.
+pub static COMMANDS: Commands = Commands::of::<Tasks>();
+
+/// Run commands on workers, and lose none
+#[derive(Debug, Parser)]
+#[command(
+    name = "tasks",
+    after_help = "Examples:
+  ensemble tasks run -- 'echo hello'
+  ensemble tasks run --all -- date
+  ensemble tasks submit --attempts 3 --backoff 2s -- 'sleep 2; exit 1'
+  ensemble tasks list
+  ensemble tasks workers
+
+In a terminal:
+  ensemble tasks run -- 'make -C /src test'
+  ensemble tasks retry --state failed --label team=web
+  ensemble tasks schedule add disk-report '0 3 * * *' -- df -h"
+)]
+enum Tasks {
+    /// Run a command on a worker as if it ran here: with its output, its exit code, and Ctrl-C
+    Run(SpecOptions),
+    /// Submit a command, and print the id of the task without waiting
+    Submit(SpecOptions),
+    /// List tasks, the newest first
+    List {
+        #[command(flatten)]
+        filter: FilterOptions,
+        /// Only tasks with a smaller id: the next page
+        #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
+        before: i64,
+        /// The maximum number of tasks to list
+        #[arg(long, value_name = "NUMBER", default_value_t = 20)]
+        limit: u32,
+    },
+    /// Show a task with its attempts
+    Show {
+        /// The id of the task
+        id: i64,
+    },
+    /// Print the output of a task
+    Output {
+        /// The id of the task
+        id: i64,
+        /// Keep printing until the task has finished
+        #[arg(long, short)]
+        follow: bool,
+        /// Only this attempt
+        #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
+        attempt: u32,
+    },
+    /// Cancel queued and running tasks, and lost ones whose worker may return
+    Cancel(FilterOptions),
+    /// Run failed, cancelled and lost tasks again
+    Retry(FilterOptions),
+    /// Create tasks at the times of a cron expression
+    #[command(subcommand)]
+    Schedule(schedules::Command),
+    /// List the workers
+    Workers,
+    /// Stop assigning tasks to a worker
+    Drain {
+        /// The name of the worker
+        worker: String,
+        /// Resume assigning tasks to it
+        #[arg(long)]
+        resume: bool,
+    },
+    Check(Check),
+}
+
+impl Run for Tasks {
+    const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        let value = matches!(self, Self::Run(_) | Self::Submit(_) | Self::Output { .. })
+            || matches!(self, Self::Schedule(command) if command.has_value());
+        Usage { value, ..Usage::REQUEST }
+    }
+
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        let client = session.client("task-master", |addresses| {
+            let token = TokenSource::from_settings(|name| session.setting(name)).read()?;
+            let mut connector = session.connector().clone();
+            if session.has_own_processes() {
+                connector = connector.to_own_user();
+            }
+            Client::new(connector, addresses, session.deadline(), token.as_deref())
+        })?;
+        match self {
+            Self::Run(spec) => run::run(&client, spec.read(session).await?, session).await?,
+            Self::Submit(spec) => {
+                match run::submit(&client, spec.read(session).await?, session).await? {
+                    Some(id) => {
+                        let text = format!("task {id} is queued");
+                        session.value(format!("{id}\n"), text, json!({ "id": id })).await;
+                    }
+                    None => session.respond("sent", json!({ "status": "ok" })).await,
+                }
+            }
+            Self::List { filter, before, limit } => {
+                let tasks = client.list(filter.read()?, before, limit).await?;
+                session.respond(tables::tasks(&tasks), &tasks).await;
+            }
+            Self::Show { id } => {
+                let details = client.show(id).await?;
+                session.respond(tables::details(&details), &details).await;
+            }
+            Self::Output { id, follow, attempt } => {
+                if follow {
+                    // Fails quickly if no master is reachable.
+                    client.show(id).await?;
+                }
+                run::print(&client, id, attempt, follow, session, &mut false).await?;
+            }
+            Self::Cancel(filter) => {
+                let count = client.cancel(filter.read()?).await?;
+                session.respond(format!("{count} cancelled"), json!({ "count": count })).await;
+            }
+            Self::Retry(filter) => {
+                let count = client.retry(filter.read()?).await?;
+                session.respond(format!("{count} requeued"), json!({ "count": count })).await;
+            }
+            Self::Schedule(schedule) => schedules::run(schedule, &client, session).await?,
+            Self::Workers => {
+                let workers = client.workers().await?;
+                session.respond(tables::workers(&workers), &workers).await;
+            }
+            Self::Drain { worker, resume } => {
+                client.drain(&worker, resume).await?;
+                let what = if resume { "gets tasks again" } else { "gets no more tasks" };
+                let json = json!({ "worker": worker, "draining": !resume });
+                session.respond(format!("{worker} {what}"), json).await;
+            }
+            Self::Check(check) => check.run(session, &PANEL).await?,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,406 @@
+//! `ensemble tasks schedule import`: reads a crontab as Debian's cron does (`man 5 crontab`).
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use command::{Failure, File, Session};
+use fuzzing::FuzzTarget;
+use jiff::tz::TimeZone;
+use ring::digest::{SHA256, digest};
+use tasks::client::Client;
+use tasks::schedule::{Missed, Schedule};
+use tasks::task::{Labels, Spec, Target, is_variable, label_text, now_ms};
+
+use super::options::{parse_label, unique};
+use super::schedule_file::{Change, difference, make_all};
+
+/// The label that says from which crontab a schedule comes.
+const CRONTAB_LABEL: &str = "crontab";
+
+const DEFAULT_SHELL: &str = "/bin/sh";
+const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin";
+/// Users of common images, because the crontab may come from another machine.
+const COMMON_USERS: [&str; 8] =
+    ["root", "admin", "centos", "debian", "deploy", "ec2-user", "ubuntu", "www-data"];
+/// The words with which a command can begin although no program has their name.
+const SHELL_WORDS: [&str; 22] = [
+    ".", ":", "[", "case", "cd", "command", "echo", "eval", "exec", "exit", "export", "for", "if",
+    "printf", "set", "source", "test", "time", "ulimit", "umask", "until", "while",
+];
+
+/// The arguments of `import`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Import {
+    /// The crontab; - is the standard input, as in `crontab -l | ensemble tasks schedule import -`
+    file: File,
+    /// Its name, which begins the names of its schedules: one for each crontab
+    #[arg(long, value_name = "NAME", default_value = "cron")]
+    name: String,
+    /// Remove the schedules of an earlier import with this name that the crontab no longer has
+    #[arg(long)]
+    prune: bool,
+    /// Each job names a user, as in /etc/crontab. It runs on a worker with the label `user=NAME`
+    #[arg(long)]
+    system: bool,
+    /// The time zone until a line sets CRON_TZ [default: that of this machine]
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// Run the jobs on a worker with this label; `worker=NAME` names one
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_label)]
+    on: Vec<(String, String)>,
+    /// Only show the difference
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Import {
+    pub(super) async fn run(self, client: &Client, session: &Session) -> Result<(), Failure> {
+        let local = || TimeZone::system().iana_name().unwrap_or("UTC").to_owned();
+        let mut crontab = Crontab {
+            name: self.name,
+            has_users: self.system,
+            time_zone: self.time_zone.unwrap_or_else(local),
+            target: unique("--on", self.on)?,
+            users: chassis::platform::user_names(),
+            ..Crontab::default()
+        };
+        crontab.read(&session.read(&self.file).await?);
+        let Crontab { name, schedules, warnings, errors, .. } = crontab;
+        let mut current = client.schedules().await?;
+        current.retain(|it| it.tasks().any(|(_, it)| it.labels.get(CRONTAB_LABEL) == Some(&name)));
+        let mut changes = difference(current, schedules);
+        for warning in warnings {
+            session.progress(warning).await;
+        }
+        // A line that cannot be read may be the one that a schedule comes from.
+        if !self.prune || !errors.is_empty() {
+            let kept = changes.extract_if(.., |it| matches!(it, Change::Remove(_))).count();
+            if kept > 0 {
+                let note = format!("{kept} other schedules of the crontab `{name}` stay");
+                let remedy = "--prune removes them, if all lines can be read";
+                session.progress(format!("{note}; {remedy}")).await;
+            }
+        }
+        make_all(changes, self.dry_run, client, session).await?;
+        if errors.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(format!("these lines were left out:\n{}", errors.join("\n"))))
+    }
+}
+
+/// A crontab, as far as it has been read.
+#[derive(Debug, Default)]
+struct Crontab {
+    name: String,
+    has_users: bool,
+    time_zone: String,
+    target: Labels,
+    /// The users of this machine.
+    users: Vec<String>,
+    variables: Labels,
+    names: BTreeSet<String>,
+    schedules: Vec<Schedule>,
+    warnings: Vec<String>,
+    errors: Vec<String>,
+}
+
+impl Crontab {
+    fn read(&mut self, bytes: &[u8]) {
+        for (number, line) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
+            let line = line.trim_ascii();
+            if line.is_empty() || line.starts_with(b"#") {
+                continue;
+            }
+            let line = str::from_utf8(line).map_err(|_| "it is not UTF-8 text".to_owned());
+            let read = line.and_then(|line| match assignment(line) {
+                Some((name, value)) => {
+                    self.assign(number, name, value);
+                    Ok(())
+                }
+                None => self.job(number, line).map(|schedule| self.schedules.push(schedule)),
+            });
+            self.errors.extend(read.err().map(|reason| format!("line {number}: {reason}")));
+        }
+    }
+
+    fn assign(&mut self, number: usize, name: &str, value: &str) {
+        match name {
+            "CRON_TZ" => value.clone_into(&mut self.time_zone),
+            "MAILTO" if value.is_empty() => (),
+            "MAILTO" => self.warnings.push(format!(
+                "line {number}: no mail is sent; set TASKS_WEBHOOK or TASKS_NOTIFY_COMMAND"
+            )),
+            "LOGNAME" => self.warnings.push(format!("line {number}: ignored, as by cron")),
+            "RANDOM_DELAY" => self.warnings.push(format!("line {number}: no job is delayed")),
+            _ => drop(self.variables.insert(name.to_owned(), value.to_owned())),
+        }
+    }
+
+    fn job(&mut self, number: usize, line: &str) -> Result<Schedule, String> {
+        let fields = match first_word(line).0 {
+            "@every" => 2,
+            word if word.starts_with('@') => 1,
+            _ => 5,
+        };
+        let mut rest = line;
+        let mut time = Vec::new();
+        let mut target = self.target.clone();
+        for _ in 0..fields {
+            let (field, after) = first_word(rest);
+            time.push(field);
+            rest = after;
+        }
+        let (word, after) = first_word(rest);
+        if fields == 5 && is_time_field(word) {
+            return Err(format!(
+                "`{word}` looks like a sixth time field; cron has five, so write the seconds or \
+                 the year with `schedule add`"
+            ));
+        }
+        if self.has_users {
+            target.insert("user".into(), word.into());
+            rest = after;
+        } else {
+            self.check_no_user(number, word, first_word(after).0)?;
+        }
+        if rest.is_empty() {
+            return Err("it is neither a variable nor a time with a command".into());
+        }
+        let cron = time.join(" ");
+        let context = format!("{cron}\n{}\n{}", self.time_zone, label_text(&target));
+        let name = self.new_name(rest, &context);
+        let (command, input) = split_input(rest);
+        if command.trim_end().strip_suffix('&').is_some_and(|it| !it.ends_with('\\')) {
+            return Err("no process outlives its job, so remove the `&` at the end".into());
+        }
+        let (cmd, argv) = match self.variables.get("SHELL").filter(|shell| *shell != DEFAULT_SHELL)
+        {
+            Some(shell) => (String::new(), vec![shell.clone(), "-c".into(), command]),
+            None => (command, Vec::new()),
+        };
+        let mut env = self.variables.clone();
+        env.entry("SHELL".into()).or_insert_with(|| DEFAULT_SHELL.into());
+        let spec = Spec {
+            cmd,
+            argv,
+            input,
+            env,
+            directory: self.variables.get("HOME").map_or("~", String::as_str).to_owned(),
+            labels: [(CRONTAB_LABEL.to_owned(), self.name.clone())].into(),
+            target: if target.is_empty() { Target::Any } else { Target::Labels(target) },
+            ..Spec::default()
+        };
+        let time_zone = self.time_zone.clone();
+        let missed = Missed::Skip;
+        let spec = Some(spec);
+        let schedule = Schedule { name, cron, time_zone, missed, spec, ..Schedule::default() };
+        schedule.check(now_ms()).map_err(|error| error.to_string())?;
+        Ok(schedule)
+    }
+
+    /// Checks that a command that begins with these two words does not begin with a user, as the
+    /// lines of `/etc/crontab` do.
+    fn check_no_user(&mut self, number: usize, first: &str, second: &str) -> Result<(), String> {
+        let is_name = first.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+        if !is_name || second.is_empty() {
+            return Ok(());
+        }
+        let is_user = COMMON_USERS.contains(&first) || self.users.iter().any(|it| it == first);
+        let is_command = self.is_command(first);
+        let has_user = if is_user {
+            !is_command || self.is_command(second)
+        } else {
+            !is_command && self.is_command(second)
+        };
+        if has_user {
+            return Err(format!(
+                "`{first}` looks like a user; use --system, or write the program with its path"
+            ));
+        }
+        if !is_command {
+            let advice = "if it is a user, use --system";
+            self.warnings.push(format!("line {number}: `{first}` is no program here; {advice}"));
+        }
+        Ok(())
+    }
+
+    /// Whether the shell of this machine knows this name.
+    fn is_command(&self, name: &str) -> bool {
+        let path = self.variables.get("PATH").map_or(DEFAULT_PATH, String::as_str);
+        let is_in = |directory| !name.contains('/') && Path::new(directory).join(name).is_file();
+        SHELL_WORDS.contains(&name) || path.split(':').any(is_in)
+    }
+
+    /// A name such as `cron-backup-3fa9c1` that stays the same when other lines change.
+    fn new_name(&mut self, command: &str, context: &str) -> String {
+        let program = first_word(command).0.rsplit('/').next().unwrap_or_default();
+        let program: String =
+            program.chars().take_while(char::is_ascii_alphanumeric).take(24).collect();
+        let hash = digest(&SHA256, format!("{context}\n{command}").as_bytes());
+        let hash = hash.as_ref()[..3].iter().fold(0, |all, byte| all << 8 | u32::from(*byte));
+        let mut name = format!("{}-{program}-{hash:06x}", self.name);
+        // Cron runs a repeated line twice.
+        for copy in 2.. {
+            if self.names.insert(name.clone()) {
+                break;
+            }
+            name = format!("{}-{program}-{hash:06x}-{copy}", self.name);
+        }
+        name
+    }
+}
+
+fn first_word(text: &str) -> (&str, &str) {
+    let (word, rest) = text.split_once([' ', '\t']).unwrap_or((text, ""));
+    (word, rest.trim_start_matches([' ', '\t']))
+}
+
+/// Whether a word such as `*/5`, `?` or `MON-FRI` can only be a field of a time.
+fn is_time_field(word: &str) -> bool {
+    const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
+    let is_value = |value: &str| {
+        let number = value.trim_end_matches(['L', 'W']);
+        number.chars().all(|it| it.is_ascii_digit()) || DAYS.contains(&&*value.to_lowercase())
+    };
+    !word.is_empty()
+        && !word.starts_with('/')
+        && word.split(['*', '?', '/', ',', '-', '#']).all(is_value)
+}
+
+/// Reads `NAME = VALUE`. Either may be in quotes, and nothing is expanded.
+fn assignment(line: &str) -> Option<(&str, &str)> {
+    fn unquoted(text: &str) -> &str {
+        let inside = |quote| text.trim().strip_prefix(quote)?.strip_suffix(quote);
+        inside('"').or_else(|| inside('\'')).unwrap_or(text.trim())
+    }
+    let (name, value) = line.split_once('=')?;
+    is_variable(unquoted(name)).then(|| (unquoted(name), unquoted(value)))
+}
+
+/// Splits a job into its command and its input, at the first `%`. In the command, `\%` is a percent
+/// sign and `\\` a backslash.
+fn split_input(job: &str) -> (String, String) {
+    let mut command = String::new();
+    let mut characters = job.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '%' => break,
+            '\\' => match characters.next() {
+                Some(escaped @ ('%' | '\\')) => command.push(escaped),
+                next => command.extend(['\\'].into_iter().chain(next)),
+            },
+            _ => command.push(character),
+        }
+    }
+    // In the input, `%` is a line break, and a backslash escapes only a percent sign.
+    let parts = characters.as_str().split("\\%").map(|part| part.replace('%', "\n"));
+    let mut input = parts.collect::<Vec<_>>().join("%");
+    if !input.is_empty() && !input.ends_with('\n') {
+        input.push('\n');
+    }
+    (command, input)
+}
+
+/// The fuzz targets of the job runner.
+pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("crontab", fuzz)];
+
+/// Reads a crontab, and computes the times of its jobs around a change to summer time.
+fn fuzz(input: &[u8]) -> Option<()> {
+    const NOW_MS: i64 = 1_774_745_999_000;
+    let has_users = input.starts_with(b"# system");
+    let mut crontab = Crontab { name: "cron".into(), has_users, ..Crontab::default() };
+    crontab.read(input);
+    for schedule in &crontab.schedules {
+        let timetable = schedule.timetable().expect("the schedule was checked");
+        assert!(timetable.next_after(NOW_MS).is_none_or(|next| NOW_MS < next));
+        assert!(timetable.latest_until(NOW_MS).is_none_or(|latest| latest <= NOW_MS));
+    }
+    crontab.errors.is_empty().then_some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str, has_users: bool) -> Crontab {
+        let mut crontab = Crontab { name: "cron".into(), has_users, ..Crontab::default() };
+        crontab.read(text.as_bytes());
+        crontab
+    }
+
+    fn spec(crontab: &Crontab, index: usize) -> &Spec {
+        crontab.schedules[index].spec.as_ref().unwrap()
+    }
+
+    #[test]
+    fn variables_apply_to_the_lines_below_and_bad_lines_are_named() {
+        let crontab = read(
+            "# m h dom mon dow\r
+5\t0 * * *   A=b $HOME/bin/daily.job  >> out # not a comment
+MAILTO=paul
+ GREETING = ' hello '
+SHELL=/bin/bash
+CRON_TZ=Asia/Tokyo
+@reboot start
+61 * * * * never
+@daily date +\\%F%Ann,%%are 5\\% done?%
+0 3 * * *
+17 * * * * root cd /
+",
+            false,
+        );
+        let lines: Vec<_> = crontab.errors.iter().map(|it| it.split(':').next().unwrap()).collect();
+        assert_eq!(lines, ["line 7", "line 8", "line 10", "line 11"]);
+        assert!(crontab.warnings[0].starts_with("line 3: no mail"));
+        let first = spec(&crontab, 0);
+        let second = spec(&crontab, 1);
+        assert_eq!(first.cmd, "A=b $HOME/bin/daily.job  >> out # not a comment");
+        assert_eq!(crontab.schedules[0].cron, "5 0 * * *");
+        assert_eq!(first.env, [("SHELL".into(), "/bin/sh".into())].into());
+        assert_eq!(second.argv, ["/bin/bash", "-c", "date +%F"]);
+        assert_eq!(second.input, "Ann,\n\nare 5% done?\n");
+        assert_eq!(second.env["GREETING"], " hello ");
+        assert_eq!(crontab.schedules[1].time_zone, "Asia/Tokyo");
+    }
+
+    #[test]
+    fn backslashes_mean_what_they_mean_to_cron() {
+        let (command, input) = split_input(r"printf '\%s\n' 'a\\b' \\%c\\d\%e%");
+        assert_eq!(command, r"printf '%s\n' 'a\b' \");
+        assert_eq!(input, "c\\\\d%e\n");
+    }
+
+    #[test]
+    fn line_that_may_mean_something_else_is_named() {
+        for (command, error, warning) in [
+            ("* * echo hello", "sixth time field", ""),
+            ("MON-FRI /bin/job", "sixth time field", ""),
+            ("2027 /bin/job", "sixth time field", ""),
+            ("ubuntu /opt/job", "looks like a user", ""),
+            ("no-such-name cd /", "looks like a user", ""),
+            ("no-such-name /opt/job", "", "no program here"),
+            ("/opt/job >/dev/null 2>&1 &", "remove the `&`", ""),
+            ("echo echo", "", ""),
+            ("/1/2 echo", "", ""),
+        ] {
+            let crontab = read(&format!("0 3 1 1 * {command}"), false);
+            for (found, expected) in [(crontab.errors, error), (crontab.warnings, warning)] {
+                assert_eq!(found.is_empty(), expected.is_empty(), "{command}: {found:?}");
+                assert!(found.concat().contains(expected), "{command}: {found:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn names_do_not_depend_on_other_lines_and_a_user_becomes_a_label() {
+        let job = "17 * * * * www /usr/bin/backup.sh all\n";
+        let one = read(job, true);
+        let three = read(&format!("@daily www x\n{job}{job}"), true);
+        let name = &one.schedules[0].name;
+        assert!(name.starts_with("cron-backup-"), "{name}");
+        assert_eq!(three.schedules[1].name, *name);
+        assert_eq!(three.schedules[2].name, format!("{name}-2"));
+        assert_eq!(spec(&one, 0).target.to_text(), "user=www");
+    }
+}

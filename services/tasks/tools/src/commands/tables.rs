@@ -1,0 +1,167 @@
+//! Formats tasks, workers and schedules as tables.
+
+use std::fmt::Write as _;
+
+use command::{Cell, Colour, Table, paint};
+use jiff::Timestamp;
+use tasks::schedule::{Run, RunState, Schedule};
+use tasks::task::{Details, State, Task, Worker, label_text};
+
+/// The maximum number of characters of a command in a table.
+const COMMAND_WIDTH: usize = 60;
+/// The number of runs that the table of schedules shows.
+const STRIP_LENGTH: usize = 10;
+
+fn colour(state: State) -> Colour {
+    match state {
+        State::Queued => Colour::BrightBlack,
+        State::Running => Colour::Blue,
+        State::Succeeded => Colour::Green,
+        State::Failed | State::Lost => Colour::Red,
+        State::Cancelled => Colour::Yellow,
+    }
+}
+
+fn time(time: Option<Timestamp>) -> String {
+    time.map(|time| format!("{time:.0}")).unwrap_or_default()
+}
+
+fn duration(task: &Task) -> String {
+    let (Some(start), Some(end)) = (task.started_at, task.finished_at) else {
+        return String::new();
+    };
+    format!("{:.2} s", end.duration_since(start).as_secs_f64())
+}
+
+pub(super) fn tasks(tasks: &[Task]) -> String {
+    let mut table = Table::new(["ID", "STATE", "EXIT", "WORKER", "STARTED", "TOOK", "COMMAND"]);
+    for task in tasks {
+        table.row([
+            task.id.into(),
+            Cell::painted(task.state, colour(task.state)),
+            task.exit_code.map(|code| code.to_string()).unwrap_or_default().into(),
+            (&task.worker).into(),
+            time(task.started_at).into(),
+            duration(task).into(),
+            task.spec.short_command(COMMAND_WIDTH).into(),
+        ]);
+    }
+    table.to_string()
+}
+
+pub(super) fn details(details: &Details) -> String {
+    let Details { task, attempts, subtasks } = details;
+    let mut text = format!("task {} {}", task.id, paint(colour(task.state), task.state));
+    let mut line = |name: &str, value: String| {
+        if !value.is_empty() {
+            let _ = write!(text, "\n{name:<9} {value}");
+        }
+    };
+    line("command", task.spec.command_line());
+    line("labels", label_text(&task.spec.labels));
+    line("reason", task.reason.clone());
+    line("exit code", task.exit_code.map(|code| code.to_string()).unwrap_or_default());
+    line("worker", task.worker.clone());
+    line("schedule", task.schedule.clone());
+    line("step", task.step.clone());
+    line("planned", time(task.planned_at));
+    line("submitted", time(Some(task.created_at)));
+    line("started", time(task.started_at));
+    line("finished", time(task.finished_at));
+    if task.dropped_bytes > 0 {
+        line("output", format!("{} bytes in its middle were dropped", task.dropped_bytes));
+    }
+    for attempt in attempts {
+        let ended = time(Some(attempt.finished_at));
+        let code = attempt.exit_code.map(|code| format!("exit code {code}"));
+        let why = [code.unwrap_or_default(), attempt.reason.clone()];
+        let why = why.into_iter().filter(|why| !why.is_empty()).collect::<Vec<_>>().join(", ");
+        line(
+            &format!("attempt {}", attempt.number),
+            format!("{} until {ended}: {why}", attempt.worker),
+        );
+    }
+    if !subtasks.is_empty() {
+        let _ = write!(text, "\n\n{}", tasks(subtasks));
+    }
+    text
+}
+
+pub(super) fn workers(workers: &[Worker]) -> String {
+    let mut table = Table::new(["WORKER", "STATE", "TASKS", "SLOTS", "LABELS"]);
+    for worker in workers {
+        let state = match (worker.silent, worker.draining) {
+            (true, _) => Cell::painted("silent", Colour::Red),
+            (false, true) => Cell::painted("draining", Colour::Yellow),
+            (false, false) => Cell::painted("ready", Colour::Green),
+        };
+        let labels = label_text(&worker.labels);
+        table.row([
+            (&worker.name).into(),
+            state,
+            worker.running.into(),
+            worker.slots.into(),
+            labels.into(),
+        ]);
+    }
+    table.to_string()
+}
+
+pub(super) fn schedules(schedules: &[Schedule]) -> String {
+    let mut table = Table::new(["SCHEDULE", "WHEN", "ZONE", "NEXT", "LAST RUNS", "COMMAND"]);
+    for schedule in schedules {
+        let next = if schedule.paused {
+            Cell::painted("paused", Colour::Yellow)
+        } else {
+            time(schedule.next_at).into()
+        };
+        table.row([
+            (&schedule.name).into(),
+            (&schedule.cron).into(),
+            if schedule.time_zone.is_empty() { "UTC" } else { &schedule.time_zone }.into(),
+            next,
+            strip(&schedule.results).into(),
+            commands(schedule).into(),
+        ]);
+    }
+    table.to_string()
+}
+
+fn strip(results: &[RunState]) -> String {
+    let mark = |state: &RunState| match state {
+        RunState::Unfinished => '…',
+        RunState::Succeeded => '✓',
+        RunState::Failed | RunState::Lost => '✗',
+        RunState::Cancelled | RunState::Skipped => '-',
+    };
+    results.iter().rev().take(STRIP_LENGTH).rev().map(mark).collect()
+}
+
+/// The command of a schedule, or the names of its steps.
+fn commands(schedule: &Schedule) -> String {
+    match &schedule.spec {
+        Some(spec) => spec.short_command(COMMAND_WIDTH),
+        None => schedule.steps.iter().map(|step| &*step.name).collect::<Vec<_>>().join(" → "),
+    }
+}
+
+pub(super) fn runs(runs: &[Run]) -> String {
+    let mut table = Table::new(["PLANNED", "STATE", "TASK", "TOOK", "REASON"]);
+    for run in runs {
+        let colour = match run.state {
+            RunState::Unfinished => Colour::Blue,
+            RunState::Succeeded => Colour::Green,
+            RunState::Failed | RunState::Lost => Colour::Red,
+            RunState::Cancelled | RunState::Skipped => Colour::Yellow,
+        };
+        let took = (run.duration_ms > 0).then(|| format!("{:.2} s", run.duration_ms as f64 / 1e3));
+        table.row([
+            time(Some(run.planned_at)).into(),
+            Cell::painted(run.state, colour),
+            run.task.map(|id| id.to_string()).unwrap_or_default().into(),
+            took.unwrap_or_default().into(),
+            (&run.reason).into(),
+        ]);
+    }
+    table.to_string()
+}

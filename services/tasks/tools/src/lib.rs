@@ -1,0 +1,44 @@
+//! The tools that a person uses on the job runner. No role contains them.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `commands.rs` | `ensemble tasks …`, in the terminal, the shell and the console |
+//! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `workload.rs` | `ensemble test tasks`: its clients and its checkers |
+//! | `simulation.rs`, `../lessons/` | `ensemble simulate tasks` |
+//! | `../panel/` | the drawing and the actions in the console |
+
+mod checks;
+mod commands;
+mod simulation;
+mod workload;
+
+use command::{Leader, Panel};
+pub use tasks::{ROLES, warnings};
+
+pub use self::commands::COMMANDS;
+pub use self::commands::crontab::FUZZ_TARGETS;
+pub use self::simulation::SIMULATION;
+pub use self::workload::WORKLOAD;
+
+/// `tasks:leader` is the master, if there is only one.
+pub static LEADER_TARGET: Leader = Leader { role: "task-master", term: None };
+
+/// The page in the console.
+pub static PANEL: Panel = Panel {
+    system: "tasks",
+    title: "Tasks",
+    about: "Runs commands on workers, and loses none. Click a task for its attempts and output.",
+    scripts: &[
+        ("tasks.js", include_str!("../panel/tasks.js")),
+        ("tasks.css", include_str!("../panel/tasks.css")),
+        ("cluster.js", include_str!("../panel/cluster.js")),
+        ("requests.js", include_str!("../panel/requests.js")),
+        ("timeline.js", include_str!("../panel/timeline.js")),
+        ("table.js", include_str!("../panel/table.js")),
+        ("details.js", include_str!("../panel/details.js")),
+        ("schedules.js", include_str!("../panel/schedules.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+    ],
+    checks: checks::all,
+};

@@ -1,0 +1,246 @@
+//! The fault test `ensemble test tasks`: clients submit tasks and wait for them. The commands write
+//! a journal (`journal.rs`), which the checkers compare with the master's reports (`checkers.rs`).
+
+pub(crate) mod bugs;
+mod checkers;
+mod journal;
+
+use std::time::Duration;
+
+use chassis::client::CallError;
+use fault_test::{Client, Failure, InKubernetes, NemesisConfig, Timing, Workload};
+use rand::Rng as _;
+use serde_json::{Value, json};
+use tasks::TokenSource;
+use tasks::client;
+use tasks::task::{Attempt, Event, Filter, Labels, Spec, State, Task};
+use tokio::time::{Instant, sleep, timeout};
+
+use self::journal::Journal;
+
+/// The label that identifies the tasks of one test run.
+const RUN_LABEL: &str = "test";
+/// The same for the long tasks only.
+const LONG_LABEL: &str = "test-long";
+/// The label with the name of a task.
+const NAME_LABEL: &str = "name";
+/// The time for all tasks to finish. It includes a long task, and the lease of a lost worker.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const PAGE: u32 = 1_000;
+/// The lease that the README promises without `TASKS_LEASE_MS`.
+const DEFAULT_LEASE_MS: u64 = 300_000;
+/// The share of the tasks that run at most once.
+const AT_MOST_ONCE_SHARE: f64 = 0.3;
+
+/// The fault test of the job runner.
+pub static WORKLOAD: Workload = Workload {
+    system: "tasks",
+    about: "Clients submit short and long tasks, whose commands write to a file when they start \
+            and end. In the end, the file is compared with the state of each task.",
+    client: |client| Box::pin(submit(client)),
+    finish: Some(|client| Box::pin(read_all(client))),
+    check: checkers::check,
+    limits: &[
+        (
+            "tasks/end-once",
+            "A master, its database and a worker must return; a task fails after 20 lost workers",
+        ),
+        (
+            "tasks/really-ran",
+            "A legacy worker reports nothing, so its tasks end when they are sent",
+        ),
+        (
+            "tasks/no-needless-retry",
+            "A worker counts as lost when its lease ends; a failed command repeats with --attempts",
+        ),
+        (
+            "tasks/one-attempt",
+            "A machine that is paused for half a lease kills too late; outside Linux, so does \
+             a paused shim",
+        ),
+        (
+            "tasks/at-most-once",
+            "It ends as lost if its worker dies, or if its assignment does not arrive in time",
+        ),
+        ("tasks/slots", "None"),
+        ("tasks/no-overlap", "A worker that was paused or partitioned has 3 s to notice"),
+    ],
+    nemesis: NemesisConfig {
+        max_faulty: |nodes| nodes / 2,
+        is_recovered,
+        // A master waits for one and a half leases, and checks them once per second.
+        timing: Timing {
+            settings: &[("TASKS_LEASE_MS", "10000")],
+            ..Timing::with_long_fault(Duration::from_secs(19))
+        },
+        quick_timing: Timing {
+            settings: &[("TASKS_LEASE_MS", "3000")],
+            ..Timing::with_long_fault(Duration::from_secs(7))
+        },
+        ..NemesisConfig::of_processes("tasks")
+    },
+    in_kubernetes: InKubernetes::Unsupported {
+        reason: "the checkers read files that the workers' commands write",
+    },
+    bugs: bugs::BUGS,
+};
+
+/// Whether each worker has a master, and the masters know as many workers.
+fn is_recovered(views: &[Value]) -> bool {
+    let workers = views.iter().filter(|view| view["slots"].is_u64());
+    let known: usize = views.iter().filter_map(|it| it["workers"].as_array()).map(Vec::len).sum();
+    workers.clone().all(|view| view["master"].is_string()) && workers.count() <= known
+}
+
+fn connect(client: &Client, deadline: Duration) -> anyhow::Result<client::Client> {
+    let token = TokenSource::from_settings(|name| client.setting(name)).read()?;
+    let addresses = client.addresses("task-master");
+    client::Client::new(client.connector(), &addresses, deadline, token.as_deref())
+}
+
+fn filter(label: &str, client: &Client) -> Filter {
+    let labels = Labels::from([(label.to_owned(), client.run().to_owned())]);
+    Filter { labels, ..Filter::default() }
+}
+
+async fn submit(mut client: Client) -> Result<(), Failure> {
+    // On a busy machine a commit takes longer than an operation of the other systems.
+    let tasks = connect(&client, 3 * client.deadline())?;
+    let journal = Journal::open(client.run())?;
+    let mut serial = 0;
+    let mut next_poll = Instant::now();
+    let mut long_tasks = 0;
+    while client.next().await {
+        serial += 1;
+        if client.number == 0 && long_tasks == 0 && next_poll <= Instant::now() {
+            long_tasks = missing_long_tasks(&client, &tasks).await.unwrap_or(0);
+            next_poll = Instant::now() + POLL_INTERVAL;
+        }
+        let is_long = long_tasks > 0;
+        let name = format!("{}.{serial}", client.number);
+        let seconds = if is_long { client.random.random_range(30..=60) } else { 0 };
+        let mut labels = filter(RUN_LABEL, &client).labels;
+        labels.insert(NAME_LABEL.to_owned(), name.clone());
+        if is_long {
+            long_tasks -= 1;
+            labels.extend(filter(LONG_LABEL, &client).labels);
+        }
+        let at_most_once = client.random.random_bool(AT_MOST_ONCE_SHARE);
+        let input = json!({ "task": name, "at_most_once": at_most_once });
+        let operation = client.begin("submit", input);
+        match tasks.submit(Spec { labels, at_most_once, ..journal.task(&name, seconds) }).await {
+            Ok(id) => {
+                operation.succeeded(json!({ "id": id }));
+                if !is_long {
+                    wait(&client, &tasks, id).await;
+                }
+            }
+            Err(error) => operation.unknown(error),
+        }
+    }
+    Ok(())
+}
+
+/// Long tasks fill half of the slots, so that each fault hits commands that outlive a lease.
+async fn missing_long_tasks(client: &Client, tasks: &client::Client) -> Result<u32, CallError> {
+    let slots: u32 = tasks.workers().await?.iter().map(|worker| worker.slots).sum();
+    let mut missing = slots / 2;
+    for state in [State::Queued, State::Running] {
+        let filter = Filter { state: Some(state), ..filter(LONG_LABEL, client) };
+        missing = missing.saturating_sub(tasks.list(filter, 0, PAGE).await?.len() as u32);
+    }
+    Ok(missing)
+}
+
+/// Waits until a task has finished, and records it with the output of its last attempt.
+async fn wait(client: &Client, tasks: &client::Client, id: i64) {
+    let operation = client.begin("wait", json!({ "id": id }));
+    let waiting = async {
+        let mut events = tasks.follow(id, 0, false);
+        let mut attempt = 0;
+        let mut output = Vec::new();
+        while let Some(event) = events.next().await? {
+            match event {
+                Event::Output(chunk) if chunk.is_error => (),
+                Event::Output(chunk) => output.extend(chunk.data),
+                Event::Task(task) if task.attempt == attempt => (),
+                Event::Task(task) => {
+                    attempt = task.attempt;
+                    output = Vec::new();
+                }
+            }
+        }
+        Ok::<_, CallError>((tasks.show(id).await?.task, output))
+    };
+    match timeout(client.deadline(), waiting).await {
+        Ok(Ok((task, output))) if task.state.is_final() => {
+            let mut task = task_json(&task);
+            task["output"] = String::from_utf8_lossy(&output).trim().into();
+            operation.succeeded(task);
+        }
+        Ok(Err(error)) => operation.failed(error),
+        Ok(Ok(_)) | Err(_) => operation.failed("it has not ended in time"),
+    }
+}
+
+fn task_json(task: &Task) -> Value {
+    let Task { id, state, attempt, exit_code, reason, .. } = task;
+    let name = task.spec.labels.get(NAME_LABEL);
+    json!({ "id": id, "task": name, "state": state, "attempt": attempt, "exit_code": exit_code,
+            "reason": reason })
+}
+
+fn attempt_json(task: &Task, attempt: &Attempt) -> Value {
+    let Attempt { number, worker, reason, finished_at, .. } = attempt;
+    let after_ms = finished_at.as_millisecond() - task.created_at.as_millisecond();
+    json!({ "attempt": number, "worker": worker, "reason": reason, "after_ms": after_ms })
+}
+
+/// Waits until all tasks have finished, and reads them with their earlier attempts and their lines
+/// in the journal.
+async fn read_all(client: Client) -> Result<(), Failure> {
+    let tasks = connect(&client, FINISH_TIMEOUT)?;
+    let journal = Journal::open(client.run())?;
+    journal.stop_long_tasks()?;
+    let deadline = Instant::now() + FINISH_TIMEOUT;
+    let all = loop {
+        let mut all = Vec::new();
+        let mut before = 0;
+        while let page = tasks.list(filter(RUN_LABEL, &client), before, PAGE).await?
+            && let Some(last) = page.last()
+        {
+            before = last.id;
+            all.extend(page);
+        }
+        if all.iter().all(|task| task.state.is_final()) || deadline <= Instant::now() {
+            break all;
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    let lines = journal.close()?;
+    let mut responses = Vec::new();
+    for task in all.iter().rev() {
+        let mut response = task_json(task);
+        let name = task.spec.labels.get(NAME_LABEL);
+        response["journal"] = json!(name.and_then(|name| lines.get(name)));
+        if task.state == State::Lost {
+            let finished_at = task.finished_at.unwrap_or(task.created_at);
+            let after_ms = finished_at.as_millisecond() - task.created_at.as_millisecond();
+            response["worker"] = json!(task.worker);
+            response["after_ms"] = after_ms.into();
+        }
+        if task.attempt > 1 {
+            let earlier = tasks.show(task.id).await?.attempts;
+            response["earlier"] = earlier.iter().map(|it| attempt_json(task, it)).collect();
+        }
+        responses.push(response);
+    }
+    let lease_ms = client.setting("TASKS_LEASE_MS").and_then(|it| it.parse().ok());
+    let list = json!({ "tasks": all.len(), "lease_ms": lease_ms.unwrap_or(DEFAULT_LEASE_MS) });
+    client.begin("list", ()).succeeded(list);
+    for response in responses {
+        client.begin("read", json!({ "id": response["id"] })).succeeded(response);
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! The commands `ensemble text …`. The terminal, the shell and the console share them.
+
+use clap::Parser;
+use command::bytes::escape;
+use command::{Check, Commands, Failure, Run, Session, Usage};
+use serde_json::json;
+use text::client::Client;
+
+use crate::PANEL;
+
+/// The commands of the text service.
+pub static COMMANDS: Commands = Commands::of::<Text>();
+
+/// Reverse and split texts, and test numbers for primality
+#[derive(Debug, Parser)]
+#[command(
+    name = "text",
+    after_help = "Examples:
+  ensemble text reverse 'noël 👩‍👩‍👧'
+  ensemble text split --delimiter , a,b,c
+  ensemble text isprime 2 10 5555 14567"
+)]
+enum Text {
+    /// Reverse a text
+    Reverse {
+        /// The text; words are joined by a space
+        #[arg(required = true)]
+        text: Vec<String>,
+    },
+    /// Split a text, and print the number of parts and the parts
+    Split {
+        /// Split at this string instead of at whitespace
+        #[arg(long, short, default_value = "", hide_default_value = true)]
+        delimiter: String,
+        /// The text; words are joined by a space
+        #[arg(required = true)]
+        text: Vec<String>,
+    },
+    /// Test numbers for primality
+    Isprime {
+        /// Integers from 0 to 18,446,744,073,709,551,615
+        #[arg(required = true)]
+        numbers: Vec<u64>,
+    },
+    Check(Check),
+}
+
+impl Run for Text {
+    const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        Usage { value: matches!(self, Self::Reverse { .. }), ..Usage::REQUEST }
+    }
+
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        let client = session.client("text", |addresses| {
+            Client::new(session.connector().clone(), addresses, session.deadline())
+        })?;
+        match self {
+            Self::Reverse { text } => {
+                let text = client.reverse(&text.join(" ")).await?;
+                session.value(format!("{text}\n"), &text, json!({ "text": text })).await;
+            }
+            Self::Split { delimiter, text } => {
+                let parts = client.split(&text.join(" "), &delimiter).await?;
+                let line = |part: &String| format!("\nparts: \"{}\"", escape(part.as_bytes()));
+                let number = parts.len();
+                let lines = parts.iter().map(line).collect::<String>();
+                let json = json!({ "number": number, "parts": parts });
+                session.respond(format!("number: {number}{lines}"), json).await;
+            }
+            Self::Isprime { numbers } => {
+                let results = client.are_prime(&numbers).await?;
+                for (number, is_prime) in numbers.into_iter().zip(results) {
+                    let text = format!("{number} {} prime", if is_prime { "is" } else { "is not" });
+                    session.respond(text, json!({ "number": number, "is_prime": is_prime })).await;
+                }
+            }
+            Self::Check(check) => check.run(session, &PANEL).await?,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,27 @@
+//! The tools that a person uses on the text service. No role contains them.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `commands.rs` | `ensemble text …`, in the terminal, the shell and the console |
+//! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `workload.rs` | `ensemble test text`: its clients and its checkers |
+//! | `../panel/` | the drawing and the actions in the console |
+
+mod checks;
+mod commands;
+mod workload;
+
+use command::Panel;
+pub use text::ROLES;
+
+pub use self::commands::COMMANDS;
+pub use self::workload::WORKLOAD;
+
+/// The page in the console.
+pub static PANEL: Panel = Panel {
+    system: "text",
+    title: "Text",
+    about: "Reverses and splits texts, and tests numbers for primality.",
+    scripts: &[("text.js", include_str!("../panel/text.js"))],
+    checks: checks::all,
+};

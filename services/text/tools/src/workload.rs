@@ -1,0 +1,161 @@
+//! The fault test `ensemble test text`: clients send random requests while faults are injected.
+//!
+//! Each request is built from its correct response, such as a text from its parts. So the checkers
+//! share no code with the server, and notice a wrong algorithm.
+
+use std::time::Duration;
+
+use fault_test::{
+    CheckResult, Client, Failure, History, InKubernetes, NemesisConfig, Outcome, Violation,
+    Workload,
+};
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use serde_json::{Value, json};
+use text::client;
+
+/// Grapheme clusters. Most have several code points, and none merges with its neighbour.
+const GRAPHEMES: [&str; 8] = ["a", "ß", " ", "e\u{301}", "👩‍👩‍👧", "👍🏽", "🇩🇪", "\r\n"];
+/// Numbers and whether they are prime. The composite ones pass the Fermat test.
+const HARD_NUMBERS: [(u64, bool); 4] = [
+    (3 * 11 * 17, false),
+    (149_491 * 747_451 * 34_233_211, false),
+    ((1 << 61) - 1, true),
+    (u64::MAX - 58, true),
+];
+/// The deadline of a request. It is long, so that a busy machine does not miss it.
+const DEADLINE: Duration = Duration::from_secs(10);
+/// The number of requests after the last fault.
+const FINAL_REQUESTS: usize = 200;
+
+/// The fault test of the text service.
+pub static WORKLOAD: Workload = Workload {
+    system: "text",
+    about: "Clients reverse and split texts, and test numbers for primality.",
+    client: |client| Box::pin(run_client(client)),
+    finish: Some(|client| Box::pin(finish(client))),
+    check: |history| vec![check_correctness(history), check_progress(history)],
+    limits: &[
+        ("text/correct-responses", "A text has at most 1 MiB"),
+        ("text/progress", "Within 10 s"),
+        ("text/one-outcome", "The counters begin at zero after a restart"),
+    ],
+    nemesis: NemesisConfig::of_processes("text"),
+    in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
+    bugs: &[],
+};
+
+/// Returns a random operation and its input, which includes the expected response.
+fn random_request(random: &mut StdRng) -> (&'static str, Value) {
+    match random.random_range(0..4) {
+        0 => {
+            let mut graphemes = draw(random, &GRAPHEMES, 10);
+            let text = graphemes.concat();
+            graphemes.reverse();
+            ("reverse", json!({ "text": text, "expected": graphemes.concat() }))
+        }
+        1 => {
+            let parts = draw(random, &["", "a", "two words", "🇩🇪"], 6);
+            let delimiter = draw(random, &[",", " | ", "→"], 1)[0];
+            let text = parts.join(delimiter);
+            ("split", json!({ "text": text, "delimiter": delimiter, "expected": parts }))
+        }
+        2 => {
+            let words = draw(random, &["a", "b,c", "noël"], 6);
+            let text = format!(" {}\n", words.join(" \t"));
+            ("split", json!({ "text": text, "delimiter": "", "expected": words }))
+        }
+        _ => {
+            let small = random.random_range(0..1_000_u64);
+            let is_prime = small > 1 && (2..small).all(|divisor| !small.is_multiple_of(divisor));
+            let cases = draw(random, &HARD_NUMBERS, 2).into_iter().chain([(small, is_prime)]);
+            let (numbers, expected): (Vec<_>, Vec<_>) = cases.unzip();
+            ("isprime", json!({ "numbers": numbers, "expected": expected }))
+        }
+    }
+}
+
+fn draw<T: Copy>(random: &mut StdRng, choices: &[T], count: usize) -> Vec<T> {
+    (0..count).filter_map(|_| choices.choose(random).copied()).collect()
+}
+
+async fn run_client(mut client: Client) -> Result<(), Failure> {
+    let servers = client::Client::new(client.connector(), &client.addresses("text"), DEADLINE)?;
+    while client.next().await {
+        send_request(&mut client, &servers).await;
+    }
+    Ok(())
+}
+
+/// Sends requests after the last fault, when nothing excuses a lost one.
+async fn finish(mut client: Client) -> Result<(), Failure> {
+    let servers = client::Client::new(client.connector(), &client.addresses("text"), DEADLINE)?;
+    for _ in 0..FINAL_REQUESTS {
+        send_request(&mut client, &servers).await;
+    }
+    Ok(())
+}
+
+/// Sends a random request, and records it in the history.
+async fn send_request(client: &mut Client, servers: &client::Client) {
+    let (name, input) = random_request(&mut client.random);
+    let text = |field: &str| input[field].as_str().unwrap_or_default();
+    let numbers = input["numbers"].as_array().into_iter().flatten();
+    let numbers: Vec<_> = numbers.filter_map(Value::as_u64).collect();
+    let operation = client.begin(name, &input);
+    let response = match name {
+        "reverse" => servers.reverse(text("text")).await.map(Value::from),
+        "split" => servers.split(text("text"), text("delimiter")).await.map(Value::from),
+        _ => servers.are_prime(&numbers).await.map(Value::from),
+    };
+    match response {
+        Ok(response) => operation.succeeded(response),
+        // Requests have no side effects, so the outcome is never unknown.
+        Err(error) => operation.failed(error),
+    }
+}
+
+fn check_correctness(history: &History) -> CheckResult {
+    let title = "Every response is correct, and matches its request";
+    history.check_responses("text/correct-responses", title, |input, response| {
+        let expected = &input["expected"];
+        let violation = || format!("the response is {response}, but must be {expected}");
+        if response == expected { Ok(()) } else { Err(violation()) }
+    })
+}
+
+fn check_progress(history: &History) -> CheckResult {
+    let operations = history.operations.iter().enumerate();
+    let fault_free: Vec<_> = operations.filter(|(_, it)| history.is_fault_free(it)).collect();
+    let violation = fault_free.iter().find_map(|(index, operation)| {
+        let (Outcome::Failed(error) | Outcome::Unknown(error)) = &operation.outcome else {
+            return None;
+        };
+        let reason = format!("a request failed without a fault: {error}");
+        Some(Violation { reason, operations: vec![*index] })
+    });
+    let title = "Every request gets a response while there is no fault";
+    CheckResult::new("text/progress", title, fault_free.len(), violation)
+}
+
+#[cfg(test)]
+mod tests {
+    use fault_test::{Operation, Verdict};
+
+    use super::*;
+
+    #[test]
+    fn wrong_response_and_lost_request_are_violations() {
+        let verdicts = |outcome| {
+            let name = "reverse";
+            let input = json!({ "text": "ab", "expected": "ba" });
+            let operation = Operation { client: 0, name, input, began_us: 1, ended_us: 2, outcome };
+            let history = History { operations: vec![operation], faults: Vec::new() };
+            [check_correctness(&history).verdict(), check_progress(&history).verdict()]
+        };
+        assert_eq!(verdicts(Outcome::Succeeded(json!("ba"))), [Verdict::Passed; 2]);
+        assert_eq!(verdicts(Outcome::Succeeded(json!("ab")))[0], Verdict::Failed);
+        assert_eq!(verdicts(Outcome::Failed("timed out".to_owned()))[1], Verdict::Failed);
+    }
+}

@@ -1,0 +1,273 @@
+//! `ensemble tokenring …`, in the terminal, the shell and the console.
+
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::time::{Duration, Instant};
+
+use chassis::platform::shim::Cause;
+use clap::Parser;
+use command::bytes::escape;
+use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, exit_result};
+use serde_json::{Value, json};
+use tokenring::client::{Client, Guard, Lease, LockError, LockOptions};
+
+use crate::PANEL;
+
+/// The commands of the lock.
+pub static COMMANDS: Commands = Commands::of::<TokenRing>();
+
+/// The exit code when the lock is not acquired or is lost.
+const NOT_LOCKED: u8 = 3;
+/// How long `--try` waits for a response: enough to fail over from a paused node.
+const TRY_WAIT: Duration = Duration::from_secs(30);
+/// How often `lock` asks whether the ring itself waits.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Run a command while holding a lock that all machines share
+#[derive(Debug, Parser)]
+#[command(
+    name = "tokenring",
+    after_help = "Examples:
+  ensemble tokenring lock --hold 1
+  ensemble tokenring lock --node tokenring-3 --label backup --hold 2
+  ensemble tokenring status
+
+In a terminal:
+  ensemble tokenring lock -- ./deploy.sh
+  ensemble tokenring lock --try -- rsync --archive data backup:
+  ensemble tokenring --timeout 60 lock -- sh -c 'echo fencing token $ENSEMBLE_FENCE'
+
+Exit codes: 0 done; 1 failed; 2 wrong usage; 3 no lock; otherwise that of the command"
+)]
+enum TokenRing {
+    Lock(Lock),
+    /// Release the lock that this shell has taken
+    Unlock,
+    /// Start the token of a new ring as soon as a majority runs, and wait for it
+    Start,
+    /// Show the nodes, the token and who has the lock
+    Status,
+    Check(Check),
+}
+
+/// Wait for the lock, run a command, and release the lock
+///
+/// The command gets the fencing token in ENSEMBLE_FENCE. If the lock is lost, its process group
+/// gets SIGTERM, and SIGKILL before another client gets the lock. Without a command, the lock is
+/// held for the time of --hold, until Ctrl-C, or until `unlock` in a shell.
+#[derive(Debug, clap::Args)]
+struct Lock {
+    /// Fail at once if another client holds the lock
+    #[arg(long)]
+    r#try: bool,
+    /// The purpose of the lock, shown to observers [default: the command]
+    #[arg(long)]
+    label: Option<String>,
+    /// Wait at this node only, such as tokenring-3 [default: any node that responds]
+    #[arg(long)]
+    node: Option<String>,
+    /// Release the lock after this time, instead of running a command
+    #[arg(long, value_name = "SECONDS", conflicts_with = "command")]
+    hold: Option<u32>,
+    /// The command and its arguments, run without a shell
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+impl Run for TokenRing {
+    const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
+
+    fn usage(&self) -> Usage {
+        let Self::Lock(lock) = self else { return Usage::REQUEST };
+        // A program prints its own output.
+        let has_output = lock.command.is_empty();
+        Usage { json: has_output, value: has_output, ..Usage::REQUEST }
+    }
+
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        let client = session.client("tokenring", |addresses| {
+            Client::new(session.connector().clone(), addresses, session.deadline())
+        })?;
+        match self {
+            Self::Lock(lock) => lock.run(session, &client).await?,
+            Self::Unlock => {
+                let held = client.shell_lock.lock().expect("not poisoned").take();
+                let guard = held.ok_or_else(|| {
+                    Failure::new("this shell has no lock").remedy("take it with `lock` first")
+                })?;
+                let fencing_token = guard.fencing_token();
+                guard.unlock().await?;
+                session.respond("unlocked", json!({ "fencing_token": fencing_token })).await;
+            }
+            Self::Start => {
+                let fencing_token = client.start().await?;
+                let text = format!("there is a token; its fencing token is {fencing_token}");
+                session.respond(text, json!({ "fencing_token": fencing_token })).await;
+            }
+            Self::Status => status(session).await?,
+            Self::Check(check) => check.run(session, &PANEL).await?,
+        }
+        Ok(())
+    }
+}
+
+impl Lock {
+    async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
+        if client.shell_lock.lock().expect("not poisoned").as_ref().is_some_and(Guard::is_held) {
+            return Err(Failure::new("this shell has the lock already").remedy("`unlock` it first"));
+        }
+        let words = self.command.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>();
+        let mut label = self.label.unwrap_or_else(|| words.join(" "));
+        label.truncate(label.floor_char_boundary(200));
+        let options = LockOptions { label, is_try: self.r#try, ..LockOptions::default() };
+        let wait = session.timeout().unwrap_or(if self.r#try { TRY_WAIT } else { options.wait });
+        let chosen = match &self.node {
+            Some(name) => {
+                let address = session.node("tokenring", name)?.address;
+                Client::new(session.connector().clone(), &[address], session.deadline())?
+            }
+            None => client.clone(),
+        };
+        let options = LockOptions { wait, ..options };
+        let locked = tokio::select! {
+            locked = chosen.lock(&options) => locked,
+            never = explain_wait(session) => match never {},
+        };
+        let guard = locked.map_err(|error| match error {
+            LockError::Failed(error) => error.into(),
+            LockError::Taken | LockError::TimedOut => Failure::from(error).code(NOT_LOCKED),
+            LockError::NoMajority => {
+                Failure::from(error).remedy("see `ensemble tokenring status`").code(NOT_LOCKED)
+            }
+        })?;
+        if !self.command.is_empty() {
+            return run_locked(session, guard, &self.command).await;
+        }
+        let fencing_token = guard.fencing_token();
+        let text = format!("locked with fencing token {fencing_token}");
+        session
+            .value(format!("{fencing_token}\n"), text, json!({ "fencing_token": fencing_token }))
+            .await;
+        if session.is_shell() && self.hold.is_none() {
+            client.shell_lock.lock().expect("not poisoned").replace(guard);
+            return Ok(());
+        }
+        let hold = Duration::from_secs(self.hold.unwrap_or_default().into());
+        tokio::select! {
+            () = tokio::time::sleep(hold), if self.hold.is_some() => Ok(guard.unlock().await?),
+            () = session.interrupted() => Ok(guard.unlock().await?),
+            reason = guard.lost() => {
+                // A stopping node waits for this.
+                let _ = guard.unlock().await;
+                Err(lost(&reason))
+            }
+        }
+    }
+}
+
+fn lost(reason: &str) -> Failure {
+    Failure::new(format!("the lock is lost: {reason}")).code(NOT_LOCKED)
+}
+
+/// Returns when a program gets SIGKILL, so that it is dead when the lease ends.
+fn kill_time(lease: &Lease) -> Instant {
+    (lease.valid_until - lease.length / 8).into_std()
+}
+
+/// Says once if a node waits for a majority, which may be why the lock is not granted.
+async fn explain_wait(session: &Session) -> Infallible {
+    let nodes = session.nodes("tokenring");
+    loop {
+        tokio::time::sleep(EXPLAIN_INTERVAL).await;
+        let waits = command::waits(session, &nodes).await;
+        if let Some((node, Some(waiting))) = waits.into_iter().find(|(_, it)| it.is_some()) {
+            session.progress(format!("{} {waiting}", node.service)).await;
+            return std::future::pending().await;
+        }
+    }
+}
+
+/// Runs a program while the lock is held. Returns its exit code as a failure, unless it is 0.
+async fn run_locked(
+    session: &Session,
+    mut guard: Guard,
+    words: &[OsString],
+) -> Result<(), Failure> {
+    let variables = [("ENSEMBLE_FENCE", guard.fencing_token().to_string())];
+    let mut lease = guard.lease.clone();
+    let kill_at = kill_time(&lease.borrow_and_update());
+    let mut program = match session.start_program(words, &variables, kill_at) {
+        Ok(program) => program,
+        Err(failure) => {
+            unlock(session, guard).await;
+            return Err(failure);
+        }
+    };
+    // If this command is cancelled, the program needs a moment to die.
+    guard.releases_on_drop = false;
+    let mut lost_reason = None;
+    let exit = loop {
+        tokio::select! {
+            exit = program.ended() => break exit?,
+            // The program gets Ctrl-C, and decides what it means.
+            () = session.interrupted() => (),
+            Ok(()) = lease.changed() => program.renew(kill_time(&lease.borrow())),
+            reason = guard.lost(), if lost_reason.is_none() => {
+                program.terminate();
+                lost_reason = Some(reason);
+            }
+        }
+    };
+    let has_expired = exit.stopped == Some(Cause::Lease);
+    if let Some(reason) = lost_reason.or(has_expired.then(|| "its lease has ended".to_owned())) {
+        // A stopping node waits for this. Otherwise it fails, and the lease ends by itself.
+        let _ = guard.unlock().await;
+        return Err(lost(&reason));
+    }
+    unlock(session, guard).await;
+    exit_result(exit)
+}
+
+async fn unlock(session: &Session, guard: Guard) {
+    if let Err(error) = guard.unlock().await {
+        session.progress(format!("the lock was not released: {error:#}")).await;
+    }
+}
+
+/// Prints one row for each node.
+async fn status(session: &Session) -> Result<(), Failure> {
+    let nodes = session.views("tokenring").await?;
+    let mut table = Table::new(["NODE", "ADDRESS", "TOKEN", "FENCING TOKEN", "WAITING", "LOCK"]);
+    for (node, view) in &nodes {
+        let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
+        let Some(view) = view else {
+            let no_response = Cell::painted("no response", Colour::Red);
+            let id = (&node.id).into();
+            let address = (&node.address).into();
+            table.row([id, address, no_response, "".into(), "".into(), "".into()]);
+            continue;
+        };
+        let token = match (view["is_ready"] == true, view["has_token"] == true) {
+            (false, _) => Cell::painted("no majority", Colour::Red),
+            (true, true) => Cell::painted("here", Colour::Green),
+            (true, false) => "".into(),
+        };
+        let lock = view["lock"].as_object();
+        let lock =
+            lock.map(|lock| format!("{} {}", text(&lock["fencing_token"]), text(&lock["label"])));
+        table.row([
+            text(&view["name"]).into(),
+            (&node.address).into(),
+            token,
+            text(&view["fencing_token"]).into(),
+            text(&view["waiting"]).into(),
+            Cell::painted(escape(lock.unwrap_or_default().as_bytes()), Colour::Yellow),
+        ]);
+    }
+    session.respond(table, nodes.iter().map(|(_, view)| view).collect::<Vec<_>>()).await;
+    if nodes.iter().any(|(_, view)| view.is_some()) {
+        Ok(())
+    } else {
+        Err(Failure::new("no node responds").unreachable())
+    }
+}

@@ -1,0 +1,40 @@
+//! The tools that a person uses on the token ring. No role contains them.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `commands.rs` | `ensemble tokenring …`, in the terminal, the shell and the console |
+//! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `workload.rs` | `ensemble test tokenring`: its clients and its checkers |
+//! | `simulation.rs`, `../lessons/` | `ensemble simulate tokenring` |
+//! | `fuzz.rs` | the fuzz targets |
+//! | `../panel/` | the drawing and the actions in the console |
+
+mod checks;
+mod commands;
+mod fuzz;
+mod simulation;
+mod workload;
+
+use command::Panel;
+pub use tokenring::ROLES;
+
+use self::checks::LockChecks;
+pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
+pub use self::simulation::SIMULATION;
+pub use self::workload::WORKLOAD;
+
+/// The panel in the console.
+pub static PANEL: Panel = Panel {
+    system: "tokenring",
+    title: "Token ring",
+    about: "One token circulates in a ring. The node that holds it grants the lock to a client.",
+    scripts: &[
+        ("tokenring.js", include_str!("../panel/tokenring.js")),
+        ("tokenring.css", include_str!("../panel/tokenring.css")),
+        ("holders.js", include_str!("../panel/holders.js")),
+        ("leases.js", include_str!("../panel/leases.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+    ],
+    checks: || Box::<LockChecks>::default(),
+};

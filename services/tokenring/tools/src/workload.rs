@@ -1,0 +1,192 @@
+//! The workload of `ensemble test tokenring`: clients compete for the lock, and record for how long
+//! they believe that they hold it.
+
+pub(crate) mod bugs;
+mod checkers;
+mod wrapper;
+
+use std::time::Duration;
+
+use fault_test::{Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload};
+use rand::Rng as _;
+use serde_json::json;
+use tokenring::client::{self, Guard, LockError, LockOptions};
+use tokio::time::{Instant, sleep_until, timeout};
+
+const ROLE: &str = "tokenring-node";
+const SHORT_HOLD_TIME: Duration = Duration::from_millis(20);
+/// Longer than the ring allows, so that the node has to shorten it.
+const LEASE: Duration = Duration::from_secs(60);
+/// Long enough to get a turn on a busy machine, because a client that gives up loses its place.
+const WAIT: Duration = Duration::from_secs(3);
+const DEFAULT_TOKEN_TIMEOUT_MS: u64 = 4_500;
+
+/// The fault test of the distributed lock.
+pub static WORKLOAD: Workload = Workload {
+    system: "tokenring",
+    about: "Clients take the lock and release it, mostly after a moment and sometimes after \
+            seconds. Half of them stay with a node that is cut off. One more runs \
+            `lock -- COMMAND`, and kills or pauses it.",
+    client: |client| Box::pin(work(client)),
+    finish: None,
+    check: checkers::check,
+    limits: &[
+        (
+            "tokenring/mutual-exclusion",
+            "A holder whose whole machine is paused notices too late; clock rates differ by at \
+             most 3 %",
+        ),
+        (
+            "tokenring/command-ends",
+            "A command whose whole machine is paused is killed too late; macOS and Windows have \
+             more limits",
+        ),
+        (
+            "tokenring/fencing-order",
+            "A majority keeps its disks; a node that has not joined yet counts as one without a \
+             disk",
+        ),
+        ("tokenring/minority", "After the token timeout of 4.5 s; until then the majority waits"),
+        (
+            "tokenring/progress",
+            "After the token timeout, or twice that in a one-way partition; the test allows 5 s \
+             more",
+        ),
+        (
+            "tokenring/no-starvation",
+            "Holders release the lock; a node that does not hear the holder rejects its clients; \
+             the test allows 60 s",
+        ),
+        ("tokenring/unique", "A majority keeps its disks"),
+        ("tokenring/monotonic", "A restarted node shows 0 until it hears of the token"),
+    ],
+    nemesis: NemesisConfig {
+        role: ROLE,
+        kinds: &[
+            FaultKind::Kill,
+            FaultKind::KillAll,
+            FaultKind::PowerLoss,
+            FaultKind::Wipe,
+            FaultKind::Restart,
+            FaultKind::RestartAll,
+            FaultKind::Freeze,
+            FaultKind::MajorityLoss,
+            FaultKind::Partition,
+            FaultKind::OneWayPartition,
+            FaultKind::Bridge,
+            FaultKind::Delay,
+            FaultKind::Loss,
+            FaultKind::Bandwidth,
+        ],
+        max_faulty: |nodes| nodes.saturating_sub(1) / 2,
+        is_target: |view| view["has_token"] == true,
+        is_recovered: |views| {
+            views.iter().all(|view| view["is_ready"] == true && view["is_voter"] == true)
+        },
+        // A request for a held lock fails in a healthy ring too, so there is another checker.
+        fails_over: false,
+        timing: Timing::with_long_fault(Duration::from_secs(11)),
+        quick_timing: Timing {
+            settings: &[("TOKENRING_HEARTBEAT_MS", "150"), ("TOKENRING_TOKEN_TIMEOUT_MS", "1500")],
+            ..Timing::with_long_fault(Duration::from_millis(2_500))
+        },
+    },
+    in_kubernetes: InKubernetes::Supported {
+        side_effects: "It takes the lock again and again, so your clients wait, and may lose a \
+            lock that they hold.",
+    },
+    bugs: bugs::BUGS,
+};
+
+/// A client of the ring, and the service of its node if it knows only one.
+type Connection = (client::Client, Option<String>);
+
+/// Clients with an even number fail over between all nodes. The others use one node at a time.
+fn connect(client: &Client) -> anyhow::Result<Vec<Connection>> {
+    let connect = |addresses: &[String]| {
+        client::Client::new(client.connector(), addresses, client.deadline())
+    };
+    if client.number.is_multiple_of(2) {
+        return Ok(vec![(connect(&client.addresses(ROLE))?, None)]);
+    }
+    let nodes = client.nodes(ROLE).into_iter();
+    nodes.map(|node| Ok((connect(&[node.address])?, Some(node.service)))).collect()
+}
+
+fn token_timeout(client: &Client) -> Duration {
+    let timeout_ms = client.setting("TOKENRING_TOKEN_TIMEOUT_MS").and_then(|it| it.parse().ok());
+    Duration::from_millis(timeout_ms.unwrap_or(DEFAULT_TOKEN_TIMEOUT_MS))
+}
+
+async fn work(mut client: Client) -> Result<(), Failure> {
+    if client.number > 0 {
+        return compete(client).await;
+    }
+    let commands = wrapper::run_commands(client.fork());
+    tokio::try_join!(compete(client), commands).map(drop)
+}
+
+async fn compete(mut client: Client) -> Result<(), Failure> {
+    let connections = connect(&client)?;
+    let token_timeout = token_timeout(&client);
+    let timeout_ms = token_timeout.as_millis() as u64;
+    let mut long_hold_at = Instant::now() + token_timeout;
+    let mut current = client.number as usize;
+    let mut has_locked = false;
+    // Even in a short run, each client waits for its turn.
+    while client.next().await || !has_locked {
+        let (ring, node) = &connections[current % connections.len()];
+        let is_try = has_locked && client.random.random_bool(0.2);
+        let options = LockOptions { lease: LEASE, wait: WAIT, is_try, ..LockOptions::default() };
+        let input = json!({ "try": is_try, "node": node, "token_timeout_ms": timeout_ms });
+        let began = Instant::now();
+        let operation = client.begin("lock", input);
+        let locked = ring.lock(&options).await;
+        if client.random.random_bool(if locked.is_ok() { 0.02 } else { 0.2 }) {
+            current += 1;
+        }
+        let guard = match locked {
+            Ok(guard) => guard,
+            Err(error @ LockError::Failed(_)) => {
+                operation.unknown(error);
+                continue;
+            }
+            Err(error) => {
+                operation.failed(error);
+                continue;
+            }
+        };
+        has_locked = true;
+        let valid_ms = (guard.valid_until() - began).as_secs_f64() * 1e3;
+        let fencing_token = guard.fencing_token();
+        operation
+            .succeeded(json!({ "fencing_token": fencing_token, "valid_ms": valid_ms.floor() }));
+        let mut time = client.random.random_range(Duration::ZERO..=SHORT_HOLD_TIME);
+        // One client sometimes holds the lock for so long that a fault begins or ends meanwhile.
+        if client.number == 0 && long_hold_at <= Instant::now() {
+            time = token_timeout.mul_f64(client.random.random_range(0.2..1.3));
+            let pause = token_timeout.mul_f64(client.random.random_range(2.0..6.0));
+            long_hold_at = Instant::now() + time + pause;
+        }
+        hold(&mut client, guard, began, time).await;
+    }
+    Ok(())
+}
+
+/// Holds a lock for some time, or until its lease ends. Records until when the client has believed
+/// that it holds the lock, counted from `began`, the time of its request.
+async fn hold(client: &mut Client, guard: Guard, began: Instant, time: Duration) {
+    if let Some(Ok(_)) = client.wait_for(timeout(time, guard.lost())).await {
+        // A client may use its lease to the end, so restarted nodes must still honour it.
+        client.wait_for(sleep_until(guard.valid_until())).await;
+    }
+    // A client that was starved of CPU time wakes up after its lease, and does nothing more.
+    let valid_us = (guard.valid_until().min(Instant::now()) - began).as_micros();
+    let valid_ms = valid_us as f64 / 1e3;
+    let input = json!({ "fencing_token": guard.fencing_token(), "valid_ms": valid_ms });
+    let operation = client.begin("unlock", input);
+    match guard.unlock().await {
+        Ok(()) => operation.succeeded(json!("released")),
+        Err(error) => operation.unknown(error),
+    }
+}

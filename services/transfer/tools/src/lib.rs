@@ -1,0 +1,41 @@
+//! The tools that a person uses on the file transfer. No role contains them.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `commands.rs` | `ensemble transfer …`, in the terminal, the shell and the console |
+//! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `workload.rs` | `ensemble test transfer`: its clients and its checkers |
+//! | `simulation.rs`, `../lessons/` | `ensemble simulate transfer` |
+//! | `fuzz.rs` | the fuzz targets |
+//! | `../panel/` | the drawing and the actions in the console |
+
+mod checks;
+mod commands;
+mod fuzz;
+mod simulation;
+mod workload;
+
+use command::Panel;
+pub use transfer::ROLES;
+
+pub use self::commands::COMMANDS;
+pub use self::fuzz::FUZZ_TARGETS;
+pub use self::simulation::SIMULATION;
+pub use self::workload::WORKLOAD;
+
+/// The panel in the console.
+pub static PANEL: Panel = Panel {
+    system: "transfer",
+    title: "Transfer",
+    about: "Sends files over UDP: the window, the rate and the losses of each transfer as it runs.",
+    scripts: &[
+        ("transfer.js", include_str!("../panel/transfer.js")),
+        ("transfer.css", include_str!("../panel/transfer.css")),
+        ("chart.js", include_str!("../panel/chart.js")),
+        ("path.js", include_str!("../panel/path.js")),
+        ("samples.js", include_str!("../panel/samples.js")),
+        ("sequence.js", include_str!("../panel/sequence.js")),
+        ("stage.js", include_str!("../panel/stage.js")),
+    ],
+    checks: checks::all,
+};
