@@ -334,7 +334,7 @@ async fn thousands_of_clients_receive_their_own_replies() {
 async fn commands_print_the_output_of_the_course_document() {
     let broker = Broker::start().await;
     let _prime = broker.start_prime();
-    let shell = Shell::new(&broker_tools::COMMANDS, &broker.addresses[5..]);
+    let shell = Shell::new(broker_tools::SYSTEM.commands, &broker.addresses[5..]);
     assert_eq!(shell.succeed("isprime 7 -8").await.text, "7 is prime\n-8 is not prime\n");
     let usage = "send `isprime N` with integers of at most 1,000 digits";
     assert_eq!(shell.fail("isprime seven", 1).await, usage);
@@ -348,12 +348,12 @@ async fn commands_print_the_output_of_the_course_document() {
 async fn load_reports_latency_and_fails_without_a_worker() {
     let broker = Broker::start().await;
     let _prime = broker.start_prime();
-    let shell = Shell::new(&broker_tools::COMMANDS, &broker.addresses[5..]);
+    let shell = Shell::new(broker_tools::SYSTEM.commands, &broker.addresses[5..]);
     let load = shell.succeed("load --clients 1 --seconds 1 --work-ms 200").await;
     assert!(load.json[0]["isprime"]["p50_ms"].as_u64() >= Some(100), "{load:?}");
 
     let broker = Broker::with(&[("BROKER_REQUEST_TIMEOUT_MS", "100")]).await;
-    let shell = Shell::new(&broker_tools::COMMANDS, &broker.addresses[5..]);
+    let shell = Shell::new(broker_tools::SYSTEM.commands, &broker.addresses[5..]);
     assert!(shell.fail("load --seconds 1", 1).await.contains("no worker"));
 }
 

@@ -128,7 +128,8 @@ async fn full_map_names_its_limit() {
         }
     }
     writes.join_all().await;
-    let error = Shell::new(&gossip_tools::COMMANDS, &[address]).fail("set more text", 1).await;
+    let error =
+        Shell::new(gossip_tools::SYSTEM.commands, &[address]).fail("set more text", 1).await;
     assert!(error.contains("more: the map has reached its limit of 1000 keys"), "{error}");
 }
 
@@ -136,7 +137,7 @@ async fn full_map_names_its_limit() {
 async fn commands_use_any_node_or_the_one_that_is_named() {
     let addresses = [(); 2].map(|()| free_address());
     let nodes = start_all(&addresses).await;
-    let shell = Shell::new(&gossip_tools::COMMANDS, &addresses);
+    let shell = Shell::new(gossip_tools::SYSTEM.commands, &addresses);
     let prints = async |line: &str, expected: &str| {
         let attempt = async || shell.run(line).await.text.contains(expected).then_some(());
         until(&nodes[0], attempt).await;

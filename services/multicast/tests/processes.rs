@@ -79,7 +79,7 @@ async fn group_that_grows_and_shrinks_tolerates_a_failure() {
             [("MULTICAST_ADDRESS", &*group.addresses[node]), ("MULTICAST_SUSPECT_MS", "10000")];
         group.nodes.push(start_node(node, &group.addresses[..3], &settings));
     }
-    let shell = Shell::new(&multicast_tools::COMMANDS, &group.addresses[6..]);
+    let shell = Shell::new(multicast_tools::SYSTEM.commands, &group.addresses[6..]);
     until(&group.nodes[6], async || group.nodes[6].log().contains("is a member").then_some(()))
         .await;
     assert!(shell.succeed("watch --count 1").await.text.ends_with("ann: before\n"));
@@ -156,7 +156,7 @@ async fn minority_stops_and_reports_the_reason() {
 #[tokio::test]
 async fn commands_chat_and_check() {
     let group = Group::start().await;
-    let shell = Shell::new(&multicast_tools::COMMANDS, &group.addresses);
+    let shell = Shell::new(multicast_tools::SYSTEM.commands, &group.addresses);
     shell.set_input("one\n\ntwo");
     let chat = shell.succeed("chat ann").await;
     assert!(chat.text.ends_with("ann: one\nann: two\n"), "{chat:?}");
@@ -184,7 +184,7 @@ async fn commands_chat_and_check() {
 async fn node_generates_words() {
     let addresses = [free_address()];
     let _node = start_node(0, &addresses, &[("MULTICAST_WORD_MS", "10")]);
-    let shell = Shell::new(&multicast_tools::COMMANDS, &addresses);
+    let shell = Shell::new(multicast_tools::SYSTEM.commands, &addresses);
     let watched = tokio::time::timeout(DEADLINE, shell.succeed("watch --count 3")).await;
     let lines = watched.expect("words arrive").json;
     let is_word = |text: &str| !text.is_empty() && text.chars().all(char::is_alphabetic);

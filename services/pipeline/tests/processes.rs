@@ -64,7 +64,7 @@ impl Node {
 
     /// Runs a command against this process only.
     async fn run(&self, line: &str) -> CommandOutput {
-        Shell::new(&pipeline_tools::COMMANDS, from_ref(&self.side)).succeed(line).await
+        Shell::new(pipeline_tools::SYSTEM.commands, from_ref(&self.side)).succeed(line).await
     }
 }
 
@@ -173,7 +173,7 @@ async fn legacy_programs_and_commands_are_served() {
     let certificate = &members[1].labels["certificate"];
     assert!(is_number(&receive_by_tls(&source.tls_address, certificate).expect("received")));
     let both = [pipeline.registry.side.clone(), source.side.clone()];
-    let shell = Shell::new(&pipeline_tools::COMMANDS, &both);
+    let shell = Shell::new(pipeline_tools::SYSTEM.commands, &both);
     assert!(is_number(&shell.succeed("receive --tls").await.text));
 
     assert_eq!(assign(&worker.address, "5"), "25");
@@ -280,7 +280,10 @@ async fn tls_sender_may_omit_close_notify() {
         stream.write_all(b"42").and_then(|()| stream.flush()).expect("sent");
     });
     let line = format!("receive --tls --at {address} --trust {}", file.display());
-    assert_eq!(Shell::new(&pipeline_tools::COMMANDS, &[address]).succeed(&line).await.text, "42\n");
+    assert_eq!(
+        Shell::new(pipeline_tools::SYSTEM.commands, &[address]).succeed(&line).await.text,
+        "42\n"
+    );
 }
 
 #[tokio::test]
@@ -295,7 +298,7 @@ async fn processes_are_ready_only_while_they_are_registered() {
         }
     };
     wait_for(Status::Serving).await;
-    let worker = Shell::at_endpoint(&pipeline_tools::COMMANDS, &nodes[1].side);
+    let worker = Shell::at_endpoint(pipeline_tools::SYSTEM.commands, &nodes[1].side);
     assert!(worker.fail("members", 1).await.contains("another kind of server"));
     drop(pipeline);
     wait_for(Status::NotServing).await;

@@ -120,7 +120,8 @@ async fn interrupted_server_stops_although_clients_are_connected() {
 #[tokio::test]
 async fn commands_print_the_output_of_the_course_document() {
     let server = Server::start().await;
-    let shell = Shell::new(&primes_tools::COMMANDS, std::slice::from_ref(&server.side_address));
+    let shell =
+        Shell::new(primes_tools::SYSTEM.commands, std::slice::from_ref(&server.side_address));
     let responses = shell.succeed("15492781 15492810").await;
     assert_eq!(responses.text, "15492781 is prime\n15492810 is not prime\n");
     assert_eq!(
@@ -137,7 +138,7 @@ async fn commands_print_the_output_of_the_course_document() {
 #[tokio::test]
 async fn load_sends_slow_large_numbers_and_small_ones() {
     let server = Server::start().await;
-    let shell = Shell::at_endpoint(&primes_tools::COMMANDS, &server.address);
+    let shell = Shell::at_endpoint(primes_tools::SYSTEM.commands, &server.address);
     let load = shell.succeed("load --clients 4 --seconds 1 --work-ms 200").await;
     assert!(load.json[0]["large"]["p50_ms"].as_u64() >= Some(100), "{load:?}");
     assert!(load.json[0]["small"]["succeeded"].as_u64() >= Some(1), "{load:?}");
@@ -146,12 +147,12 @@ async fn load_sends_slow_large_numbers_and_small_ones() {
 #[tokio::test]
 async fn endpoint_is_the_port_for_clients() {
     let server = Server::start().await;
-    let shell = Shell::at_endpoint(&primes_tools::COMMANDS, &server.address);
+    let shell = Shell::at_endpoint(primes_tools::SYSTEM.commands, &server.address);
     assert_eq!(shell.succeed("7").await.text, "7 is prime\n");
     let error = shell.fail("check", 1).await;
     assert!(error.contains("side port") && !error.contains("h2"), "{error}");
     let error =
-        Shell::at_endpoint(&primes_tools::COMMANDS, &server.side_address).fail("7", 1).await;
+        Shell::at_endpoint(primes_tools::SYSTEM.commands, &server.side_address).fail("7", 1).await;
     assert!(error.starts_with(&server.side_address), "{error}");
 }
 
@@ -172,7 +173,7 @@ async fn legacy_server_gets_the_twelve_numbers_and_needs_no_newline() {
             }
         }
     });
-    let shell = Shell::at_endpoint(&primes_tools::COMMANDS, &address);
+    let shell = Shell::at_endpoint(primes_tools::SYSTEM.commands, &address);
     let text = shell.succeed("").await.text;
     assert!(text.starts_with("15492781 is prime\n") && text.ends_with("\n1550784 is not prime\n"));
     assert_eq!(text.lines().count(), 12);

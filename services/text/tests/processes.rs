@@ -102,7 +102,7 @@ async fn commands_print_the_output_of_the_course_document() {
     let address = free_address();
     // The address may be only a port.
     let _server = start(address.rsplit(':').next().expect("a port"));
-    let shell = Shell::new(&text_tools::COMMANDS, &[address]);
+    let shell = Shell::new(text_tools::SYSTEM.commands, &[address]);
     assert_eq!(shell.succeed("reverse some text").await.text, "txet emos\n");
     assert_eq!(shell.succeed("reverse -5 degrees").await.text, "seerged 5-\n");
     assert_eq!(shell.succeed("split -d , a,,b").await.text, PARTS);
@@ -163,7 +163,7 @@ async fn commands_fall_back_to_the_compat_services() {
         .add_service(SplitServer::new(LegacyServer))
         .add_service(IsprimeServer::new(LegacyServer));
     server.serve(services).await;
-    let shell = Shell::at_endpoint(&text_tools::COMMANDS, &server.address());
+    let shell = Shell::at_endpoint(text_tools::SYSTEM.commands, &server.address());
     assert_eq!(shell.succeed("reverse some text").await.text, "txet emos\n");
     assert_eq!(shell.succeed("split -d , a,,b").await.text, PARTS);
     assert_eq!(shell.succeed("split a b").await.json[0]["number"], 2);

@@ -79,7 +79,7 @@ impl Ring {
     }
 
     fn shell(&self) -> Shell {
-        Shell::new(&tokenring_tools::COMMANDS, &self.addresses)
+        Shell::new(tokenring_tools::SYSTEM.commands, &self.addresses)
     }
 }
 

@@ -216,8 +216,9 @@ async fn ctrl_c_ends_a_command_after_it_has_notified_the_server() {
     server.client().list("").expect("it serves");
     let frontend = frontend(&[server.variables["TRANSFER_SIDE_ADDRESS"].clone()], DEADLINE);
     let words = ["transfer", "generate", "--limit", "10k"];
-    let arguments = transfer_tools::COMMANDS.definition().get_matches_from(words);
-    let mut running = transfer_tools::COMMANDS.start(&arguments, frontend).expect("arguments");
+    let arguments = transfer_tools::SYSTEM.commands.definition().get_matches_from(words);
+    let mut running =
+        transfer_tools::SYSTEM.commands.start(&arguments, frontend).expect("arguments");
     while fs::read_dir(server.path("")).expect("readable").count() == 0 {
         running.next().await.expect("progress");
     }
@@ -586,8 +587,10 @@ fn a_legacy_server_never_gets_the_end_of_a_changed_file() {
 async fn commands_find_the_local_server() {
     let server = Server::start(&[]);
     server.client().list("").expect("it serves");
-    let shell =
-        Shell::new(&transfer_tools::COMMANDS, &[server.variables["TRANSFER_SIDE_ADDRESS"].clone()]);
+    let shell = Shell::new(
+        transfer_tools::SYSTEM.commands,
+        &[server.variables["TRANSFER_SIDE_ADDRESS"].clone()],
+    );
     let directory = server.directory.path();
     fs::write(directory.join("one"), "1").expect("written");
     fs::write(directory.join("two"), "22").expect("written");

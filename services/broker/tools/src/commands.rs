@@ -13,7 +13,7 @@ use crate::PANEL;
 use crate::load::Generator;
 
 /// The commands of the broker.
-pub static COMMANDS: Commands = Commands::of::<Broker>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Broker>();
 
 /// Send requests to workers through the broker
 #[derive(Debug, Parser)]

@@ -3,4 +3,4 @@
 use fuzzing::FuzzTarget;
 
 /// The fuzz targets of the broker.
-pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("zmtp", broker::fuzz_decoder)];
+pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("zmtp", broker::fuzz_decoder)];

@@ -15,15 +15,21 @@ mod fuzz;
 mod load;
 mod workload;
 
-pub use broker::ROLES;
 use command::Panel;
+use system::System;
 
-pub use self::commands::COMMANDS;
-pub use self::fuzz::FUZZ_TARGETS;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::fuzz::FUZZ_TARGETS;
+use self::workload::WORKLOAD;
+
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    fuzz_targets: FUZZ_TARGETS,
+    ..System::new(broker::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
+};
 
 /// The page in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "broker",
     title: "Broker",
     about: "Routes requests to workers, which test numbers and compute common divisors. When a \

@@ -22,7 +22,7 @@ const NUMBER_LIMIT: u64 = 1 << 24;
 const REQUESTS_LIMIT: usize = 16;
 
 /// The fault test of the broker.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "broker",
     about: "Clients pipeline `isprime` and `gcd` requests. Each must get one correct reply.",
     client: |client| Box::pin(run_client(client)),

@@ -85,7 +85,7 @@ impl Cluster {
     /// Waits until all nodes agree on the ring.
     async fn wait_until_stable(&self) -> anyhow::Result<()> {
         let addresses: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
-        let shell = Shell::new(&chord_tools::COMMANDS, &addresses);
+        let shell = Shell::new(chord_tools::SYSTEM.commands, &addresses);
         let checked = shell.run("check --strict --within 60").await;
         ensure!(checked.failure.is_none(), "the ring still changes:\n{}", checked.text);
         Ok(())

@@ -27,7 +27,7 @@ async fn values_are_limited_and_keys_are_listed_by_their_ids() {
 #[tokio::test]
 async fn lookups_show_the_responsible_node_and_their_path() {
     let ring = TestRing::stable(5, 2).await;
-    let shell = Shell::new(&chord_tools::COMMANDS, &[ring.addresses[&1].clone()]);
+    let shell = Shell::new(chord_tools::SYSTEM.commands, &[ring.addresses[&1].clone()]);
     let other = &ring.addresses[&2];
     let located = format!("{other} (id 26) is responsible for id 25");
     assert_eq!(shell.succeed("locate 25").await.text, format!("{located}\n"));
@@ -62,11 +62,11 @@ async fn nodes_are_shown_selected_and_stopped() {
     let listed = |nodes: &[(u64, usize)]| {
         nodes.iter().map(|(id, number)| format!("{id}: {}\n", address(*number))).collect::<String>()
     };
-    let shell = Shell::new(&chord_tools::COMMANDS, &[address(1)]);
+    let shell = Shell::new(chord_tools::SYSTEM.commands, &[address(1)]);
     let registered = listed(&[(24, 1), (26, 2), (2, 3), (16, 4), (31, 5), (25, 6)]);
     assert_eq!(shell.succeed("info").await.text, registered);
     // The legacy client connects to the registry or to a node.
-    let legacy = Shell::new(&chord_tools::COMMANDS, std::slice::from_ref(&registry));
+    let legacy = Shell::new(chord_tools::SYSTEM.commands, std::slice::from_ref(&registry));
     assert_eq!(legacy.succeed("get_info").await.text, registered);
     let expected = format!(
         "node {}predecessor {}finger table:\n{}",
@@ -75,7 +75,7 @@ async fn nodes_are_shown_selected_and_stopped() {
         listed(&[(25, 6), (26, 2), (31, 5), (2, 3), (16, 4)])
     );
     assert_eq!(shell.succeed("get_info").await.text, expected);
-    Shell::new(&chord_tools::COMMANDS, &[])
+    Shell::new(chord_tools::SYSTEM.commands, &[])
         .succeed(&format!("locate 25 --registry {registry}"))
         .await;
 

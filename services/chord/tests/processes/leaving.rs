@@ -164,6 +164,6 @@ async fn joining_node_is_alive_but_not_ready() {
     ring.wait_until_stable().await;
     assert_eq!(is_ready().await, Status::Serving);
     // A node with a long id and no known service is shown as the number of its row.
-    let shown = Shell::new(&chord_tools::COMMANDS, &addresses).succeed("ring").await.text;
+    let shown = Shell::new(chord_tools::SYSTEM.commands, &addresses).succeed("ring").await.text;
     assert!(shown.contains("  member  #") && shown.contains("  member  node-1 "), "{shown}");
 }

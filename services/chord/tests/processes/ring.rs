@@ -158,7 +158,7 @@ impl TestRing {
     /// The commands, for the nodes that run.
     pub(crate) fn shell(&self) -> Shell {
         let running = self.nodes.keys().map(|number| self.addresses[number].clone());
-        Shell::new(&chord_tools::COMMANDS, &running.collect::<Vec<_>>())
+        Shell::new(chord_tools::SYSTEM.commands, &running.collect::<Vec<_>>())
     }
 
     pub(crate) fn client(&self, number: usize) -> Client {

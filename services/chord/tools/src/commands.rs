@@ -20,7 +20,7 @@ use self::snapshot::RingSnapshot;
 const ENDPOINTS_LIMIT: usize = 16;
 
 /// The commands of the hash ring.
-pub static COMMANDS: Commands = Commands::of::<Chord>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Chord>();
 
 /// Use the hash ring, and inspect its nodes
 #[derive(Debug, Parser)]

@@ -7,7 +7,7 @@ use crate::simulation::{SIMULATION, SimulatedChord};
 static SCENARIO: Scenario = Scenario { simulation: &SIMULATION, setup: &["nodes=3"], tick_ms: 100 };
 
 /// The fuzz targets of this system.
-pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget {
+pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget {
     name: "chord-peers",
     run: |input| SCENARIO.run::<SimulatedChord>(input),
     seeds: || SCENARIO.seeds::<SimulatedChord>(),

@@ -15,17 +15,24 @@ mod fuzz;
 mod simulation;
 mod workload;
 
-pub use chord::ROLES;
 use command::Panel;
+use system::System;
 
 use self::checks::ChordChecks;
-pub use self::commands::COMMANDS;
-pub use self::fuzz::FUZZ_TARGETS;
-pub use self::simulation::SIMULATION;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::fuzz::FUZZ_TARGETS;
+use self::simulation::SIMULATION;
+use self::workload::WORKLOAD;
+
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    simulation: Some(&SIMULATION),
+    fuzz_targets: FUZZ_TARGETS,
+    ..System::new(chord::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
+};
 
 /// The page in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "chord",
     title: "Chord",
     about: "A hash ring: every node finds any key in a few hops, and each key is on several nodes.",

@@ -32,7 +32,7 @@ const DEADLINE_ROUNDS: u32 = 10;
 const WARM_UP_ROUNDS: u32 = 8;
 
 /// Chord in the simulator.
-pub static SIMULATION: Simulation = Simulation {
+pub(crate) static SIMULATION: Simulation = Simulation {
     system: "chord",
     title: "Chord",
     parameters: &[

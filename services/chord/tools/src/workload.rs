@@ -39,7 +39,7 @@ const CRASH_LIMIT: &str = "Fewer than r nodes (3) crash before the ring has reco
 const STABLE_LIMIT: &str = "Stable means no change for 30 rounds of stabilization (15 s)";
 
 /// The fault test of the hash table.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "chord",
     about: "Clients save, overwrite, remove and find the same keys through all nodes. In the end, \
         every node is asked for every key.",

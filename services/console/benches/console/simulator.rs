@@ -51,12 +51,13 @@ const PLAY: &str = "
 pub(super) async fn measure() -> anyhow::Result<Section> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
-    let server = tokio::spawn(console::serve_simulator(listener, catalog::SIMULATIONS[0].system));
+    let first = catalog::simulations().next().expect("a simulation");
+    let server = tokio::spawn(console::serve_simulator(listener, first.system));
     let section = spawn_blocking(move || {
         let browser = Browser::start();
         let about = format!("each algorithm with its most nodes, at event {EVENTS} or its last");
         let mut section = Section::new(format!("Simulator: {about}"), "");
-        for simulation in catalog::SIMULATIONS {
+        for simulation in catalog::simulations() {
             let nodes = simulation.parameters.iter().find(|it| it.name == "nodes");
             let script = nodes.map_or("setup".to_owned(), |it| format!("setup nodes={}", it.max));
             let link = console::simulator_link(address, simulation.system, Some(("run", &script)));

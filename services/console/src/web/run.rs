@@ -116,7 +116,7 @@ pub(super) async fn systems() -> Response {
             "about": panel.about,
             "script": panel.scripts.first().map(|(name, _)| name),
             "styles": styles.collect::<Vec<_>>(),
-            "has_simulation": catalog::SIMULATIONS.iter().any(|it| it.system == panel.system),
+            "has_simulation": catalog::simulations().any(|it| it.system == panel.system),
             "commands": commands.unwrap_or_default(),
             "examples": examples.unwrap_or_default(),
         })

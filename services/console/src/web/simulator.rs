@@ -58,7 +58,7 @@ pub fn link(server: SocketAddr, system: &str, choice: Option<(&str, &str)>) -> S
 
 /// `GET /simulations`: the algorithms with their parameters, bugs and lessons.
 async fn list() -> Response {
-    let describe = |simulation: &&Simulation| {
+    let describe = |simulation: &Simulation| {
         let mut description = json!(simulation);
         let bugs = simulation.workload.bugs.iter();
         description["parameters"] = json!(simulation.all_parameters());
@@ -67,7 +67,7 @@ async fn list() -> Response {
         description["lessons"] = simulation.all_lessons().map(|lesson| json!(lesson)).collect();
         description
     };
-    json_response(&catalog::SIMULATIONS.iter().map(describe).collect::<Value>())
+    json_response(&catalog::simulations().map(describe).collect::<Value>())
 }
 
 #[derive(Deserialize)]
@@ -84,8 +84,8 @@ async fn record(
     Path(system): Path<String>,
     Json(RecordRequest { script, from, to }): Json<RecordRequest>,
 ) -> Response {
-    let Some(simulation) = catalog::SIMULATIONS.iter().find(|it| it.system == system) else {
-        let systems = stepper::list(catalog::SIMULATIONS.iter().map(|it| it.system));
+    let Some(simulation) = catalog::simulations().find(|it| it.system == system) else {
+        let systems = stepper::list(catalog::simulations().map(|it| it.system));
         return reject(StatusCode::NOT_FOUND, &format!("the simulator runs only {systems}"));
     };
     let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, permits.acquire_owned()).await else {

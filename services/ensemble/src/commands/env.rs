@@ -62,10 +62,11 @@ fn variables(state: &State) -> BTreeMap<String, String> {
             variables.insert(format!("ENSEMBLE_{name}_ADDRESS"), address.to_string());
         }
     }
-    for (role, of_clients) in catalog::CLIENT_VARIABLES {
-        let addresses: Vec<_> = state.nodes(role).into_iter().map(|node| node.address).collect();
+    for clients in catalog::client_variables() {
+        let addresses: Vec<_> =
+            state.nodes(clients.role).into_iter().map(|node| node.address).collect();
         if !addresses.is_empty() {
-            let of_clients = of_clients(&addresses, state.client_certs.as_deref());
+            let of_clients = (clients.for_nodes)(&addresses, state.client_certs.as_deref());
             variables.extend(of_clients.into_iter().map(|(name, value)| (name.to_owned(), value)));
         }
     }

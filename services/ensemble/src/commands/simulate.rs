@@ -107,11 +107,11 @@ pub(super) fn describe_test_run(system: &str, bug: &str, seed: u64) -> Option<St
 }
 
 fn systems() -> PossibleValuesParser {
-    PossibleValuesParser::new(catalog::SIMULATIONS.iter().map(|it| it.system))
+    PossibleValuesParser::new(catalog::simulations().map(|it| it.system))
 }
 
 fn find(system: &str) -> Option<&'static Simulation> {
-    catalog::SIMULATIONS.iter().copied().find(|simulation| simulation.system == system)
+    catalog::simulations().find(|simulation| simulation.system == system)
 }
 
 fn list(simulation: &Simulation) -> Result<ExitCode> {

@@ -98,7 +98,7 @@ impl Candidates {
     async fn leader(&self, system: &str) -> Result<String> {
         let members: Vec<_> = self.members(system)?.collect();
         let names = members.iter().map(|it| it.service.as_str()).collect::<Vec<_>>().join(", ");
-        let leader = catalog::LEADERS.iter().find(|leader| is_of_system(leader.role, system));
+        let leader = catalog::leaders().find(|leader| is_of_system(leader.role, system));
         let leader =
             leader.with_context(|| format!("{system} has no leader; use one of {names}"))?;
         let eligible: Vec<_> = members.into_iter().filter(|it| it.role == leader.role).collect();
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn leaders_have_known_roles() {
-        for leader in catalog::LEADERS {
+        for leader in catalog::leaders() {
             roles::find(leader.role).unwrap();
         }
     }

@@ -12,10 +12,10 @@ pub(crate) const DOTENV: &str = include_str!("../../../../.env");
 
 /// Writes the files that the compose file mounts.
 pub(crate) fn write_mounted(directory: &Path) -> Result<()> {
-    for (path, text) in catalog::FILES {
+    for (path, text) in catalog::files() {
         let path = directory.join(path);
         // A service that starts at this moment must not find a part of the file.
-        if fs::read_to_string(&path).is_ok_and(|present| present == *text) {
+        if fs::read_to_string(&path).is_ok_and(|present| present == text) {
             continue;
         }
         let parent = path.parent().unwrap_or(directory);

@@ -30,7 +30,6 @@ pub(crate) fn remove_generated_tokens(settings: &mut Settings, mounts: &[(String
 /// Returns the warnings about a service, such as that every local user can use it.
 pub(crate) fn warnings(unit: &Unit) -> Vec<String> {
     let settings = unit.environment.clone().into_iter().collect();
-    let from_systems =
-        catalog::WARNINGS.iter().flat_map(|warnings| warnings(unit.role.name, &settings));
+    let from_systems = catalog::warnings().flat_map(|warnings| warnings(unit.role.name, &settings));
     from_systems.chain(console::warnings(unit.role.name, &settings)).map(str::to_owned).collect()
 }

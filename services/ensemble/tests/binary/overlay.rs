@@ -134,7 +134,7 @@ fn another_cluster_is_reached_only_by_its_addresses() {
 #[test]
 fn configuration_files_are_checked_and_drawn() {
     let sandbox = Sandbox::new();
-    let (file, _) = catalog::FILES[0];
+    let (file, _) = catalog::files().next().expect("a file");
     assert!(sandbox.succeed(&["overlay", "lint", file]).contains("6 processes, no problem"));
     assert!(sandbox.succeed(&["overlay", "graph", file]).starts_with("<svg "));
     sandbox.write("mine.svg", "mine");

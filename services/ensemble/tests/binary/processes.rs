@@ -72,7 +72,7 @@ fn broken_first(policy: &str) -> String {
                        'A=127.0.0.1:${OVERLAY_A_PORT}, B=127.0.0.1:${OVERLAY_B_PORT}, \
                        C=127.0.0.1:${OVERLAY_C_PORT}, D=127.0.0.1:${OVERLAY_D_PORT}, \
                        E=127.0.0.1:${OVERLAY_E_PORT}, F=127.0.0.1:${OVERLAY_F_PORT}'";
-    let mount = format!("volumes: ['./{}:/c']", catalog::FILES[0].0);
+    let mount = format!("volumes: ['./{}:/c']", catalog::files().next().expect("a file").0);
     format!(
         "services:\n\
          \x20 first:\n    image: ensemble/overlay-worker\n    {mount}\n    restart: {policy}\n\

@@ -90,7 +90,7 @@ impl Sandbox {
     /// A directory with the files that the topology mounts.
     pub(crate) fn new() -> Self {
         let sandbox = Self::empty();
-        for (path, text) in catalog::FILES {
+        for (path, text) in catalog::files() {
             let to = sandbox.path().join(path);
             fs::create_dir_all(to.parent().expect("a directory")).expect("created");
             fs::write(to, text).expect("written");

@@ -13,7 +13,7 @@ use crate::sandbox::Sandbox;
 #[test]
 fn experiments_in_the_readmes_are_lessons() {
     let sandbox = Sandbox::empty();
-    for system in catalog::SIMULATIONS.iter().map(|simulation| simulation.system) {
+    for system in catalog::simulations().map(|simulation| simulation.system) {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(system).join("README.md");
         let readme = fs::read_to_string(path).expect("a README");
         let command = format!("ensemble simulate {system} --lesson ");

@@ -16,7 +16,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.click("#simulate");
     page.expect_text("#sentence", "n1, n2, n3, n4 and n5 start");
     let mut problems = String::new();
-    for simulation in catalog::SIMULATIONS {
+    for simulation in catalog::simulations() {
         step_through_lesson(page, &address, simulation, &mut problems);
     }
     assert!(problems.is_empty(), "{problems}");

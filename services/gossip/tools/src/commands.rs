@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::PANEL;
 
 /// The commands of the group.
-pub static COMMANDS: Commands = Commands::of::<Gossip>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Gossip>();
 
 /// Spread rumors in a group, and use its replicated map
 #[derive(Debug, Parser)]

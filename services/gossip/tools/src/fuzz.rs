@@ -7,7 +7,7 @@ use crate::simulation::{SIMULATION, SimulatedGossip};
 static SCENARIO: Scenario = Scenario { simulation: &SIMULATION, setup: &["nodes=3"], tick_ms: 100 };
 
 /// The fuzz targets of this system.
-pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget {
+pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget {
     name: "gossip-peers",
     run: |input| SCENARIO.run::<SimulatedGossip>(input),
     seeds: || SCENARIO.seeds::<SimulatedGossip>(),

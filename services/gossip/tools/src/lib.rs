@@ -16,16 +16,23 @@ mod simulation;
 mod workload;
 
 use command::Panel;
-pub use gossip::ROLES;
+use system::System;
 
 use self::checks::GossipChecks;
-pub use self::commands::COMMANDS;
-pub use self::fuzz::FUZZ_TARGETS;
-pub use self::simulation::SIMULATION;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::fuzz::FUZZ_TARGETS;
+use self::simulation::SIMULATION;
+use self::workload::WORKLOAD;
+
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    simulation: Some(&SIMULATION),
+    fuzz_targets: FUZZ_TARGETS,
+    ..System::new(gossip::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
+};
 
 /// The page in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "gossip",
     title: "Gossip",
     about: "A group without a leader: an update reaches all members in a few rounds.",

@@ -31,7 +31,7 @@ const WARM_UP_MS: u64 = 1_000;
 const STORE_LIMIT: usize = 4;
 
 /// Gossip in the simulator.
-pub static SIMULATION: Simulation = Simulation {
+pub(crate) static SIMULATION: Simulation = Simulation {
     system: "gossip",
     title: "Gossip",
     parameters: &[

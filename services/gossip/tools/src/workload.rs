@@ -41,7 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 static MONITORS: Mutex<BTreeMap<String, Monitors>> = Mutex::new(BTreeMap::new());
 
 /// The fault test of the group.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "gossip",
     about: "Clients write fifty shared keys and send texts at different members, while the texts \
             and the membership at each member are recorded. In the end, all keys are read.",

@@ -17,7 +17,7 @@ const COLOURS: [Colour; 5] =
     [Colour::Green, Colour::Yellow, Colour::Blue, Colour::Magenta, Colour::Cyan];
 
 /// The commands of the ordered chat.
-pub static COMMANDS: Commands = Commands::of::<Multicast>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Multicast>();
 
 /// Chat with everyone, in the same order for all
 #[derive(Debug, Parser)]

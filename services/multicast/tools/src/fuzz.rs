@@ -7,7 +7,7 @@ use crate::simulation::{SIMULATION, SimulatedMulticast};
 static SCENARIO: Scenario = Scenario { simulation: &SIMULATION, setup: &["nodes=3"], tick_ms: 50 };
 
 /// The fuzz targets of this system.
-pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget {
+pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget {
     name: "multicast-peers",
     run: |input| SCENARIO.run::<SimulatedMulticast>(input),
     seeds: || SCENARIO.seeds::<SimulatedMulticast>(),

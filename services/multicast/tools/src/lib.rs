@@ -16,15 +16,22 @@ mod simulation;
 mod workload;
 
 use command::Panel;
-pub use multicast::ROLES;
+use system::System;
 
-pub use self::commands::COMMANDS;
-pub use self::fuzz::FUZZ_TARGETS;
-pub use self::simulation::SIMULATION;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::fuzz::FUZZ_TARGETS;
+use self::simulation::SIMULATION;
+use self::workload::WORKLOAD;
+
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    simulation: Some(&SIMULATION),
+    fuzz_targets: FUZZ_TARGETS,
+    ..System::new(multicast::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
+};
 
 /// The page in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "multicast",
     title: "Multicast",
     about: "A chat in which everyone reads the same messages in the same order, by Lamport clocks.",

@@ -18,7 +18,7 @@ use self::invariants::Invariants;
 use crate::workload::bugs;
 
 /// Multicast in the simulator.
-pub static SIMULATION: Simulation = Simulation {
+pub(crate) static SIMULATION: Simulation = Simulation {
     system: "multicast",
     title: "Multicast",
     parameters: &[

@@ -28,7 +28,7 @@ const BATCHES_LIMIT: usize = 10_000;
 const TEXTS_PER_READ: usize = 20;
 
 /// The fault test of the ordered chat.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "multicast",
     about: "Clients send texts through all nodes, and a watch at each node records what it \
             delivers. The sequences must be the same, and contain every acknowledged text.",

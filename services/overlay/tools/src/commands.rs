@@ -12,7 +12,7 @@ use overlay::client::Client;
 use crate::PANEL;
 
 /// The commands of the overlay.
-pub static COMMANDS: Commands = Commands::of::<Overlay>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Overlay>();
 
 /// Send requests through the processes A to F, and observe them
 #[derive(Debug, Parser)]

@@ -18,19 +18,26 @@ mod simulation;
 mod workload;
 
 use command::{Leader, Panel};
-pub use overlay::{ROLES, TWO_HOSTS};
+use system::System;
 
 use self::checks::OverlayChecks;
-pub use self::commands::COMMANDS;
-pub use self::fuzz::FUZZ_TARGETS;
-pub use self::simulation::SIMULATION;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::fuzz::FUZZ_TARGETS;
+use self::simulation::SIMULATION;
+use self::workload::WORKLOAD;
 
-/// `overlay:leader` is the process that receives the requests.
-pub static LEADER_TARGET: Leader = Leader { role: "overlay-leader", term: None };
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    simulation: Some(&SIMULATION),
+    // `overlay:leader` is the process that receives the requests.
+    leader: Some(Leader { role: "overlay-leader", term: None }),
+    files: &[("services/overlay/two_hosts_config.json", overlay::TWO_HOSTS)],
+    fuzz_targets: FUZZ_TARGETS,
+    ..System::new(overlay::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
+};
 
 /// The panel in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "overlay",
     title: "Overlay",
     about: "A leader queues requests and fans them out to the workers of two teams.",

@@ -20,7 +20,7 @@ use crate::workload::bugs;
 use crate::workload::simulated::{Call, Node, NodeTimer, TOPOLOGY, name};
 
 /// The overlay in the simulator.
-pub static SIMULATION: Simulation = Simulation {
+pub(crate) static SIMULATION: Simulation = Simulation {
     system: "overlay",
     title: "Overlay",
     parameters: &[

@@ -35,7 +35,7 @@ const REQUESTS_LIMIT: usize = 4;
 const COMPLETE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The fault test of the leader queue.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "overlay",
     about: "Clients send texts to the leader, to be processed, counted or hashed by one team or by \
             both.",

@@ -15,7 +15,7 @@ use tokio_stream::StreamExt as _;
 use crate::PANEL;
 
 /// The commands of the pipeline.
-pub static COMMANDS: Commands = Commands::of::<Pipeline>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Pipeline>();
 
 /// Receive numbers, square them, and list the members
 #[derive(Debug, Parser)]

@@ -12,19 +12,23 @@ mod commands;
 mod workload;
 
 use command::{Leader, Panel};
-pub use pipeline::ROLES;
+use system::System;
 
-pub use self::commands::COMMANDS;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::workload::WORKLOAD;
 
-/// `pipeline:leader` is the active master.
-pub static LEADER_TARGET: Leader = Leader {
-    role: "pipeline-master",
-    term: Some(|view| view["epoch"].as_u64().filter(|_| view["role"] == "active")),
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    // `pipeline:leader` is the active master.
+    leader: Some(Leader {
+        role: "pipeline-master",
+        term: Some(|view| view["epoch"].as_u64().filter(|_| view["role"] == "active")),
+    }),
+    ..System::new(pipeline::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 
 /// The panel in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "pipeline",
     title: "Pipeline",
     about: "Numbers leave a source, a master hands them to workers, and squares come back. Another \

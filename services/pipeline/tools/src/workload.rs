@@ -27,7 +27,7 @@ const SOURCE_TTL_MS: u32 = 10_000;
 const INTERVAL: (&str, &str) = ("PIPELINE_INTERVAL_MS", "50");
 
 /// The fault test of the pipeline.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "pipeline",
     about: "One client gives numbers to the masters, and one follows their results. The others \
             send numbers to workers.",

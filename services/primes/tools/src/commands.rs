@@ -17,7 +17,7 @@ const SAMPLE_NUMBERS: [&str; 12] = [
 ];
 
 /// The commands of the primes server.
-pub static COMMANDS: Commands = Commands::of::<Primes>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Primes>();
 
 /// Test numbers for primality
 #[derive(Debug, Parser)]

@@ -14,13 +14,16 @@ mod load;
 mod workload;
 
 use command::Panel;
-pub use primes::ROLES;
+use system::System;
 
-pub use self::commands::COMMANDS;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::workload::WORKLOAD;
+
+/// The entry in the catalog.
+pub const SYSTEM: System = System::new(primes::ROLES, &COMMANDS, &PANEL, &WORKLOAD);
 
 /// The page in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "primes",
     title: "Primes",
     about: "Tests numbers for primality over TCP, for many clients at once.",

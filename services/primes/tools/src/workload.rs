@@ -19,7 +19,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const FINAL_REQUESTS: usize = 200;
 
 /// The fault test of the primes server.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "primes",
     about: "Clients send primes, products and pseudoprimes, and request explanations.",
     client: |client| Box::pin(run_client(client)),

@@ -31,7 +31,7 @@ use self::txn::Txn;
 use crate::PANEL;
 
 /// The commands of the replicated store.
-pub static COMMANDS: Commands = Commands::of::<Raft>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Raft>();
 
 /// The exit code when a condition does not hold, and when a lock is not acquired or is lost.
 const CONDITION_FAILED: u8 = 3;

@@ -7,7 +7,7 @@ use crate::simulation::{SIMULATION, SimulatedRaft};
 static SCENARIO: Scenario = Scenario { simulation: &SIMULATION, setup: &["nodes=3"], tick_ms: 25 };
 
 /// The fuzz targets of this system.
-pub const FUZZ_TARGETS: &[FuzzTarget] = &[
+pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "raft-peers",
         run: |input| SCENARIO.run::<SimulatedRaft>(input),

@@ -18,26 +18,30 @@ mod workload;
 use std::path::Path;
 
 use command::{Leader, Panel};
-pub use raft::ROLES;
+use system::{ClientVariables, System, Variables};
 
 use self::checks::RaftChecks;
-pub use self::commands::COMMANDS;
-pub use self::fuzz::FUZZ_TARGETS;
-pub use self::simulation::SIMULATION;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::fuzz::FUZZ_TARGETS;
+use self::simulation::SIMULATION;
+use self::workload::WORKLOAD;
 
-/// `raft:leader` is the node that has won the latest election.
-pub static LEADER_TARGET: Leader = Leader {
-    role: "raft-node",
-    term: Some(|view| view["term"].as_u64().filter(|_| view["role"] == "leader")),
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    simulation: Some(&SIMULATION),
+    // `raft:leader` is the node that has won the latest election.
+    leader: Some(Leader {
+        role: "raft-node",
+        term: Some(|view| view["term"].as_u64().filter(|_| view["role"] == "leader")),
+    }),
+    client_variables: Some(ClientVariables { role: "raft-node", for_nodes: etcdctl_variables }),
+    fuzz_targets: FUZZ_TARGETS,
+    ..System::new(raft::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 
 /// Returns the variables by which `etcdctl` finds the nodes at these addresses. `certs` has the
 /// certificate that they require.
-pub fn etcdctl_variables(
-    addresses: &[String],
-    certs: Option<&Path>,
-) -> Vec<(&'static str, String)> {
+fn etcdctl_variables(addresses: &[String], certs: Option<&Path>) -> Variables {
     let scheme = if certs.is_some() { "https://" } else { "" };
     let endpoints: Vec<_> = addresses.iter().map(|address| format!("{scheme}{address}")).collect();
     let mut variables = vec![("ETCDCTL_ENDPOINTS", endpoints.join(","))];
@@ -50,7 +54,7 @@ pub fn etcdctl_variables(
 }
 
 /// The page in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "raft",
     title: "Raft",
     about: "A key-value store that stays consistent while a majority of its nodes runs.",

@@ -26,7 +26,7 @@ use crate::workload::bugs;
 const NODES_LIMIT: u64 = 9;
 
 /// Raft in the simulator.
-pub static SIMULATION: Simulation = Simulation {
+pub(crate) static SIMULATION: Simulation = Simulation {
     system: "raft",
     title: "Raft",
     parameters: &[

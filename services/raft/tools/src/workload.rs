@@ -48,7 +48,7 @@ const KEYS: u32 = 5;
 const WATCHES: usize = 2;
 
 /// The fault test of the replicated store.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "raft",
     about: "Clients read, set and delete five shared keys. Others run transactions over several \
             keys, watch the changes, hold leases, repeat the commands of a session, and remove and \

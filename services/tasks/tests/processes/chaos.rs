@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use fault_test::{Fault, FaultKind, Load};
 use tasks::task::{Details, State};
-use tasks_tools::WORKLOAD;
+use tasks_tools::SYSTEM;
 use testing::commands::frontend;
 use testing::process::free_address;
 use tokio::task::JoinSet;
@@ -32,7 +32,7 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
     let masters = cluster.masters.len();
     let workers = cluster.workers.len();
     let nodes = frontend(&cluster.addresses, DEADLINE);
-    let load = Load::start(&WORKLOAD, nodes, 1, CLIENTS, Duration::from_millis(1));
+    let load = Load::start(SYSTEM.workload, nodes, 1, CLIENTS, Duration::from_millis(1));
     tokio::time::timeout(DEADLINE, load.progress(1)).await.unwrap();
     let end = Instant::now() + duration();
     let victims = masters + workers + 1;
@@ -61,7 +61,7 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
             (Some(_), None) => (),
         }
     }
-    let mut history = load.end(&WORKLOAD).await.unwrap();
+    let mut history = load.end(SYSTEM.workload).await.unwrap();
     history.faults.push(Fault {
         kind: FaultKind::Kill,
         nodes: (1..=workers).map(|it| format!("worker-{it}")).chain(["master".into()]).collect(),
@@ -72,7 +72,7 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
         problem: None,
     });
     assert_eq!(history.operations.iter().find(|operation| operation.response().is_none()), None);
-    for result in (WORKLOAD.check)(&history) {
+    for result in (SYSTEM.workload.check)(&history) {
         assert_eq!(result.verdict(), fault_test::Verdict::Passed, "{result:?}");
     }
     let client = cluster.client();

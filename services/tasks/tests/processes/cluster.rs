@@ -109,14 +109,14 @@ impl Cluster {
     }
 
     pub(crate) fn shell(&self) -> Shell {
-        Shell::new(&tasks_tools::COMMANDS, &self.addresses)
+        Shell::new(tasks_tools::SYSTEM.commands, &self.addresses)
     }
 
     /// Starts a command whose requests have this deadline.
     pub(crate) fn execute(&self, line: &str, deadline: Duration) -> Execution {
-        let definition = tasks_tools::COMMANDS.definition().no_binary_name(true);
+        let definition = tasks_tools::SYSTEM.commands.definition().no_binary_name(true);
         let arguments = definition.try_get_matches_from(line.split(' ')).unwrap();
-        tasks_tools::COMMANDS.start(&arguments, frontend(&self.addresses, deadline)).unwrap()
+        tasks_tools::SYSTEM.commands.start(&arguments, frontend(&self.addresses, deadline)).unwrap()
     }
 
     pub(crate) fn client(&self) -> Client {

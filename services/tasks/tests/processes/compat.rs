@@ -94,7 +94,8 @@ async fn workers_without_settings_start_side_by_side() {
 #[tokio::test]
 async fn submit_falls_back_to_the_rest_port_of_a_legacy_master() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let shell = Shell::new(&tasks_tools::COMMANDS, &[listener.local_addr().unwrap().to_string()]);
+    let shell =
+        Shell::new(tasks_tools::SYSTEM.commands, &[listener.local_addr().unwrap().to_string()]);
     let (sender, mut bodies) = mpsc::channel(2);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {

@@ -125,7 +125,7 @@ async fn requests_without_the_token_are_rejected() {
     assert_eq!(send(&cluster, "GET /health", "", "").await.status, 200);
     assert_eq!(send(&cluster, "GET /nothing", "", "").await.status, 404);
     let rejected =
-        Shell::new(&tasks_tools::COMMANDS, &cluster.rest_addresses).fail("list", 1).await;
+        Shell::new(tasks_tools::SYSTEM.commands, &cluster.rest_addresses).fail("list", 1).await;
     assert!(rejected.contains("Authorization: Bearer TOKEN"), "gRPC on the REST port: {rejected}");
     let token = "Authorization: Bearer a secret token\r\n";
     assert_eq!(send(&cluster, "GET /tasks", token, "").await.status, 200);

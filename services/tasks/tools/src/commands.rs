@@ -18,7 +18,7 @@ use self::options::{FilterOptions, SpecOptions};
 use crate::PANEL;
 
 /// The commands of the job runner.
-pub static COMMANDS: Commands = Commands::of::<Tasks>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Tasks>();
 
 /// Run commands on workers, and lose none
 #[derive(Debug, Parser)]

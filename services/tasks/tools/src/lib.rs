@@ -14,18 +14,25 @@ mod simulation;
 mod workload;
 
 use command::{Leader, Panel};
-pub use tasks::{ROLES, warnings};
+use system::System;
 
-pub use self::commands::COMMANDS;
-pub use self::commands::crontab::FUZZ_TARGETS;
-pub use self::simulation::SIMULATION;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::commands::crontab::FUZZ_TARGETS;
+use self::simulation::SIMULATION;
+use self::workload::WORKLOAD;
 
-/// `tasks:leader` is the master, if there is only one.
-pub static LEADER_TARGET: Leader = Leader { role: "task-master", term: None };
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    simulation: Some(&SIMULATION),
+    // `tasks:leader` is the master, if there is only one.
+    leader: Some(Leader { role: "task-master", term: None }),
+    warnings: Some(tasks::warnings),
+    fuzz_targets: FUZZ_TARGETS,
+    ..System::new(tasks::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
+};
 
 /// The page in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "tasks",
     title: "Tasks",
     about: "Runs commands on workers, and loses none. Click a task for its attempts and output.",

@@ -25,7 +25,7 @@ const COMMAND_SECONDS: RangeInclusive<u64> = 1..=1_800;
 const LEASE_SECONDS: RangeInclusive<u64> = 1..=300;
 
 /// The leases of the job runner in the simulator.
-pub static SIMULATION: Simulation = Simulation {
+pub(crate) static SIMULATION: Simulation = Simulation {
     system: "tasks",
     title: "Task leases",
     parameters: &[

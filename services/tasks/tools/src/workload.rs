@@ -34,7 +34,7 @@ const DEFAULT_LEASE_MS: u64 = 300_000;
 const AT_MOST_ONCE_SHARE: f64 = 0.3;
 
 /// The fault test of the job runner.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "tasks",
     about: "Clients submit short and long tasks, whose commands write to a file when they start \
             and end. In the end, the file is compared with the state of each task.",

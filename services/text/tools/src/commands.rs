@@ -9,7 +9,7 @@ use text::client::Client;
 use crate::PANEL;
 
 /// The commands of the text service.
-pub static COMMANDS: Commands = Commands::of::<Text>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Text>();
 
 /// Reverse and split texts, and test numbers for primality
 #[derive(Debug, Parser)]

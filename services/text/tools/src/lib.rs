@@ -12,13 +12,16 @@ mod commands;
 mod workload;
 
 use command::Panel;
-pub use text::ROLES;
+use system::System;
 
-pub use self::commands::COMMANDS;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::workload::WORKLOAD;
+
+/// The entry in the catalog.
+pub const SYSTEM: System = System::new(text::ROLES, &COMMANDS, &PANEL, &WORKLOAD);
 
 /// The page in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "text",
     title: "Text",
     about: "Reverses and splits texts, and tests numbers for primality.",

@@ -30,7 +30,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const FINAL_REQUESTS: usize = 200;
 
 /// The fault test of the text service.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "text",
     about: "Clients reverse and split texts, and test numbers for primality.",
     client: |client| Box::pin(run_client(client)),

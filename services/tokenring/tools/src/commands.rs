@@ -14,7 +14,7 @@ use tokenring::client::{Client, Guard, Lease, LockError, LockOptions};
 use crate::PANEL;
 
 /// The commands of the lock.
-pub static COMMANDS: Commands = Commands::of::<TokenRing>();
+pub(crate) static COMMANDS: Commands = Commands::of::<TokenRing>();
 
 /// The exit code when the lock is not acquired or is lost.
 const NOT_LOCKED: u8 = 3;

@@ -16,16 +16,23 @@ mod simulation;
 mod workload;
 
 use command::Panel;
-pub use tokenring::ROLES;
+use system::System;
 
 use self::checks::LockChecks;
-pub use self::commands::COMMANDS;
-pub use self::fuzz::FUZZ_TARGETS;
-pub use self::simulation::SIMULATION;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::fuzz::FUZZ_TARGETS;
+use self::simulation::SIMULATION;
+use self::workload::WORKLOAD;
+
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    simulation: Some(&SIMULATION),
+    fuzz_targets: FUZZ_TARGETS,
+    ..System::new(tokenring::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
+};
 
 /// The panel in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "tokenring",
     title: "Token ring",
     about: "One token circulates in a ring. The node that holds it grants the lock to a client.",

@@ -25,7 +25,7 @@ const LEAVE: RequestId = RequestId(u64::MAX);
 const NAME_LIMIT: usize = 8;
 
 /// The token ring in the simulator.
-pub static SIMULATION: Simulation = Simulation {
+pub(crate) static SIMULATION: Simulation = Simulation {
     system: "tokenring",
     title: "Token ring",
     parameters: &[

@@ -22,7 +22,7 @@ const WAIT: Duration = Duration::from_secs(3);
 const DEFAULT_TOKEN_TIMEOUT_MS: u64 = 4_500;
 
 /// The fault test of the distributed lock.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "tokenring",
     about: "Clients take the lock and release it, mostly after a moment and sometimes after \
             seconds. Half of them stay with a node that is cut off. One more runs \

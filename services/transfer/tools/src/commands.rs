@@ -18,7 +18,7 @@ use transfer_protocol::View;
 use crate::PANEL;
 
 /// The commands of the file transfer.
-pub static COMMANDS: Commands = Commands::of::<Transfer>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Transfer>();
 
 /// The width of the progress bar, in characters.
 const BAR_WIDTH: usize = 24;

@@ -20,7 +20,7 @@ const FILE_BYTES: u64 = 30_000;
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// The fuzz targets of the file transfer.
-pub const FUZZ_TARGETS: &[FuzzTarget] = &[
+pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[
     FuzzTarget::new("transfer-window", window),
     FuzzTarget::new("transfer-stop-and-wait", stop_and_wait),
 ];

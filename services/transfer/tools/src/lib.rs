@@ -16,15 +16,22 @@ mod simulation;
 mod workload;
 
 use command::Panel;
-pub use transfer::ROLES;
+use system::System;
 
-pub use self::commands::COMMANDS;
-pub use self::fuzz::FUZZ_TARGETS;
-pub use self::simulation::SIMULATION;
-pub use self::workload::WORKLOAD;
+use self::commands::COMMANDS;
+use self::fuzz::FUZZ_TARGETS;
+use self::simulation::SIMULATION;
+use self::workload::WORKLOAD;
+
+/// The entry in the catalog.
+pub const SYSTEM: System = System {
+    simulation: Some(&SIMULATION),
+    fuzz_targets: FUZZ_TARGETS,
+    ..System::new(transfer::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
+};
 
 /// The panel in the console.
-pub static PANEL: Panel = Panel {
+static PANEL: Panel = Panel {
     system: "transfer",
     title: "Transfer",
     about: "Sends files over UDP: the window, the rate and the losses of each transfer as it runs.",

@@ -28,7 +28,7 @@ const WHOLE_FILES: &str = "Whole Files";
 const STORED_FIRST: &str = "Stored Before Acknowledged";
 
 /// The file transfer in the simulator.
-pub static SIMULATION: Simulation = Simulation {
+pub(crate) static SIMULATION: Simulation = Simulation {
     system: "transfer",
     title: "File transfer",
     parameters: &[

@@ -37,7 +37,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The fault test of the file transfer.
-pub static WORKLOAD: Workload = Workload {
+pub(crate) static WORKLOAD: Workload = Workload {
     system: "transfer",
     about: "Clients replace and download eight files, with the window and by stop-and-wait, and \
             resume interrupted transfers.",

@@ -159,7 +159,7 @@ fn overlay_has_six_roles_and_the_console() {
     ];
     assert_eq!(found, expected);
     let unit = &plan.units[1];
-    let config = repository().join(catalog::FILES[0].0);
+    let config = repository().join(catalog::files().next().expect("a file").0);
     assert_eq!(unit.environment["OVERLAY_CONFIG"], config.display().to_string());
     assert_eq!(unit.mounts, [MountedPath { path: config, is_volume: false }]);
     assert_eq!(unit.environment["ENSEMBLE_EXIT_WITH_PARENT"], "on");
@@ -339,8 +339,8 @@ fn binary_contains_all_mounted_files() {
             let path = mounted.path.strip_prefix(repository()).expect("in the repository");
             let name = path.to_str().expect("unicode");
             assert!(
-                catalog::FILES.iter().any(|(it, _)| *it == name),
-                "add {name} to catalog::FILES"
+                catalog::files().any(|(it, _)| it == name),
+                "add {name} to the `files` of its system"
             );
         }
     }

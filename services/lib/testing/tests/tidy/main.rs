@@ -200,8 +200,7 @@ fn rust_files_follow_the_rules() {
 
 #[test]
 fn only_the_catalog_and_its_own_directory_use_a_system() {
-    let is_free =
-        |path: &str| path.starts_with("proto/") || path.starts_with("services/lib/catalog/");
+    let is_free = |path: &str| path.starts_with("proto/") || path.starts_with("services/catalog/");
     let mut violations = Vec::new();
     // Rust cannot use a crate without a dependency on it.
     for package in PACKAGES.iter() {

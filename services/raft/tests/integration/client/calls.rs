@@ -7,7 +7,7 @@ use chassis::server::status::exhausted;
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{RequestOp, TxnRequest};
 use raft::client::{Client, Error, Options, prefix_end};
-use raft_tools::COMMANDS;
+use raft_tools::SYSTEM;
 use testing::commands::Shell;
 use tonic::Status;
 
@@ -97,7 +97,7 @@ async fn permanent_errors_are_not_retried() {
 #[tokio::test]
 async fn unknown_outcome_of_a_write_is_reported() {
     let fake = Fake::start(1).await;
-    let shell = Shell::new(&COMMANDS, &fake.addresses());
+    let shell = Shell::new(SYSTEM.commands, &fake.addresses());
     // The first attempt takes effect without a response, and the second one is rejected.
     fake.fail("txn", Fault::After(unavailable("UNKNOWN")));
     fake.fail("txn", Fault::Before(Status::invalid_argument("no")));

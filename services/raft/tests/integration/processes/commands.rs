@@ -7,7 +7,7 @@ use proto::compat;
 use proto::compat::raft_service_client::RaftServiceClient;
 use proto::etcdserverpb::RangeRequest;
 use raft::client::Error;
-use raft_tools::COMMANDS;
+use raft_tools::SYSTEM;
 use serde_json::{Value, json};
 use testing::commands::Shell;
 
@@ -16,7 +16,7 @@ use super::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, get, put};
 async fn start(nodes: u64, timeouts: &[(&'static str, &str)]) -> (Cluster, Shell) {
     let variables = [&[("ENSEMBLE_FAULTS", "on")][..], timeouts].concat();
     let cluster = Cluster::start(nodes, &variables).await;
-    let shell = Shell::new(&COMMANDS, &cluster.addresses());
+    let shell = Shell::new(SYSTEM.commands, &cluster.addresses());
     (cluster, shell)
 }
 
@@ -61,7 +61,7 @@ async fn keys_are_set_read_and_deleted() {
 #[tokio::test]
 async fn keys_and_changes_are_listed_in_order() {
     let cluster = Cluster::start(1, &[("RAFT_STORE_MIB", "16")]).await;
-    let shell = Shell::new(&COMMANDS, &cluster.addresses());
+    let shell = Shell::new(SYSTEM.commands, &cluster.addresses());
     for key in ["b/2", "a", "b/1", "b/3", "c"] {
         shell.succeed(&format!("put {key} x")).await;
     }
@@ -128,7 +128,7 @@ async fn status_shows_every_node_and_which_do_not_respond() {
     assert!(rows[1].starts_with("1 ") && rows[2].starts_with("2 "), "{table}");
     assert!(table.contains("leader") && table.contains("follower"), "{table}");
     // A shell with one address learns of the other node from the first.
-    let one = Shell::new(&COMMANDS, &[cluster.address(1).to_owned()]);
+    let one = Shell::new(SYSTEM.commands, &[cluster.address(1).to_owned()]);
     assert_eq!(one.succeed("status").await.json[0].as_array().map(Vec::len), Some(2));
 
     cluster.kill(2);
@@ -173,7 +173,7 @@ async fn members_and_leadership_change() {
 #[tokio::test]
 async fn legacy_client_is_served_without_settings() {
     let cluster = Cluster::start(1, &[]).await;
-    eventually(&Shell::new(&COMMANDS, &cluster.addresses()), "put word hello").await;
+    eventually(&Shell::new(SYSTEM.commands, &cluster.addresses()), "put word hello").await;
     let channel = Connector::new(None).connect(cluster.address(1), TEST_TIMEOUT).await.unwrap();
     let mut client = RaftServiceClient::new(channel);
     let leader = client.get_leader(compat::GetLeaderRequest {}).await.unwrap().into_inner();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_tools::WORKLOAD;
+use raft_tools::SYSTEM;
 
 use super::cluster::{Cluster, TEST_TIMEOUT};
 use testing::commands::frontend;
@@ -15,7 +15,13 @@ impl Load {
     pub(crate) fn start(cluster: &Cluster, clients: u64) -> Self {
         // The deadline is shorter than an outage, so that some outcomes are unknown.
         let frontend = frontend(&cluster.addresses(), Duration::from_millis(700));
-        Self(fault_test::Load::start(&WORKLOAD, frontend, 1, clients, Duration::from_millis(1)))
+        Self(fault_test::Load::start(
+            SYSTEM.workload,
+            frontend,
+            1,
+            clients,
+            Duration::from_millis(1),
+        ))
     }
 
     /// Waits until this many more calls have completed.
@@ -26,8 +32,8 @@ impl Load {
 
     /// Stops the clients and checks the guarantees on their history.
     pub(crate) async fn end(self) {
-        let history = self.0.end(&WORKLOAD).await.unwrap();
-        for result in (WORKLOAD.check)(&history) {
+        let history = self.0.end(SYSTEM.workload).await.unwrap();
+        for result in (SYSTEM.workload.check)(&history) {
             assert_eq!(result.verdict(), fault_test::Verdict::Passed, "{result:?}");
         }
     }

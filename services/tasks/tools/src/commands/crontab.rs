@@ -303,7 +303,7 @@ fn split_input(job: &str) -> (String, String) {
 }
 
 /// The fuzz targets of the job runner.
-pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("crontab", fuzz)];
+pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("crontab", fuzz)];
 
 /// Reads a crontab, and computes the times of its jobs around a change to summer time.
 fn fuzz(input: &[u8]) -> Option<()> {

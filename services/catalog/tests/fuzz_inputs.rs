@@ -10,7 +10,7 @@ use catalog::FUZZ_TARGETS;
 fn seeds_are_accepted_and_no_kept_input_panics() {
     let targets = || FUZZ_TARGETS.iter().copied().flatten();
     let mut seeded = BTreeSet::new();
-    let inputs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz/inputs");
+    let inputs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/inputs");
     for directory in fs::read_dir(inputs).unwrap().map(Result::unwrap) {
         let target = targets().find(|target| directory.file_name() == target.name);
         let target = target.unwrap_or_else(|| panic!("{directory:?} names no target"));

@@ -1,0 +1,83 @@
+//! The list of systems, and nothing else: a new system is one line at the end of this file.
+//!
+//! Each system is a Cargo feature, so that a person who works on one system builds only that one.
+//!
+//! Each field of [`system::System`] becomes a list of its own at compile time. A list of whole
+//! systems would link every role into the console, and the fuzz targets into every program.
+
+use chassis::Role;
+use command::{Commands, Leader, Panel};
+use fault_test::Workload;
+use fuzzing::FuzzTarget;
+use stepper::Simulation;
+use system::{ClientVariables, Warnings};
+
+/// Returns the simulations of the systems that have one.
+pub fn simulations() -> impl Iterator<Item = &'static Simulation> {
+    SIMULATIONS.iter().copied().flatten()
+}
+
+/// Returns the leaders of the systems that have one.
+pub fn leaders() -> impl Iterator<Item = &'static Leader> {
+    LEADERS.iter().flatten()
+}
+
+/// Returns the files that `compose.yaml` mounts, by their path from the root, with their content.
+pub fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
+    FILES.iter().copied().flatten().copied()
+}
+
+/// Returns the warnings of the systems that have some.
+pub fn warnings() -> impl Iterator<Item = Warnings> {
+    WARNINGS.iter().copied().flatten()
+}
+
+/// Returns the variables of the systems that other people's clients use.
+pub fn client_variables() -> impl Iterator<Item = &'static ClientVariables> {
+    CLIENT_VARIABLES.iter().flatten()
+}
+
+/// A slice of the items whose feature is on.
+macro_rules! enabled {
+    ($($feature:literal => $item:expr,)*) => { &[$(#[cfg(feature = $feature)] $item,)*] };
+}
+
+macro_rules! systems {
+    ($($feature:literal => $system:path,)*) => {
+        /// The names of all systems, including those that this build leaves out.
+        pub static NAMES: &[&str] = &[$($feature,)*];
+        /// The roles of each system.
+        pub static ROLES: &[&[&Role]] = enabled![$($feature => $system.roles,)*];
+        /// The commands of each system.
+        pub static COMMANDS: &[&Commands] = enabled![$($feature => $system.commands,)*];
+        /// The panel of each system in the console.
+        pub static PANELS: &[&Panel] = enabled![$($feature => $system.panel,)*];
+        /// The workload of `ensemble test` for each system.
+        pub static WORKLOADS: &[&Workload] = enabled![$($feature => $system.workload,)*];
+        /// The targets of `scripts/fuzz`. They are a constant, so that only its users compile them.
+        pub const FUZZ_TARGETS: &[&[FuzzTarget]] =
+            &[fuzzing::FUZZ_TARGETS, $(#[cfg(feature = $feature)] $system.fuzz_targets,)*];
+
+        static SIMULATIONS: &[Option<&Simulation>] = enabled![$($feature => $system.simulation,)*];
+        static LEADERS: &[Option<Leader>] = enabled![$($feature => $system.leader,)*];
+        static FILES: &[&[(&str, &str)]] = enabled![$($feature => $system.files,)*];
+        static WARNINGS: &[Option<Warnings>] = enabled![$($feature => $system.warnings,)*];
+        static CLIENT_VARIABLES: &[Option<ClientVariables>] =
+            enabled![$($feature => $system.client_variables,)*];
+    };
+}
+
+systems! {
+    "overlay" => overlay::SYSTEM,
+    "raft" => raft::SYSTEM,
+    "chord" => chord::SYSTEM,
+    "gossip" => gossip::SYSTEM,
+    "multicast" => multicast::SYSTEM,
+    "tasks" => tasks::SYSTEM,
+    "text" => text::SYSTEM,
+    "primes" => primes::SYSTEM,
+    "pipeline" => pipeline::SYSTEM,
+    "broker" => broker::SYSTEM,
+    "tokenring" => tokenring::SYSTEM,
+    "transfer" => transfer::SYSTEM,
+}

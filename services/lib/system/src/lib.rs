@@ -1,0 +1,74 @@
+//! The description of a system: all that the command line, the console and the fuzzer know about
+//! it. The crate in a system's `tools/` exports one as `SYSTEM`, and the catalog lists them.
+
+use std::path::Path;
+
+use chassis::{Environment, Role};
+use command::{Commands, Leader, Panel};
+use fault_test::Workload;
+use fuzzing::FuzzTarget;
+use stepper::Simulation;
+
+/// A system. Declare it as a `const`, so that a program contains only the fields that it uses.
+#[derive(Debug)]
+pub struct System {
+    /// Its kinds of process.
+    pub roles: &'static [&'static Role],
+    /// `ensemble SYSTEM …`.
+    pub commands: &'static Commands,
+    /// Its page in the console, and its checks.
+    pub panel: &'static Panel,
+    /// `ensemble test SYSTEM`.
+    pub workload: &'static Workload,
+    /// `ensemble simulate SYSTEM`.
+    pub simulation: Option<&'static Simulation>,
+    /// The process that `SYSTEM:leader` names.
+    pub leader: Option<Leader>,
+    /// The files that `compose.yaml` mounts, by their path from the root, with their content.
+    pub files: &'static [(&'static str, &'static str)],
+    /// What `ensemble up` warns about.
+    pub warnings: Option<Warnings>,
+    /// What `ensemble env` prints for other people's clients.
+    pub client_variables: Option<ClientVariables>,
+    /// Its targets of `scripts/fuzz`.
+    pub fuzz_targets: &'static [FuzzTarget],
+}
+
+impl System {
+    /// A system with only the parts that every system has.
+    pub const fn new(
+        roles: &'static [&'static Role],
+        commands: &'static Commands,
+        panel: &'static Panel,
+        workload: &'static Workload,
+    ) -> Self {
+        Self {
+            roles,
+            commands,
+            panel,
+            workload,
+            simulation: None,
+            leader: None,
+            files: &[],
+            warnings: None,
+            client_variables: None,
+            fuzz_targets: &[],
+        }
+    }
+}
+
+/// Returns the warnings to print after a role has started with these settings.
+pub type Warnings = fn(&str, &Environment) -> Vec<&'static str>;
+
+/// Environment variables: their names and values.
+pub type Variables = Vec<(&'static str, String)>;
+
+/// The variables by which other people's clients, such as `etcdctl`, find the nodes.
+#[derive(Debug)]
+pub struct ClientVariables {
+    /// The role of the nodes.
+    pub role: &'static str,
+    /// Returns the variables for the nodes at these addresses. The path is a directory with a
+    /// certificate, if the nodes require one.
+    pub for_nodes: fn(&[String], Option<&Path>) -> Variables,
+}
