@@ -19,11 +19,20 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     #[allow(clippy::disallowed_methods)]
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    fs::write(out.join("packages.rs"), format!("packages! {{ {} }}", packages(&files)))?;
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::codec::SmallBufferCodec")
         .compile_fds(descriptors)?;
     Ok(())
+}
+
+/// Returns the names of the directories in `ensemble/`, separated by spaces. `files` is sorted.
+fn packages(files: &[PathBuf]) -> String {
+    let ours = files.iter().filter_map(|file| file.strip_prefix("ensemble").ok());
+    let mut names: Vec<_> = ours.filter_map(|file| file.iter().next()?.to_str()).collect();
+    names.dedup();
+    names.join(" ")
 }
 
 fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {

@@ -30,8 +30,8 @@ pub mod mvccpb {
 /// `ensemble.*`: our own services.
 pub mod ensemble {
     macro_rules! packages {
-        ($($(#[$about:meta])* $package:ident,)*) => {
-            $($(#[$about])*
+        ($($package:ident)*) => {
+            $(#[doc = concat!("The files in `proto/ensemble/", stringify!($package), "`.")]
             pub mod $package {
                 /// Version 1.
                 #[allow(clippy::all)]
@@ -44,34 +44,8 @@ pub mod ensemble {
         };
     }
 
-    packages! {
-        /// The overlay of processes A to F.
-        overlay,
-        /// A replicated store.
-        raft,
-        /// A hash ring.
-        chord,
-        /// Gossip: epidemic dissemination.
-        gossip,
-        /// A job runner.
-        tasks,
-        /// A text service.
-        text,
-        /// Group membership and failure detection.
-        membership,
-        /// A pipeline that squares numbers.
-        pipeline,
-        /// A distributed lock.
-        tokenring,
-        /// The links between the nodes of a system.
-        peers,
-        /// A totally ordered chat.
-        multicast,
-        /// The state, events, traffic and log of a process for observers.
-        observe,
-        /// Fault injection.
-        faults,
-    }
+    // `build.rs` lists the directories in `ensemble/`.
+    include!(concat!(env!("OUT_DIR"), "/packages.rs"));
 }
 
 /// Every file's descriptor, encoded as a `google.protobuf.FileDescriptorSet`.
