@@ -178,6 +178,9 @@ pub trait Model: Sized + 'static {
     /// A node has stopped, and has lost its memory and its pending requests.
     fn on_down(&mut self, _node: NodeId, _now: Duration) {}
 
+    /// The command `fire` ends a timer before its time, which no real clock does.
+    fn on_fire(&mut self, _node: NodeId, _timer: Timer<Self>) {}
+
     /// How often notable events have happened in this run, for [`RandomTest::covers`].
     fn counts(&self) -> EventCounts {
         EventCounts::default()

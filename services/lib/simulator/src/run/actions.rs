@@ -165,6 +165,7 @@ impl<M: Model> Run<M> {
         let timer = *timer.with_context(|| {
             format!("the armed timers of {name} are {}", list(timers.iter().map(timer_name)))
         })?;
+        self.model_mut().on_fire(node, timer);
         self.cluster.fire_timer(node, timer);
         Ok(format!("The timer {} of {name} is fired early", timer_name(timer)))
     }
