@@ -87,6 +87,8 @@ pub struct Transition<'a, P: Protocol> {
     pub now: Duration,
     /// The node.
     pub node: NodeId,
+    /// The time on its own clock, which starts with the node and may drift.
+    pub clock: Duration,
     /// Its input.
     pub trigger: &'a Trigger<P>,
     /// The node after the step.

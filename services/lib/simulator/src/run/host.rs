@@ -75,7 +75,8 @@ impl<M: Model> Host<M> {
             protocol.step(clock, input, outbox);
         }
         let Some(trigger) = &trigger else { return };
-        let transition = Transition { now, node, trigger, protocol, effects: outbox.effects() };
+        let effects = outbox.effects();
+        let transition = Transition { now, node, clock, trigger, protocol, effects };
         if self.is_narrated {
             self.narration = Some(self.narrate(&transition, bug));
         }
