@@ -4,10 +4,21 @@ use std::time::Duration;
 
 use protocol::{NodeId, Protocol as _, RequestId};
 use simulator::{FaultProfile, Simulator};
-use tokenring_protocol::{Error, Grant, Lock, Notification, Record, Request, TokenRing, View};
+use tokenring_protocol::{
+    Config, Error, Grant, Lock, Member, Notification, Record, Request, TokenRing, View,
+};
 
-use crate::ms;
-use crate::simulation::config;
+fn ms(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
+/// The configuration of a node in a ring with this many initial members.
+fn config(me: NodeId, initial: u64) -> Config {
+    let member = |id| Member { name: format!("l{id}"), address: format!("10.0.0.{id}:50091") };
+    let ring = (1..=initial).map(|id| (NodeId(id), member(id))).collect();
+    let joins_as = (initial < me.0).then(|| member(me.0));
+    Config { joins_as, ..Config::new(me, ring, ms(500), ms(4_500)) }
+}
 
 fn record(round: u64) -> Record {
     Record { round, ..Record::default() }
@@ -21,7 +32,7 @@ impl Ring {
         let make = |me: NodeId, records: Vec<Record>, seed| {
             let first = disks.get(me.0 as usize - 1).copied().flatten();
             let records: Vec<_> = first.map(record).into_iter().chain(records).collect();
-            TokenRing::new(config(me, 5, ms(500), ms(4_500)), &records, seed)
+            TokenRing::new(config(me, 5), &records, seed)
         };
         let mut ring = Self(Simulator::new(1, (1..=disks.len() as u64).map(NodeId), make));
         ring.run(ms(6_000));
@@ -34,9 +45,7 @@ impl Ring {
 
     /// Returns a ring of three initial members and four added ones, which have started at once.
     fn grown() -> Self {
-        let make = |me, records: Vec<Record>, seed| {
-            TokenRing::new(config(me, 3, ms(500), ms(4_500)), &records, seed)
-        };
+        let make = |me, records: Vec<Record>, seed| TokenRing::new(config(me, 3), &records, seed);
         let mut ring = Self(Simulator::new(1, (1..=7).map(NodeId), make));
         ring.run(ms(8_000));
         assert_eq!(ring.view(1).ring.len(), 7);
@@ -119,7 +128,8 @@ fn minority_that_comes_and_goes_is_not_ready_and_does_not_disturb_the_holder() {
         assert!(!ring.view(1).is_ready && ring.view(3).is_ready);
         assert_eq!(ring.lock(1), Err(Error::NoMajority));
         ring.0.crash(NodeId(2));
-        ring.0.heal();
+        ring.0.heal_all_links();
+        ring.0.start(NodeId(2));
         ring.keep(4, grant);
         assert!(ring.view(1).is_ready && ring.view(2).is_ready);
         assert_eq!(ring.view(1).fencing_token, grant.fencing_token, "no new round");
@@ -149,7 +159,7 @@ fn holder_that_only_sends_gives_the_token_up() {
 fn node_of_a_higher_round_joins_while_the_holder_keeps_its_lock() {
     let make = |me, records: Vec<Record>, seed| {
         let records = if me == NodeId(5) { vec![record(9)] } else { records };
-        TokenRing::new(config(me, 5, ms(500), ms(4_500)), &records, seed)
+        TokenRing::new(config(me, 5), &records, seed)
     };
     let mut ring = Ring(Simulator::new(1, (1..=4).map(NodeId), make));
     let grant = ring.lock(1).unwrap();
@@ -241,7 +251,8 @@ fn silent_added_members_are_removed_and_join_again() {
     ring.0.partition([NodeId(3), NodeId(6)]);
     ring.run(ms(12_000));
     assert_eq!(ring.view(1).ring.len(), 5, "an initial member stays");
-    ring.0.heal();
+    ring.0.heal_all_links();
+    ring.0.start(NodeId(7));
     ring.run(ms(4_000));
     assert!((1..=7).map(|node| ring.view(node)).all(|it| it.is_ready && it.ring.len() == 7));
 }
@@ -249,9 +260,7 @@ fn silent_added_members_are_removed_and_join_again() {
 /// n2 and n3 are a majority of the initial members, but n2 knows that the ring has grown.
 #[test]
 fn node_with_an_old_membership_gets_no_votes() {
-    let make = |me, records: Vec<Record>, seed| {
-        TokenRing::new(config(me, 3, ms(500), ms(4_500)), &records, seed)
-    };
+    let make = |me, records: Vec<Record>, seed| TokenRing::new(config(me, 3), &records, seed);
     let mut ring = Ring(Simulator::new(1, (1..=5).map(NodeId), make));
     let grant = ring.lock(1).unwrap();
     ring.0.crash(NodeId(3));

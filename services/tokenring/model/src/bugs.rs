@@ -1,0 +1,119 @@
+//! The injected bugs. Each breaks one rule of the algorithm from outside, and shows why the rule is
+//! there: `ensemble test tokenring --bug NAME`, or `setup bug=NAME` in a script.
+//!
+//! To add a bug:
+//!
+//! 1. Implement [`Mutation`] for a new type, as [`ForgetRound`] does. It can change the `records`
+//!    that a node finds when it starts, an `input`, or the `effects` of a step. Each incarnation of
+//!    a node has its own value.
+//! 2. Return a sentence from `effects` when the bug has struck. The counterexample shows it.
+//! 3. List it in [`ALL`], with a test in `random_tests.rs` that has the faults that it needs.
+//!
+//! `cargo test -p tokenring-model bug -- --nocapture` then prints a short run in which the bug
+//! violates an invariant, and fails if it finds none.
+
+use protocol::{Effect, NodeId, Protocol as _};
+use simulator::{Bug, Mutation};
+use tokenring_protocol::{Event, Notification, Record, Ring, TokenRing};
+
+const REGENERATE_ALONE: &str = "regenerate-alone";
+const FIXED_QUORUM: &str = "fixed-quorum";
+
+pub(crate) const ALL: &[Bug<TokenRing>] = &[
+    Bug {
+        name: "forget-round",
+        about: "A restarted node votes as if it had never taken part in a round",
+        test: "harsh",
+        mutation: || Box::new(ForgetRound::default()),
+    },
+    Bug {
+        name: REGENERATE_ALONE,
+        about: "A node that misses the token creates a new one without asking a majority",
+        test: "partitions",
+        mutation: || Box::new(RegenerateAlone),
+    },
+    Bug {
+        name: FIXED_QUORUM,
+        about: "The number of nodes that count as a majority does not grow when nodes join",
+        test: "scaling",
+        mutation: || Box::new(FixedQuorum),
+    },
+];
+
+#[derive(Default)]
+struct ForgetRound {
+    /// The round that was on the disk, until the first step has reported it.
+    forgotten: Option<u64>,
+}
+
+impl Mutation<TokenRing> for ForgetRound {
+    fn records(&mut self, records: &mut Vec<Record>) {
+        self.forgotten = records.last().map(|record| record.round).filter(|round| 0 < *round);
+        records.iter_mut().for_each(|record| record.round = 0);
+    }
+
+    fn effects(
+        &mut self,
+        node: NodeId,
+        _: &TokenRing,
+        _: &mut Vec<Effect<TokenRing>>,
+    ) -> Option<String> {
+        let round = self.forgotten.take()?;
+        Some(format!("{node} forgets that it has taken part in round {round}"))
+    }
+}
+
+/// The number of nodes that count as a majority, for the two bugs that change the configuration.
+/// Their mutations only report them.
+pub(crate) fn quorum(bug: Option<&str>, initial: &Ring) -> Option<usize> {
+    match bug? {
+        REGENERATE_ALONE => Some(1),
+        FIXED_QUORUM => Some(majority(initial.len())),
+        _ => None,
+    }
+}
+
+fn majority(nodes: usize) -> usize {
+    nodes / 2 + 1
+}
+
+struct RegenerateAlone;
+
+impl Mutation<TokenRing> for RegenerateAlone {
+    fn effects(
+        &mut self,
+        node: NodeId,
+        _: &TokenRing,
+        effects: &mut Vec<Effect<TokenRing>>,
+    ) -> Option<String> {
+        effects.iter().find_map(|effect| {
+            let Effect::Notify(Notification::Event(Event::Created(token))) = effect else {
+                return None;
+            };
+            // The first token of a ring replaces none.
+            (1 < token.round()).then(|| {
+                format!("{node} misses the token, and creates token {token} without a majority")
+            })
+        })
+    }
+}
+
+struct FixedQuorum;
+
+impl Mutation<TokenRing> for FixedQuorum {
+    fn effects(
+        &mut self,
+        node: NodeId,
+        protocol: &TokenRing,
+        effects: &mut Vec<Effect<TokenRing>>,
+    ) -> Option<String> {
+        let added = effects.iter().rev().find_map(|effect| {
+            let Effect::Notify(Notification::Membership(membership)) = effect else { return None };
+            Some(membership.added.len())
+        })?;
+        let members = protocol.view().ring.len();
+        let quorum = majority(members - added);
+        (quorum < majority(members))
+            .then(|| format!("{node} counts {quorum} of {members} members as a majority"))
+    }
+}

@@ -1,0 +1,229 @@
+//! What is true in every run. Lessons, scripts, the page and the random tests all check it.
+//!
+//! To add an invariant:
+//!
+//! 1. Give it a name and a statement, and list it in [`ALL`].
+//! 2. Write a function that checks it with `require!`. What it must remember from one step to the
+//!    next is a field of [`Checker`].
+//! 3. Call that function from [`Checker::check`], which sees all nodes and clients after each step,
+//!    or from [`Checker::check_transition`], which sees the input and the effects of the step.
+//! 4. Add a bug that violates it to `bugs.rs`, so that you have seen it fail.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use protocol::{Effect, NodeId, Protocol as _};
+use simulator::{
+    FaultProfile, Invariant, Model as _, Observation, Run, Stop, Transition, Violation, require,
+};
+use tokenring_protocol::{Event, FencingToken, Notification, TokenRing, View};
+
+use crate::TokenRingModel;
+use crate::clients::{Clients, Lease};
+use crate::limits::Limits;
+
+pub(crate) const ALL: &[Invariant] = &[
+    MUTUAL_EXCLUSION,
+    FENCING_ORDER,
+    ONE_TOKEN_PER_ROUND,
+    ONE_RESPONSE,
+    NO_MESSAGE_TO_ITSELF,
+    PROGRESS,
+];
+
+const MUTUAL_EXCLUSION: Invariant = Invariant::new(
+    "Mutual Exclusion",
+    "No client gets the lock until the previous one has unlocked it or its lease has ended. \
+     Firing the timer Lock ends that lease.",
+);
+const FENCING_ORDER: Invariant =
+    Invariant::new("Fencing Order", "Each lock has a greater fencing token than all earlier ones.");
+const ONE_TOKEN_PER_ROUND: Invariant =
+    Invariant::new("One Token per Round", "At most one token is created in each round.");
+const ONE_RESPONSE: Invariant =
+    Invariant::new("One Response", "A node responds to a request at most once.");
+const NO_MESSAGE_TO_ITSELF: Invariant =
+    Invariant::new("No Message to Itself", "A node sends messages only to other nodes.");
+const PROGRESS: Invariant = Invariant::new(
+    "Progress",
+    "When the faults end, every request gets its response, the nodes agree on the members and on \
+     one token, and each of them grants the lock.",
+);
+
+/// What the invariants remember of a run.
+#[derive(Default)]
+pub(crate) struct Checker {
+    /// The first fencing token of each round, and the event in which it was created.
+    rounds: BTreeMap<u64, (FencingToken, usize)>,
+}
+
+impl Checker {
+    /// Checks a step before its effects are performed. A crash may still prevent them.
+    pub(crate) fn check_transition(
+        &mut self,
+        step: &Transition<'_, TokenRing>,
+    ) -> Result<(), Violation> {
+        check_no_message_to_itself(step)
+    }
+
+    /// Checks a step after its effects. The clients have received its notifications.
+    pub(crate) fn check(
+        &mut self,
+        step: &Observation<'_, TokenRing>,
+        clients: &Clients,
+        limits: &Limits,
+    ) -> Result<(), Violation> {
+        check_one_response(step, clients)?;
+        // The other invariants need good clocks, and a majority that keeps its disks.
+        if limits.are_exceeded() {
+            return Ok(());
+        }
+        for lease in step.notifications.iter().filter_map(|it| clients.lease(it)) {
+            check_mutual_exclusion(lease, clients)?;
+            check_fencing_order(lease, clients)?;
+        }
+        self.check_one_token_per_round(step)
+    }
+
+    fn check_one_token_per_round(
+        &mut self,
+        step: &Observation<'_, TokenRing>,
+    ) -> Result<(), Violation> {
+        for notification in step.notifications {
+            let Notification::Event(Event::Created(token)) = *notification else { continue };
+            if let Some((first, event)) = self.rounds.insert(token.round(), (token, step.event)) {
+                let reason =
+                    format!("{} creates {token:?} after {first:?} in the same round", step.node);
+                return Err(ONE_TOKEN_PER_ROUND.violated(reason).contradicts(event));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Such a message would fail when the node restarts, and the node would then suspect itself.
+fn check_no_message_to_itself(step: &Transition<'_, TokenRing>) -> Result<(), Violation> {
+    for effect in step.effects {
+        let Effect::Send(to, message) = effect else { continue };
+        require!(*to != step.node, NO_MESSAGE_TO_ITSELF, "{to} sends {message:?} to itself");
+    }
+    Ok(())
+}
+
+fn check_one_response(
+    step: &Observation<'_, TokenRing>,
+    clients: &Clients,
+) -> Result<(), Violation> {
+    for notification in step.notifications {
+        let Notification::Response(id, _) = *notification else { continue };
+        let client = clients.name(id);
+        require!(clients.responses(id) == 1, ONE_RESPONSE, "{client} gets a needless response");
+    }
+    Ok(())
+}
+
+fn check_mutual_exclusion(lease: &Lease, clients: &Clients) -> Result<(), Violation> {
+    let now = lease.received_at;
+    if !clients.is_held(lease, now) {
+        return Ok(());
+    }
+    for other in clients.leases.iter().rev() {
+        if other.fencing_token != lease.fencing_token && clients.is_held(other, now) {
+            let first = format!("{} at {}", other.client, other.node);
+            let second = format!("{} at {}", lease.client, lease.node);
+            let reason = format!("{first} and {second} both hold the lock");
+            return Err(MUTUAL_EXCLUSION.violated(reason).contradicts(other.event));
+        }
+    }
+    Ok(())
+}
+
+fn check_fencing_order(lease: &Lease, clients: &Clients) -> Result<(), Violation> {
+    let Lease { client, fencing_token, .. } = lease;
+    let is_held = clients.is_held(lease, lease.received_at);
+    for other in clients.leases.iter().rev().filter(|other| other.id != lease.id) {
+        // A slow disk can delay a response until its lease is over and later locks are granted.
+        // Such a lock follows only those that were received before its request.
+        let is_earlier = is_held || (!lease.is_renewal && other.received_at < lease.requested_at);
+        let is_reused = !lease.is_renewal && other.fencing_token == *fencing_token;
+        if is_reused || (is_earlier && *fencing_token < other.fencing_token) {
+            let earlier = format!("{} had {:?}", other.client, other.fencing_token);
+            let reason =
+                format!("{client} gets the fencing token {fencing_token:?} after {earlier}");
+            return Err(FENCING_ORDER.violated(reason).contradicts(other.event));
+        }
+    }
+    Ok(())
+}
+
+/// The command `recover`: the ring converges, and then serves one client at each node.
+pub(crate) fn check_progress(run: &mut Run<TokenRingModel>) -> Result<(), Stop> {
+    if run.model().limits.are_exceeded() {
+        run.start_all();
+        return run.run_for(Duration::ZERO);
+    }
+    run.cluster_mut().set_fault_profile(FaultProfile::reliable());
+    converge(run)?;
+    // Messages from the time of the faults may still disturb the ring.
+    run.run_for(Duration::from_secs(2) + 2 * run.setup().duration("timeout"))?;
+    converge(run)?;
+    let nodes: Vec<_> = run.cluster().nodes().map(|(node, _)| node).collect();
+    let mut requests = Vec::new();
+    for node in nodes {
+        requests.push((node, run.request(node, "lock Zoe 10ms")?));
+    }
+    converge(run)?;
+    for (node, id) in requests {
+        let is_granted = run.model().clients.leases.iter().any(|lease| lease.id == id);
+        require!(is_granted, PROGRESS, "{node} rejects a client after the faults have ended");
+    }
+    Ok(())
+}
+
+/// Lets the nodes run until they have converged. Only the added nodes that have left stay down.
+fn converge(run: &mut Run<TokenRingModel>) -> Result<(), Stop> {
+    // Each waiting client may keep the lock for a token timeout.
+    let waiting = run.model().clients.pending().len() as u32;
+    let limit = run.setup().duration("timeout") * waiting.saturating_mul(2).max(45);
+    let deadline = run.now() + limit;
+    let added = run.model().spare_nodes();
+    loop {
+        for node in run.cluster().members() {
+            if !(added.contains(&node) && run.model().clients.has_left(node)) {
+                run.start_node(node);
+            }
+        }
+        run.run_for(run.setup().duration("heartbeat") * 7 / 10)?;
+        let Some(obstacle) = obstacle(run) else { return Ok(()) };
+        require!(run.now() < deadline, PROGRESS, "{obstacle} after {limit:?} without faults");
+    }
+}
+
+/// Says why the ring has not converged yet.
+fn obstacle(run: &Run<TokenRingModel>) -> Option<String> {
+    let model = run.model();
+    if let Some((id, node)) = model.clients.pending().first_key_value() {
+        return Some(format!("{} still waits at {node}", model.clients.name(*id)));
+    }
+    if let Some(node) = model.nodes().into_iter().find(|node| !run.cluster().is_up(*node)) {
+        return Some(format!("{node} is down"));
+    }
+    let views: Vec<(NodeId, View)> =
+        run.cluster().nodes().map(|(id, it)| (id, it.view())).collect();
+    let tokens = views.iter().filter(|(_, view)| view.has_token).count();
+    if tokens != 1 {
+        return Some(format!("the ring has {tokens} tokens"));
+    }
+    let round = views.iter().map(|(_, view)| view.fencing_token.round()).max()?;
+    views.iter().find_map(|(node, view)| {
+        let defects = [
+            (view.fencing_token.round() < round, "is in an old round"),
+            (!view.is_ready, "is not ready"),
+            (!view.is_voter, "is no voter"),
+            (view.ring.len() != views.len(), "has the wrong members"),
+            (view.ring.iter().any(|member| member.suspected), "suspects a member"),
+        ];
+        let (_, defect) = defects.into_iter().find(|(applies, _)| *applies)?;
+        Some(format!("{node} {defect}"))
+    })
+}

@@ -1,0 +1,85 @@
+//! Requests, nodes and messages in words. A fencing token is written `tROUND.CREATOR.COUNT`.
+
+use simulator::{Label, list};
+use tokenring_protocol::{Lock, Message, Request, View, Vote, VoteRequest};
+
+pub(crate) fn describe_request(request: &Request) -> String {
+    match request {
+        Request::Lock(_, Lock { label, is_try, .. }) => {
+            let verb = if *is_try { "try to lock" } else { "lock" };
+            format!("{verb} for {label}")
+        }
+        Request::Renew(_, fencing_token) => format!("renew {fencing_token:?}"),
+        Request::Unlock(_, fencing_token) => format!("unlock {fencing_token:?}"),
+        Request::Cancel(_) => "cancel".to_owned(),
+        Request::Start(_) => "start".to_owned(),
+        Request::Leave(_) => "leave".to_owned(),
+    }
+}
+
+pub(crate) fn describe_node(view: &View) -> String {
+    let members = list(view.ring.iter().map(|member| &member.name));
+    let knows = if view.has_token { "holds" } else { "has seen" };
+    format!(
+        "it is in round {}, {knows} {:?}, and has the members {members}",
+        view.round, view.fencing_token
+    )
+}
+
+pub(crate) fn label(message: &Message) -> Label {
+    let label = |kind: &str, colour, text: &str, fields| Label {
+        kind: kind.to_owned(),
+        colour,
+        text: text.to_owned(),
+        fields,
+        ..Label::default()
+    };
+    let routine =
+        |kind, colour, fields| Label { is_routine: true, ..label(kind, colour, "", fields) };
+    let response = |label| Label { is_response: true, ..label };
+    let round = |round: u64| ("round", round.to_string());
+    match message {
+        Message::Token(token) => {
+            let text = format!("{:?}", token.fencing_token);
+            let queue = ("queue", list(token.requesters.keys()));
+            label("Token", 7, &text, vec![("fencing token", text.clone()), queue])
+        }
+        Message::Relay(to, token) => routine(
+            "Relay",
+            7,
+            vec![("for", to.to_string()), ("fencing token", format!("{:?}", token.fencing_token))],
+        ),
+        Message::TokenRequest(request) => {
+            let fields = vec![("requester", request.node.to_string()), round(request.round)];
+            label("Request", 5, &format!("for {}", request.node), fields)
+        }
+        Message::Taken => response(label("Request", 5, "taken", Vec::new())),
+        Message::Announce(it) => {
+            routine("Announce", 0, vec![("fencing token", format!("{:?}", it.fencing_token))])
+        }
+        Message::LeaseRequest(request) => routine("Lease", 1, vec![round(request.round)]),
+        Message::Ack(ack) => {
+            let promise = ("promise", format!("{} ms", ack.promised_us / 1_000));
+            response(routine("Lease", 1, vec![round(ack.round), promise]))
+        }
+        Message::VoteRequest(VoteRequest { round: None, .. }) => {
+            label("Vote", 2, "pre-vote?", Vec::new())
+        }
+        Message::VoteRequest(VoteRequest { round: Some(new), .. }) => {
+            label("Vote", 2, &format!("round {new}?"), vec![round(*new)])
+        }
+        Message::Vote(Vote { round: own, is_granted, .. }) => {
+            let text = if *is_granted { "yes" } else { "no" };
+            response(label("Vote", 2, text, vec![round(*own), ("granted", text.to_owned())]))
+        }
+        Message::Probe(_) => routine("Probe", 6, Vec::new()),
+        Message::ProbeResponse(it) => {
+            response(routine("Probe", 6, it.round.map(round).into_iter().collect()))
+        }
+        Message::Admit(admit) => routine("Admit", 4, vec![round(admit.round)]),
+        Message::ChangeRequest(_) | Message::Membership(_) | Message::Removed(_) => {
+            routine("Membership", 3, Vec::new())
+        }
+        Message::Leave => label("Leave", 3, "leaves", Vec::new()),
+    }
+}

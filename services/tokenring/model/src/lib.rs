@@ -1,0 +1,190 @@
+//! The token ring in the simulator. Its lessons, scripts and random tests, the page of
+//! `ensemble simulate tokenring`, and `ensemble test tokenring --bug NAME` all run this one model.
+//!
+//! To add an invariant, edit `invariants.rs`. To add a bug that violates it, edit `bugs.rs`. Both
+//! files begin with the steps, and `cargo test -p tokenring-model` checks the result.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `lib.rs` | the nodes and the parameters of a run |
+//! | `clients.rs` | the requests, and what the clients have learned from the responses |
+//! | `invariants.rs` | what is true in every run |
+//! | `limits.rs` | the faults that the algorithm does not tolerate |
+//! | `bugs.rs` | the injected bugs, which show that the invariants can fail |
+//! | `random_tests.rs` | runs with random clients and faults |
+//! | `sentences.rs`, `labels.rs` | steps, requests and messages in words |
+//! | `../lessons/`, `../scripts/` | runs with their sentences, for the page and for readers |
+
+mod bugs;
+mod clients;
+mod invariants;
+mod labels;
+mod limits;
+mod random_tests;
+mod sentences;
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use protocol::{NodeId, Protocol as _};
+use simulator::{
+    Bug, Call, EventCounts, Invariant, Label, Model, NarratedStep, Observation, Parameter,
+    RandomTest, Run, Sentence, Setup, Simulation, Simulator, Stop, Transition, Violation, WarmUp,
+};
+use tokenring_protocol::{
+    Config, Member, Message, Notification, Record, Request, Ring, Timer, TokenRing, View,
+};
+
+use self::clients::Clients;
+use self::invariants::Checker;
+use self::limits::Limits;
+
+/// The token ring in the simulator.
+pub static SIMULATION: Simulation = Simulation::of::<TokenRingModel>();
+
+/// One run of a ring and its clients.
+pub struct TokenRingModel {
+    setup: Setup,
+    clients: Clients,
+    limits: Limits,
+    checker: Checker,
+}
+
+impl Model for TokenRingModel {
+    type Protocol = TokenRing;
+    type State = View;
+
+    const NAME: &str = "tokenring";
+    const TITLE: &str = "Token ring";
+    const PARAMETERS: &[Parameter] = &[
+        Parameter::new("nodes", "Nodes", [1, 5, 9]),
+        Parameter::new("heartbeat", "Time between announcements, ms", [10, 500, 10_000]),
+        Parameter::new("timeout", "Token timeout, ms", [60, 4_500, 60_000]),
+        Parameter::new("lease", "Lease that a client asks for, ms", [10, 5_000, 60_000]),
+        Parameter::advanced("spare", "Further nodes, which join when they start", [0, 0, 4]),
+        Parameter::advanced("warm_up", "Begin after the first election, 0 or 1", [0, 1, 1]),
+    ];
+    const LATENCY_MS: u64 = 40;
+    const REQUESTS: &[&str] = &["lock Ann", "renew Ann", "unlock Ann", "lock Bob", "try Eve"];
+    const INVARIANTS: &[Invariant] = invariants::ALL;
+    const BUGS: &[Bug<TokenRing>] = bugs::ALL;
+    const TESTS: &[RandomTest<Self>] = random_tests::ALL;
+    const LESSONS: &[(&str, &str)] =
+        simulator::lessons!["lock", "lost-token", "partition", "two-tokens", "paused-holder"];
+
+    fn new(setup: &Setup) -> Result<Self> {
+        let heartbeat = setup.number("heartbeat");
+        let timeout = setup.number("timeout");
+        let latency = setup.number("latency");
+        ensure!(6 * heartbeat <= timeout, "timeout must be at least six times heartbeat");
+        ensure!(4 * latency <= heartbeat, "heartbeat must be at least four times latency");
+        Ok(Self {
+            setup: setup.clone(),
+            clients: Clients::default(),
+            limits: Limits::new(setup.number("nodes")),
+            checker: Checker::default(),
+        })
+    }
+
+    /// The initial members.
+    fn nodes(&self) -> Vec<NodeId> {
+        (1..=self.setup.number("nodes")).map(NodeId).collect()
+    }
+
+    fn spare_nodes(&self) -> Vec<NodeId> {
+        let initial = self.setup.number("nodes");
+        (initial + 1..=initial + self.setup.number("spare")).map(NodeId).collect()
+    }
+
+    fn warm_up(&self) -> WarmUp {
+        if !self.setup.is_on("warm_up") {
+            return WarmUp::default();
+        }
+        // The first token needs probes, pre-votes, votes and promises: four round trips.
+        let after_starts = self.setup.duration("heartbeat") + 12 * self.setup.duration("latency");
+        WarmUp { between_starts: Duration::ZERO, after_starts }
+    }
+
+    fn create(&mut self, me: NodeId, records: Vec<Record>, seed: u64) -> TokenRing {
+        self.clients.on_start(me);
+        let member = |id: NodeId| Member { name: id.to_string(), address: String::new() };
+        let initial: Ring = self.nodes().into_iter().map(|id| (id, member(id))).collect();
+        let config = Config {
+            me,
+            joins_as: (!initial.contains_key(&me)).then(|| member(me)),
+            heartbeat: self.setup.duration("heartbeat"),
+            token_timeout: self.setup.duration("timeout"),
+            quorum: bugs::quorum(self.setup.bug, &initial),
+            initial,
+        };
+        TokenRing::new(config, &records, seed)
+    }
+
+    fn request(&mut self, call: Call, words: &[&str]) -> Result<Request> {
+        self.clients.send(call, words, self.setup.duration("lease"))
+    }
+
+    fn leave(&mut self, call: Call, cluster: &Simulator<TokenRing>) -> Option<(NodeId, Request)> {
+        cluster.is_up(call.node).then(|| (call.node, self.clients.send_leave(call)))
+    }
+
+    fn exits_after(&self, notification: &Notification) -> bool {
+        matches!(notification, Notification::Response(id, _) if self.clients.is_leave(*id))
+    }
+
+    fn on_down(&mut self, node: NodeId, _: Duration) {
+        self.clients.on_down(node);
+    }
+
+    fn on_fire(&mut self, node: NodeId, timer: Timer) {
+        if timer == Timer::Lock {
+            self.clients.on_early_expiry(node);
+        }
+    }
+
+    fn check_transition(&mut self, step: &Transition<'_, TokenRing>) -> Result<(), Violation> {
+        self.checker.check_transition(step)
+    }
+
+    fn check(&mut self, step: &Observation<'_, TokenRing>) -> Result<(), Violation> {
+        self.clients.observe(step);
+        self.limits.observe(step);
+        self.checker.check(step, &self.clients, &self.limits)
+    }
+
+    fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
+        invariants::check_progress(run)
+    }
+
+    fn counts(&self) -> EventCounts {
+        let mut counts = self.clients.counts.clone();
+        counts.add("wipes", self.limits.wipes);
+        counts.add("runs beyond the limits", self.limits.are_exceeded().into());
+        counts
+    }
+
+    fn state(node: &TokenRing) -> View {
+        // The page knows the time and the ring.
+        View { ring: Vec::new(), ..node.view_at(Duration::ZERO) }
+    }
+
+    fn explain(&self, step: &NarratedStep<'_, Self>) -> Sentence {
+        sentences::explain(step, &self.clients)
+    }
+
+    fn describe_request(request: &Request) -> String {
+        labels::describe_request(request)
+    }
+
+    fn describe_node(node: &TokenRing) -> String {
+        labels::describe_node(&node.view())
+    }
+
+    fn label(message: &Message) -> Label {
+        labels::label(message)
+    }
+
+    fn is_drawn(timer: Timer) -> bool {
+        timer == Timer::TokenLost
+    }
+}

@@ -1,0 +1,86 @@
+//! The tests that every model has, and scripts that show when the invariants fail and when not.
+
+use simulator::Lesson;
+use tokenring_model::SIMULATION;
+
+simulator::model_tests!(SIMULATION);
+
+fn run(script: &str) -> String {
+    SIMULATION.transcript(&Lesson::parse("", script), false).expect("the script is valid").0
+}
+
+#[test]
+fn each_guarantee_fails_with_a_bug_and_holds_without() {
+    for (bug, commands, invariant) in [
+        (
+            "regenerate-alone",
+            "request n1 lock Ann 10ms;run 300ms;partition n1;run 6s;request n1 lock Eve;\
+             request n2 lock Bob;run 1s",
+            "Mutual Exclusion",
+        ),
+        (
+            "regenerate-alone",
+            "request n1 lock Ann;run 1s;partition n1;run 7s;request n2 lock Bob 10ms;run 1s;\
+             request n1 lock Eve;run 1s",
+            "Fencing Order",
+        ),
+        (
+            "forget-round",
+            "run 3s;request n1 lock Ann;run 1s;restart n1 n2 n3;run 1s;request n1 lock Bob;run 6s",
+            "One Token per Round",
+        ),
+    ] {
+        let broken = run(&format!("setup nodes=3 bug={bug};{commands}"));
+        assert!(broken.contains(&format!("Violated: {invariant}.")), "{bug}: {broken}");
+        let correct = run(&format!("setup nodes=3;{commands}"));
+        assert!(correct.contains("grants Bob") && !correct.contains("Violated"), "{correct}");
+    }
+}
+
+#[test]
+fn invariants_hold_with_the_faults_of_the_page() {
+    for seed in 0..20 {
+        let round = |at: u64| {
+            let one = (seed + at) % 5 + 1;
+            let other = (seed + 3 * at) % 5 + 1;
+            format!(
+                "request n{one} lock A{at};run 300ms;partition n{one} n{other};pause n{one};\
+                 request n{other} lock B{at};run {}s;restart n{other};run 1ms;\
+                 fire n{other} TokenLost;resume n{one};run 2s;heal;run 3s",
+                at % 6
+            )
+        };
+        let rounds: Vec<_> = (0..8).map(round).collect();
+        let lines = run(&format!("setup seed={seed} loss=5;{};recover", rounds.join(";")));
+        assert!(lines.contains("grants") && !lines.contains("Violated"), "{seed}: {lines}");
+    }
+}
+
+#[test]
+fn lock_that_is_expired_early_goes_to_the_next_client() {
+    let lines =
+        run("setup;request n1 lock Ann;until grants Ann;request n2 lock Bob;fire n1 Lock;run 1s");
+    assert!(lines.contains("grants Bob") && !lines.contains("Violated"), "{lines}");
+}
+
+#[test]
+fn second_holder_after_the_loss_of_all_disks_is_no_violation() {
+    let lines = run("setup nodes=3;request n1 lock Ann;until grants Ann;wipe n1 n2 n3;run 1s;\
+         request n2 lock Bob;run 1s;recover");
+    assert!(lines.contains("grants Bob") && !lines.contains("Violated"), "{lines}");
+}
+
+/// A run beyond the limits would pass whatever the algorithm does.
+#[test]
+fn random_tests_stay_within_the_limits() {
+    for test in SIMULATION.tests() {
+        let counts = SIMULATION.test(test.name, 0..20).unwrap().unwrap();
+        assert_eq!(counts.of("runs beyond the limits"), 0, "{}", test.name);
+    }
+}
+
+#[test]
+fn network_that_is_too_slow_for_the_heartbeat_is_rejected() {
+    let error = SIMULATION.record("setup latency=126", 0..1, || false).unwrap_err();
+    assert!(error.to_string().contains("at least four times latency"), "{error}");
+}
