@@ -1,0 +1,94 @@
+//! The words of a request.
+//!
+//! | words | meaning |
+//! |---|---|
+//! | `process`, `process pink` | each process adds its name to a text |
+//! | `count one two`, `count bytes=900` | counts these words, or those of a generated text |
+//! | `hash bytes=100000` | computes the digest of a generated text |
+//! | … `team=pink detour=no timeout=500ms hops=B,E` | options of these three |
+//! | `cancel 1` | the client of the first request of the run disconnects |
+//! | `leave` | the process begins its graceful shutdown |
+//! | `work 200ms` | the worker needs this long for each further part |
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use overlay_protocol::{Operation, Part, Task, Team, Teams};
+use protocol::{RequestId, Trace};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use simulator::Call;
+
+use crate::node::{Job, Request};
+use crate::{TOPOLOGY, name};
+
+pub(crate) const BYTES_LIMIT: u64 = 100_000;
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(60);
+
+/// Lines of words, of which a few are very long. All generated payloads share its memory.
+static TEXT: LazyLock<Part> = LazyLock::new(|| {
+    let mut random = StdRng::seed_from_u64(0);
+    let mut text = Vec::new();
+    while (text.len() as u64) < BYTES_LIMIT {
+        let longest: u32 = if random.random_bool(0.002) { 800 } else { 12 };
+        let length = random.random_range(0..longest) as usize;
+        text.resize(text.len() + length, random.random_range(b'a'..=b'z'));
+        text.push(if random.random_bool(0.1) { b'\n' } else { b' ' });
+    }
+    Part::whole(text.into())
+});
+
+/// Reads a request. `timeout` is the default.
+pub(crate) fn parse(call: Call, words: &[&str], timeout: Duration) -> Result<Request> {
+    let (options, words): (Vec<&str>, Vec<_>) = words.iter().partition(|it| it.contains('='));
+    let (operation, teams, text) = match words[..] {
+        ["process"] => (Operation::Process, Teams::BOTH, String::new()),
+        ["process", team] => (Operation::Process, parse_team(team)?, String::new()),
+        ["count", ..] => (Operation::WordCount, Teams::BOTH, words[1..].join(" ")),
+        ["hash", ..] => (Operation::Digest, Teams::BOTH, words[1..].join(" ")),
+        ["cancel", id] => return Ok(Request::Cancel(RequestId(id.parse()?))),
+        ["leave"] => return Ok(Request::Leave),
+        ["work", time] => return Ok(Request::SetWorkTime(parse_time(time)?)),
+        _ => bail!("write count WORDS, process, process green or process pink"),
+    };
+    let part = Part::whole(text.into());
+    let task = Task { operation, teams, detour: true, part, timeout, trace: Trace::default() };
+    let mut job = Job { task, hops: Vec::new() };
+    options.into_iter().try_for_each(|option| set_option(&mut job, option))?;
+    let is_served = job.task.teams.iter().any(|team| TOPOLOGY.serves(call.node, team));
+    ensure!(is_served, "{} does not serve this team", name(call.node));
+    Ok(Request::Forward(call.id, job))
+}
+
+fn set_option(Job { task, hops }: &mut Job, option: &str) -> Result<()> {
+    match option.split_once('=') {
+        Some(("team", team)) => task.teams = parse_team(team)?,
+        Some(("detour", "no")) => task.detour = false,
+        Some(("timeout", time)) => task.timeout = parse_time(time)?,
+        Some(("hops", names)) => {
+            let process = |it| TOPOLOGY.named(it).context("write hops=B,E");
+            *hops = names.split(',').map(process).collect::<Result<_>>()?;
+        }
+        Some(("bytes", bytes)) => {
+            let bytes = bytes.parse::<u64>().ok().filter(|bytes| *bytes <= BYTES_LIMIT);
+            let bytes = bytes.with_context(|| format!("bytes must be 0 to {BYTES_LIMIT}"))?;
+            // Each length has its own place in the text.
+            let start = bytes * 97 % (BYTES_LIMIT - bytes + 1);
+            task.part = Part::whole(TEXT.bytes.slice(start as usize..(start + bytes) as usize));
+        }
+        _ => bail!("the options are bytes=900, team=pink, detour=no, timeout=500ms and hops=B,E"),
+    }
+    Ok(())
+}
+
+fn parse_team(word: &str) -> Result<Teams> {
+    let team = Team::ALL.into_iter().find(|team| team.name() == word);
+    Ok(team.context("the teams are green and pink")?.into())
+}
+
+fn parse_time(word: &str) -> Result<Duration> {
+    let number = |unit| word.strip_suffix(unit)?.parse().ok();
+    let time = number("ms").map(Duration::from_millis).or(number("us").map(Duration::from_micros));
+    time.filter(|time| *time <= TIME_LIMIT).context("write a time of at most 60000ms, or 250us")
+}

@@ -1,0 +1,307 @@
+//! The invariants, and what they remember of a run.
+
+mod report;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use overlay_protocol::{Event, Message, Notification, Reason, Report, View};
+use protocol::{Effect, NodeId, Protocol as _, RequestId};
+use simulator::{
+    EventCounts, Invariant, Observation, Run, Stop, Transition, Trigger, Violation, require,
+};
+
+use crate::clients::TIME_LIMIT;
+use crate::node::{Job, Node, Request, Timer};
+use crate::{LEADER, OverlayModel, TOPOLOGY, labels, name};
+
+const DEADLINE: Invariant = Invariant::new(
+    "Response by the Deadline",
+    "A client has one response by its deadline, unless its node crashes or is paused.",
+);
+const NOTHING_SILENT: Invariant = Invariant::new(
+    "No Silent Gaps",
+    "A result is complete, or names the processes or parts it lacks.",
+);
+const CORRECT_RESULT: Invariant = Invariant::new(
+    "Correct Result",
+    "A text, a count or a digest is exactly that of the processes and parts that the result names.",
+);
+const ROUTE: Invariant = Invariant::new(
+    "Tree of Visits",
+    "A request passes from neighbour to neighbour, only to its teams, and to no process twice. \
+     It takes a detour only around an unreachable team leader, and the result says so.",
+);
+const ONLY_FAULTY: Invariant = Invariant::new(
+    "Only Faulty Missing",
+    "A neighbour counts as unreachable only after a silence, a broken link or its own notice. \
+     When the faults end, results are complete.",
+);
+const RECOVERY: Invariant = Invariant::new(
+    "Neighbours Return",
+    "A neighbour counts as alive as soon as heartbeats work in both directions.",
+);
+const LIMITS: Invariant = Invariant::new(
+    "Bounded Load",
+    "A process keeps its limits, queues and rejects only at a limit, and keeps no request forever.",
+);
+
+pub(crate) const ALL: &[Invariant] =
+    &[DEADLINE, NOTHING_SILENT, CORRECT_RESULT, ROUTE, ONLY_FAULTY, RECOVERY, LIMITS];
+
+#[derive(Default)]
+pub(crate) struct Checker {
+    failure_timeout: Duration,
+    /// The jobs without an outcome, and their processes.
+    jobs: BTreeMap<RequestId, (NodeId, Job)>,
+    longest_timeout: Duration,
+    processes: BTreeMap<NodeId, Process>,
+    pub(crate) counts: EventCounts,
+}
+
+/// One incarnation of a process. All times are on its own clock.
+#[derive(Default)]
+struct Process {
+    /// When each armed timer for a deadline is due.
+    timers: BTreeMap<RequestId, Duration>,
+    /// The arrival and the timeout of the waiting job with the earliest deadline.
+    most_urgent: Option<(Duration, Duration)>,
+    /// When it has last received a message from each neighbour.
+    heard: BTreeMap<NodeId, Duration>,
+    /// Until when each neighbour was down or leaving; `Duration::MAX` while it is.
+    unavailable_until: BTreeMap<NodeId, Duration>,
+}
+
+impl Checker {
+    pub(crate) fn new(failure_timeout: Duration) -> Self {
+        Self { failure_timeout, ..Self::default() }
+    }
+
+    pub(crate) fn on_request(&mut self, node: NodeId, request: &Request) {
+        match request {
+            Request::Forward(id, job) => {
+                self.longest_timeout = self.longest_timeout.max(job.task.timeout);
+                self.jobs.insert(*id, (node, job.clone()));
+            }
+            Request::Cancel(id) if self.jobs.contains_key(id) => self.counts.count("cancelled"),
+            Request::Cancel(_) | Request::Leave | Request::SetWorkTime(_) => (),
+        }
+    }
+
+    pub(crate) fn on_down(&mut self, node: NodeId) {
+        self.processes.remove(&node);
+        let lost = self.jobs.extract_if(.., |_, (process, _)| *process == node).count();
+        self.counts.add("crashed", lost as u64);
+    }
+
+    pub(crate) fn check_transition(
+        &mut self,
+        step: &Transition<'_, Node>,
+    ) -> Result<(), Violation> {
+        let process = self.processes.entry(step.node).or_default();
+        process.check_deadline(step)?;
+        process.check_neighbours(step, self.failure_timeout)?;
+        check_limits(step)
+    }
+
+    /// Checks what the clients receive.
+    pub(crate) fn check_outcomes(&mut self, step: &Observation<'_, Node>) -> Result<(), Violation> {
+        for notification in step.notifications {
+            let (id, outcome) = match notification {
+                Notification::Completed(id, report) if report.missing.is_empty() => {
+                    (id, "complete")
+                }
+                Notification::Completed(id, _) => (id, "incomplete"),
+                Notification::Rejected(id, _) => (id, "rejected"),
+                Notification::Expired(id) => (id, "expired"),
+                Notification::Work(..) | Notification::Event(_) => continue,
+            };
+            self.counts.count(outcome);
+            let Some((_, job)) = self.jobs.remove(id) else {
+                return Err(DEADLINE.violated(format!("{} responds twice", name(step.node))));
+            };
+            if let Notification::Completed(_, report) = notification {
+                self.counts.add("detours", report.detours.len() as u64);
+                report::check(step.node, &job, report)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Process {
+    fn check_deadline(&mut self, step: &Transition<'_, Node>) -> Result<(), Violation> {
+        let now = step.protocol.now;
+        if let Some((arrived, timeout)) = self.most_urgent {
+            // Only a pause leaves a timer armed after its time.
+            let was_paused = || self.timers.values().any(|due| *due <= arrived + timeout);
+            require!(
+                now <= arrived + timeout || was_paused(),
+                DEADLINE,
+                "{} has not responded after {} ms; the timeout is {} ms",
+                name(step.node),
+                (now - arrived).as_millis(),
+                timeout.as_millis()
+            );
+        }
+        let jobs = step.protocol.jobs.values().map(|(job, arrived)| (*arrived, job.task.timeout));
+        self.most_urgent = jobs.min_by_key(|(arrived, timeout)| *arrived + *timeout);
+        if let Trigger::Timeout(Timer::Expire(id)) = step.trigger {
+            self.timers.remove(id);
+        }
+        for effect in step.effects {
+            if let Effect::Arm(Timer::Expire(id), after) = effect {
+                self.timers.insert(*id, now + *after);
+            } else if let Effect::Disarm(Timer::Expire(id)) = effect {
+                self.timers.remove(id);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_neighbours(
+        &mut self,
+        step: &Transition<'_, Node>,
+        failure_timeout: Duration,
+    ) -> Result<(), Violation> {
+        let now = step.protocol.now;
+        let me = || name(step.node);
+        let ignores = |peer| format!("{} hears {} again, but counts it as down", me(), name(peer));
+        if let Trigger::Message(from, _) = step.trigger {
+            self.heard.insert(*from, now);
+        }
+        for effect in step.effects {
+            let is_silent =
+                |peer| self.heard.get(&peer).copied().unwrap_or_default() + failure_timeout < now;
+            match *effect {
+                Effect::Notify(Notification::Event(Event::Down(peer) | Event::Left(peer))) => {
+                    let has_cause = is_silent(peer) || reports_fault(step.trigger, peer);
+                    require!(has_cause, ONLY_FAULTY, "{} gives up {} early", me(), name(peer));
+                    self.unavailable_until.insert(peer, Duration::MAX);
+                }
+                Effect::Notify(Notification::Event(Event::Up(peer))) => {
+                    self.unavailable_until.insert(peer, now);
+                }
+                Effect::Send(peer, Message::Heartbeat { two_way: false }) => {
+                    require!(is_silent(peer), RECOVERY, "{}", ignores(peer));
+                }
+                Effect::Send(_, Message::Response { outcome: Ok(ref report), .. })
+                | Effect::Notify(Notification::Completed(_, ref report)) => {
+                    self.check_unreachable(step, report)?;
+                }
+                Effect::Arm(..)
+                | Effect::Disarm(_)
+                | Effect::Notify(_)
+                | Effect::Send(..)
+                | Effect::Persist(_) => (),
+            }
+        }
+        if let Trigger::Message(from, Message::Heartbeat { two_way: true }) = *step.trigger {
+            let is_down = self.unavailable_until.get(&from) == Some(&Duration::MAX);
+            require!(!is_down, RECOVERY, "{}", ignores(from));
+        }
+        Ok(())
+    }
+
+    /// Checks that each neighbour that a result names as unreachable was so during the request.
+    fn check_unreachable(
+        &self,
+        step: &Transition<'_, Node>,
+        report: &Report,
+    ) -> Result<(), Violation> {
+        let Some(own) = report.visits.first() else { return Ok(()) };
+        let arrived = step.protocol.now.saturating_sub(own.total);
+        let neighbours = &TOPOLOGY.process(step.node).neighbours;
+        for missing in report.missing.iter().filter(|it| it.reason == Reason::Unreachable) {
+            let until = self.unavailable_until.get(&missing.process);
+            require!(
+                !neighbours.contains(&missing.process) || until.is_some_and(|it| arrived <= *it),
+                ONLY_FAULTY,
+                "{} names {} as unreachable, although it was alive during the whole request",
+                name(step.node),
+                name(missing.process)
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Whether an input says that a neighbour cannot serve requests.
+fn reports_fault(trigger: &Trigger<Node>, peer: NodeId) -> bool {
+    matches!(
+        *trigger,
+        Trigger::Unreachable(it)
+            | Trigger::Message(it, Message::Heartbeat { two_way: false } | Message::Leaving)
+        if it == peer
+    )
+}
+
+fn check_limits(step: &Transition<'_, Node>) -> Result<(), Violation> {
+    let View { id, active, active_limit, queued, queue_limit, .. } = step.protocol.view();
+    let is_busy = active == active_limit;
+    require!(
+        active <= active_limit && queued <= queue_limit && (queued == 0 || is_busy),
+        LIMITS,
+        "{id} has {active} of {active_limit} active and {queued} of {queue_limit} queued requests"
+    );
+    let rejects = step.effects.iter().any(|effect| {
+        matches!(
+            effect,
+            Effect::Notify(Notification::Rejected(..))
+                | Effect::Send(_, Message::Response { outcome: Err(Reason::Busy), .. })
+        )
+    });
+    let is_full = is_busy && queued == queue_limit;
+    require!(!rejects || is_full, LIMITS, "{id} rejects a request for which it has room");
+    Ok(())
+}
+
+/// Checks that all neighbours return, all requests end, and new results are complete.
+pub(crate) fn check_recovery(run: &mut Run<OverlayModel>) -> Result<(), Stop> {
+    let setup = run.setup().clone();
+    let heartbeat = setup.duration("heartbeat");
+    let latency = setup.duration("latency") * (100 + setup.number("jitter") as u32) / 100;
+    let leaving = run.cluster().nodes().filter(|(_, node)| node.is_leaving).map(|(id, _)| id);
+    leaving.collect::<Vec<_>>().into_iter().for_each(|id| run.kill(id));
+    run.start_all();
+    run.execute("network spikes=0 hints=0")?;
+    let old: Vec<_> = run.cluster().messages().map(|it| it.id).collect();
+    run.run_for(latency.max(setup.duration("spike_max")))?;
+    // No failure detector works with messages or clocks that are this far off.
+    let is_delayed = run.cluster().messages().any(|it| old.contains(&it.id));
+    if is_delayed || heartbeat < 2 * latency || 10_000 < setup.number("drift") {
+        return Ok(());
+    }
+
+    let detection = setup.duration("failure_timeout") + 3 * heartbeat;
+    run.run_for(detection)?;
+    for View { id, neighbours, .. } in run.cluster().nodes().map(|(_, node)| node.view()) {
+        for (neighbour, is_alive) in neighbours {
+            require!(is_alive, RECOVERY, "{id} still counts {neighbour} as down");
+        }
+    }
+    let last_deadline = run.model().checker.longest_timeout * 102 / 100 + 2 * latency;
+    run.run_for(last_deadline.saturating_sub(detection))?;
+    for (_, node) in run.cluster().nodes() {
+        let View { id, active, queued, .. } = node.view();
+        require!(node.jobs.is_empty(), DEADLINE, "{id} never responds to a client");
+        require!(active + queued == 0, LIMITS, "{id} keeps a request after its deadline");
+    }
+
+    run.execute("request C work 0ms; request D work 0ms; request F work 0ms")?;
+    for words in ["process", "count one two six ten red sky"] {
+        run.request(LEADER, &format!("{words} timeout={}ms", TIME_LIMIT.as_millis()))?;
+        run.run_for(8 * latency)?;
+        let result = run.notifications().iter().find_map(|(_, notification)| {
+            let Notification::Completed(_, report) = notification else { return None };
+            Some(report)
+        });
+        require!(
+            result.is_some_and(|it| it.visits.len() == 6 && it.detours.is_empty()),
+            ONLY_FAULTY,
+            "without any fault, A responds with {}",
+            result.map_or("nothing".to_owned(), labels::result)
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! How messages are drawn, and the words for tasks and results.
+
+use overlay_protocol::{Message, Operation, Part, Reason, Report, Task, Team, View};
+use protocol::Protocol as _;
+use simulator::{Label, list};
+
+use crate::name;
+use crate::node::{Job, Node, Request};
+
+/// The most characters of a payload that are quoted.
+const QUOTE_LIMIT: usize = 40;
+/// The parts of a longer payload are named by their positions.
+const QUOTED_PAYLOAD_LIMIT: u64 = 200;
+
+pub(crate) fn label(message: &Message) -> Label {
+    let (kind, colour, text, fields) = match message {
+        Message::Request { request_id, task: it, hops } => {
+            let timeout = format!("{} ms", it.timeout.as_millis());
+            let fields = vec![
+                ("request id", request_id.0.to_string()),
+                ("task", task(it)),
+                ("teams", list(it.teams.iter().map(Team::name))),
+                ("timeout", timeout.clone()),
+                ("hops", list(hops.iter().copied().map(name))),
+            ];
+            ("Request", 0, format!("within {timeout}"), fields)
+        }
+        Message::Response { request_id, outcome } => {
+            let (text, outcome) = match outcome {
+                Ok(report) if !report.missing.is_empty() => ("partial".to_owned(), result(report)),
+                Ok(report) if report.text.is_empty() => (result(report), result(report)),
+                Ok(report) => ("done".to_owned(), result(report)),
+                Err(why) => (reason(*why).to_owned(), reason(*why).to_owned()),
+            };
+            let fields = vec![("request id", request_id.0.to_string()), ("outcome", outcome)];
+            ("Response", 1, text, fields)
+        }
+        Message::Cancel(id) => {
+            ("Cancel", 3, "cancel".to_owned(), vec![("request id", id.0.to_string())])
+        }
+        Message::Heartbeat { two_way } => {
+            ("Heartbeat", 6, String::new(), vec![("two way", two_way.to_string())])
+        }
+        Message::Leaving => ("Leaving", 6, String::new(), Vec::new()),
+    };
+    let is_response = kind == "Response";
+    let is_routine = kind == "Heartbeat";
+    Label { kind: kind.to_owned(), text, colour, is_response, is_routine, fields }
+}
+
+pub(crate) fn request(request: &Request) -> String {
+    match request {
+        Request::Forward(_, Job { task: it, hops }) if hops.is_empty() => task(it),
+        Request::Forward(_, Job { task: it, hops }) => {
+            format!("{}, after passing {}", task(it), list(hops.iter().copied().map(name)))
+        }
+        Request::Cancel(id) => format!("cancel request {}", id.0),
+        Request::Leave => "stop gracefully".to_owned(),
+        Request::SetWorkTime(time) => format!("take {} ms for each part", time.as_millis()),
+    }
+}
+
+pub(crate) fn node(node: &Node) -> String {
+    let View { active, queued, totals, .. } = node.view();
+    format!(
+        "{active} active, {queued} queued, {} completed, {} rejected, {} expired, {} cancelled, \
+         {} ignored",
+        totals.completed, totals.rejected, totals.expired, totals.cancelled, totals.ignored
+    )
+}
+
+/// A task as an order, such as `count the words of “one two”`.
+fn task(task: &Task) -> String {
+    match (task.operation, &task.teams.iter().collect::<Vec<_>>()[..]) {
+        (Operation::Process, [team]) => format!("process with the {} team", team.name()),
+        (Operation::Process, _) => "process with both teams".to_owned(),
+        (Operation::WordCount, _) => format!("count the words of {}", part(&task.part)),
+        (Operation::Digest, _) => format!("hash {}", part(&task.part)),
+    }
+}
+
+/// A result, such as `4 words, without F (timed out)`.
+pub(crate) fn result(report: &Report) -> String {
+    let value = match report.count.words {
+        _ if !report.text.is_empty() => format!("“{}”", report.text),
+        _ if !report.subtrees.is_empty() => format!("{} hashes", report.subtrees.len()),
+        1 => "1 word".to_owned(),
+        words => format!("{words} words"),
+    };
+    let missing =
+        report.missing.iter().map(|it| format!("{} ({})", name(it.process), reason(it.reason)));
+    if report.missing.is_empty() { value } else { format!("{value}, without {}", list(missing)) }
+}
+
+pub(crate) fn reason(reason: Reason) -> &'static str {
+    match reason {
+        Reason::Unreachable => "unreachable",
+        Reason::TimedOut => "timed out",
+        Reason::Busy => "busy",
+        Reason::Visited => "already visited",
+    }
+}
+
+pub(crate) fn part(part: &Part) -> String {
+    if part.total <= QUOTED_PAYLOAD_LIMIT {
+        return quote(&part.bytes);
+    }
+    format!("{} bytes at {}", part.bytes.len(), part.offset)
+}
+
+pub(crate) fn quote(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let start: String = text.trim().chars().take(QUOTE_LIMIT).collect();
+    format!("“{start}{}”", if start.len() < text.trim().len() { "…" } else { "" })
+}

@@ -1,0 +1,204 @@
+//! One sentence for each step: what the process has noticed, and what it does.
+
+use std::collections::BTreeSet;
+
+use overlay_protocol::{Event, Message, Notification, Operation, Team};
+use protocol::NodeId;
+use simulator::{NarratedStep, Sentence, Trigger, list};
+
+use crate::labels::{self, reason, result};
+use crate::node::Timer;
+use crate::{OverlayModel, TOPOLOGY, name};
+
+type Step<'a> = NarratedStep<'a, OverlayModel>;
+
+const SCATTER: &str =
+    "Scatter: each available child gets a part, in proportion to the workers that it reaches";
+const DETOUR: &str = "A team without its leader is reached through another team leader";
+const WORK: &str = "A worker processes its part, and responds to its parent";
+const GATHER: &str = "Gather: a process responds when it has an outcome from every child";
+const DEADLINE: &str =
+    "Shortly before its deadline, a process responds with what it has, and names the rest";
+const LIMIT: &str =
+    "Beyond the limit of active requests, only a leader queues; the rest is rejected";
+const CANCEL: &str = "A process stops the work that its parent no longer waits for";
+const ONCE: &str = "Request ids show which messages are late or repeated";
+const HEARTBEAT: &str = "A neighbour is alive while heartbeats work in both directions";
+
+pub(crate) fn explain(step: &Step<'_>) -> Sentence {
+    let (cause, rule) = match step.trigger {
+        Trigger::Start => ("starts".to_owned(), ""),
+        Trigger::Restart => ("restarts without its requests".to_owned(), ""),
+        Trigger::Unreachable(peer) => (format!("has no connection to {}", name(*peer)), HEARTBEAT),
+        Trigger::Request(_) => ("receives the request".to_owned(), rule_of_request(step)),
+        Trigger::Timeout(Timer::Heartbeat) => ("sends heartbeats".to_owned(), HEARTBEAT),
+        Trigger::Timeout(Timer::Expire(_)) => ("stops waiting".to_owned(), DEADLINE),
+        Trigger::Timeout(Timer::Work(_)) => on_work_done(step),
+        Trigger::Message(from, message) => on_message(step, *from, message),
+    };
+    let mut actions = actions(step);
+    let is_background = matches!(
+        step.trigger,
+        Trigger::Start
+            | Trigger::Unreachable(_)
+            | Trigger::Timeout(Timer::Heartbeat | Timer::Work(_))
+            | Trigger::Message(_, Message::Heartbeat { .. })
+    );
+    let node = name(step.node);
+    let Some(last) = actions.pop() else {
+        return Sentence {
+            is_routine: is_background,
+            ..Sentence::new(format!("{node} {cause}"), rule)
+        };
+    };
+    actions.insert(0, cause);
+    Sentence::new(format!("{node} {}, and {last}", actions.join(", ")), rule)
+}
+
+fn on_work_done(step: &Step<'_>) -> (String, &'static str) {
+    let has_hashes = step.sent().any(|(_, message)| {
+        matches!(message, Message::Response { outcome: Ok(it), .. } if !it.subtrees.is_empty())
+    });
+    if step.effects.is_empty() {
+        ("discards the result of a request that has ended".to_owned(), CANCEL)
+    } else if has_hashes {
+        ("has hashed".to_owned(), WORK)
+    } else {
+        ("has counted".to_owned(), WORK)
+    }
+}
+
+fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, &'static str) {
+    let before = &step.before.view;
+    let after = &step.after.view;
+    let from = name(from);
+    let is_ignored = before.totals.ignored < after.totals.ignored;
+    match message {
+        _ if after.neighbours.iter().all(|(neighbour, _)| *neighbour != from) => {
+            (format!("ignores {from}, which is not among its neighbours"), "")
+        }
+        Message::Request { .. } if is_ignored => {
+            (format!("ignores a repeated request from {from}"), ONCE)
+        }
+        Message::Response { .. } if is_ignored => {
+            (format!("ignores a late or repeated response from {from}"), ONCE)
+        }
+        Message::Cancel(_) if is_ignored => {
+            (format!("receives Cancel from {from} for a request that is not active"), ONCE)
+        }
+        Message::Request { task, .. } => {
+            let timeout = task.timeout.as_millis();
+            (format!("gets a request from {from} with {timeout} ms left"), rule_of_request(step))
+        }
+        Message::Response { outcome: Ok(report), .. } if report.missing.is_empty() => {
+            (format!("receives {} from {from}", result(report)), GATHER)
+        }
+        Message::Response { outcome: Ok(_), .. } => {
+            (format!("receives a partial result from {from}"), GATHER)
+        }
+        Message::Response { outcome: Err(why), .. } => {
+            (format!("receives “{}” from {from}", reason(*why)), GATHER)
+        }
+        Message::Cancel(_) => (format!("drops the request that {from} has cancelled"), CANCEL),
+        Message::Heartbeat { two_way: true } => {
+            (format!("receives a heartbeat from {from}"), HEARTBEAT)
+        }
+        Message::Heartbeat { two_way: false } => {
+            (format!("learns that {from} has not heard from it lately"), HEARTBEAT)
+        }
+        Message::Leaving => (format!("learns that {from} stops"), HEARTBEAT),
+    }
+}
+
+fn rule_of_request(step: &Step<'_>) -> &'static str {
+    let before = &step.before.view;
+    let after = &step.after.view;
+    if before.totals.cancelled < after.totals.cancelled {
+        CANCEL
+    } else if before.active == before.active_limit {
+        LIMIT
+    } else if after.role == "worker" {
+        WORK
+    } else if step.sent().any(|(to, message)| detour(to, message).is_some()) {
+        DETOUR
+    } else {
+        SCATTER
+    }
+}
+
+/// The team that a request asks its receiver to serve instead of that team's leader.
+fn detour(to: NodeId, message: &Message) -> Option<Team> {
+    let Message::Request { task, .. } = message else { return None };
+    task.teams.iter().find(|team| *team != TOPOLOGY.process(to).team)
+}
+
+/// What the process does, one clause for each action.
+fn actions(step: &Step<'_>) -> Vec<String> {
+    let before = &step.before.view;
+    let after = &step.after.view;
+    let mut actions: Vec<_> = step.notifications().filter_map(describe_event).collect();
+    let cancelled = step.sent().filter(|(_, message)| matches!(message, Message::Cancel(_)));
+    let cancelled: BTreeSet<_> = cancelled.map(|(to, _)| name(to)).collect();
+    if !cancelled.is_empty() {
+        actions.push(format!("sends Cancel to {}", list(cancelled)));
+    }
+    let responses = step.sent().filter_map(|(to, message)| {
+        let Message::Response { outcome, .. } = message else { return None };
+        let outcome = outcome.as_ref().map_or_else(|why| format!("“{}”", reason(*why)), result);
+        Some(format!("responds to {} with {outcome}", name(to)))
+    });
+    actions.extend(responses.chain(step.notifications().filter_map(describe_outcome)));
+    if before.queued < after.queued {
+        actions.push(format!("queues it in place {}", after.queued));
+    } else if after.queued < before.queued
+        && after.active == after.active_limit
+        && after.totals.expired == before.totals.expired
+    {
+        actions.push("advances its queue".to_owned());
+    }
+    let parts = step.sent().filter_map(|(to, message)| {
+        let Message::Request { task, .. } = message else { return None };
+        let part = match task.operation {
+            Operation::Process => "a request".to_owned(),
+            Operation::WordCount | Operation::Digest => labels::part(&task.part),
+        };
+        let detour = detour(to, message).map(|it| format!(" with a detour for team {}", it.name()));
+        Some(format!("{part} to {}{}", name(to), detour.unwrap_or_default()))
+    });
+    let parts: Vec<_> = parts.collect();
+    if !parts.is_empty() {
+        actions.push(format!("sends {}", list(parts)));
+    }
+    let is_response = matches!(step.trigger, Trigger::Message(_, Message::Response { .. }));
+    if is_response && actions.is_empty() && !step.after.waits_for.is_empty() {
+        actions.push(format!("still waits for {}", list(&step.after.waits_for)));
+    }
+    actions
+}
+
+fn describe_event(notification: &Notification) -> Option<String> {
+    let Notification::Event(event) = notification else { return None };
+    match event {
+        Event::Down(peer) => Some(format!("marks {} as down", name(*peer))),
+        Event::Up(peer) => Some(format!("counts {} as alive again", name(*peer))),
+        Event::Left(_) => Some("sends it no further requests".to_owned()),
+        Event::Full => None,
+    }
+}
+
+fn describe_outcome(notification: &Notification) -> Option<String> {
+    match notification {
+        Notification::Completed(_, report) => {
+            Some(format!("responds to its client with {}", result(report)))
+        }
+        Notification::Rejected(_, delay) => {
+            Some(format!("rejects it: the client may retry after {} ms", delay.as_millis()))
+        }
+        Notification::Expired(_) => Some("reports a timeout to a queued client".to_owned()),
+        Notification::Work(_, operation, part) => {
+            let verb = if *operation == Operation::Digest { "hash" } else { "count" };
+            Some(format!("begins to {verb} {}", labels::part(part)))
+        }
+        Notification::Event(_) => None,
+    }
+}

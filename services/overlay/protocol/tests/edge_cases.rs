@@ -1,0 +1,106 @@
+//! Tests with invalid messages, unknown processes and unusual topologies.
+
+use std::time::Duration;
+
+use overlay_protocol::{
+    Config, Message, Notification, Operation, Overlay, Part, ProcessInfo, Report, Request, Role,
+    Task, Team, Teams, Topology,
+};
+use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId, Trace};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+const A: NodeId = NodeId(1);
+const B: NodeId = NodeId(2);
+const C: NodeId = NodeId(3);
+const E: NodeId = NodeId(5);
+
+fn ms(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
+fn process(me: NodeId, topology: Topology) -> Overlay {
+    let heartbeat = ms(500);
+    let failure_timeout = ms(2_000);
+    let config = Config { me, active_limit: 100, queue_limit: 200, heartbeat, failure_timeout };
+    Overlay::new(config, topology, &mut StdRng::seed_from_u64(7))
+}
+
+fn task(operation: Operation) -> Task {
+    let part = Part::whole(b"three short words"[..].into());
+    let teams = Teams::BOTH;
+    let timeout = ms(1_000);
+    let trace = Trace::default();
+    Task { operation, teams, detour: true, part, timeout, trace }
+}
+
+fn step(process: &mut Overlay, input: Input<Overlay>) -> Vec<Effect<Overlay>> {
+    let mut out = Outbox::default();
+    process.step(ms(1_000), input, &mut out);
+    out.drain().collect()
+}
+
+#[test]
+fn responses_and_cancellations_from_other_processes_are_ignored() {
+    let mut leader = process(A, Topology::two_hosts());
+    let request = Request::Forward(RequestId(1), task(Operation::Process), Vec::new());
+    let sent = step(&mut leader, Input::Request(request)).into_iter().filter_map(|effect| {
+        let Effect::Send(to, Message::Request { request_id, .. }) = effect else { return None };
+        Some((to, request_id))
+    });
+    let subrequests: Vec<_> = sent.collect();
+    let [(B, b_request), (E, e_request)] = subrequests[..] else { panic!("{subrequests:?}") };
+    let ignored = leader.view().totals.ignored;
+    let response = |request_id| Message::Response { request_id, outcome: Ok(Report::default()) };
+    for (from, request_id) in
+        [(B, e_request), (E, b_request), (C, b_request), (B, RequestId(b_request.0 ^ 1))]
+    {
+        let effects = step(&mut leader, Input::Message(from, response(request_id)));
+        assert!(effects.is_empty(), "{from} {request_id:?}");
+        assert!(step(&mut leader, Input::Message(from, Message::Cancel(RequestId(1)))).is_empty());
+    }
+    assert_eq!(leader.view().totals.ignored, ignored + 8);
+    assert_eq!(leader.view().active, 1);
+    for (from, request_id) in subrequests {
+        step(&mut leader, Input::Message(from, response(request_id)));
+    }
+    assert_eq!(leader.view().totals.completed, 1);
+}
+
+#[test]
+fn messages_from_unknown_processes_are_ignored() {
+    let mut leader = process(A, Topology::two_hosts());
+    let request = Message::Request {
+        request_id: RequestId(1),
+        task: task(Operation::Process),
+        hops: vec![NodeId(9)],
+    };
+    for message in [request, Message::Heartbeat { two_way: false }] {
+        assert!(step(&mut leader, Input::Message(NodeId(9), message)).is_empty());
+    }
+    assert!(step(&mut leader, Input::Unreachable(NodeId(9))).is_empty());
+    assert_eq!((leader.view().active, leader.view().totals.ignored), (0, 3));
+}
+
+#[test]
+fn team_leader_without_workers_reports_the_part_as_missing() {
+    let info = |name: &str, role, neighbours: &[NodeId]| ProcessInfo {
+        name: name.into(),
+        role,
+        team: Team::Green,
+        neighbours: neighbours.to_vec(),
+    };
+    let leader = info("A", Role::Leader, &[B]);
+    let team_leader = info("B", Role::TeamLeader, &[A]);
+    let mut team_leader =
+        process(B, Topology { processes: [(A, leader), (B, team_leader)].into() });
+    let task = task(Operation::WordCount);
+    let range = task.part.range();
+    let effects =
+        step(&mut team_leader, Input::Request(Request::Forward(RequestId(1), task, vec![])));
+    let names_part = |effect: &Effect<Overlay>| {
+        matches!(effect, Effect::Notify(Notification::Completed(_, report))
+            if report.missing.len() == 1 && report.missing[0].part == Some(range))
+    };
+    assert!(effects.iter().any(names_part), "{effects:?}");
+}
