@@ -1,27 +1,33 @@
 //! The database: SQLite for one master, PostgreSQL for several. Both run the same statements.
 
+pub(crate) mod state;
+
 use std::fs::{self, File, TryLockError};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::platform::{OpenOptionsExt as _, set_file_mode};
+use const_format::formatcp;
 use sqlx::any::{AnyConnectOptions, AnyPoolOptions, install_default_drivers};
 use sqlx::{AnyConnection, AnyPool, AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
 
-/// The statements of each schema version. `{id}` and `{bytes}` are types whose names differ between
-/// the databases. `{json_each}` defines in PostgreSQL a function that SQLite has built in: a
+use self::state::{
+    AWAITS_LIMIT, CANCELLED, FAILED, IS_BLOCKED, IS_FINISHED, IS_QUEUED, IS_UNBLOCKED,
+    IS_UNFINISHED, LOST, READY, RUNNING, WAITING,
+};
+
+/// The statements of each schema version. `<id>` and `<bytes>` are types whose names differ between
+/// the databases. `<json_each>` defines in PostgreSQL a function that SQLite has built in: a
 /// statement for many rows gets them as JSON.
 ///
-/// A queued task has the `state` 0 while it waits for its time or for other tasks, -2 for its turn
-/// in its schedule, -1 for its concurrency limit, and 1 for a worker. Then it is 2 (running),
-/// 3 (succeeded), 4 (failed), 5 (cancelled) or 6 (lost). A statement must contain the state as a
-/// literal, or it cannot use the partial indexes. Times are milliseconds since 1970, and 0 or an
-/// empty text means that there is none.
+/// [`state`] has the values of `tasks.state`. Times are milliseconds since 1970, and 0 or an empty
+/// text means that there is none.
 const MIGRATIONS: &[&str] = &[
-    "
+    formatcp!(
+        "
 CREATE TABLE tasks (
-    id {id},
+    id <id>,
     state BIGINT NOT NULL,
     target TEXT NOT NULL,
     priority BIGINT NOT NULL,
@@ -44,12 +50,12 @@ CREATE TABLE tasks (
     is_cancelled BIGINT NOT NULL DEFAULT 0,
     is_awaited BIGINT NOT NULL DEFAULT 0
 );
-CREATE INDEX waiting_tasks ON tasks (run_at) WHERE state = 0;
-CREATE INDEX ready_tasks ON tasks (target, priority DESC, id) WHERE state = 1;
-CREATE INDEX running_tasks ON tasks (session) WHERE state = 2;
-CREATE INDEX failed_tasks ON tasks (id) WHERE state = 4;
-CREATE INDEX cancelled_tasks ON tasks (id) WHERE state = 5;
-CREATE INDEX finished_tasks ON tasks (finished_at) WHERE state > 2;
+CREATE INDEX waiting_tasks ON tasks (run_at) WHERE state = {WAITING};
+CREATE INDEX ready_tasks ON tasks (target, priority DESC, id) WHERE state = {READY};
+CREATE INDEX running_tasks ON tasks (session) WHERE state = {RUNNING};
+CREATE INDEX failed_tasks ON tasks (id) WHERE state = {FAILED};
+CREATE INDEX cancelled_tasks ON tasks (id) WHERE state = {CANCELLED};
+CREATE INDEX finished_tasks ON tasks (finished_at) WHERE state {IS_FINISHED};
 CREATE INDEX parts ON tasks (parent, id) WHERE parent <> 0;
 CREATE INDEX scheduled_tasks ON tasks (schedule, id) WHERE schedule <> '';
 CREATE UNIQUE INDEX task_keys ON tasks (key) WHERE key <> '';
@@ -81,7 +87,7 @@ CREATE TABLE output (
     attempt BIGINT NOT NULL,
     sequence BIGINT NOT NULL,
     is_error BIGINT NOT NULL,
-    data {bytes} NOT NULL,
+    data <bytes> NOT NULL,
     PRIMARY KEY (task, attempt, sequence)
 );
 CREATE TABLE workers (
@@ -98,22 +104,28 @@ CREATE TABLE schedules (
     next_at BIGINT NOT NULL,
     last BIGINT NOT NULL
 );
-",
-    "
-{json_each}
-CREATE INDEX queued_tasks ON tasks (id) WHERE state < 2;
-",
-    "
+"
+    ),
+    formatcp!(
+        "
+<json_each>
+CREATE INDEX queued_tasks ON tasks (id) WHERE state {IS_QUEUED};
+"
+    ),
+    formatcp!(
+        "
 ALTER TABLE tasks ADD COLUMN attempts_before_retry BIGINT NOT NULL DEFAULT 0;
 CREATE TABLE drains (worker TEXT PRIMARY KEY);
 INSERT INTO drains SELECT DISTINCT name FROM workers WHERE is_draining = 1;
-",
+"
+    ),
     // A master of the last version would end leases too early. It fails without `heartbeats`.
-    "
+    formatcp!(
+        "
 ALTER TABLE workers RENAME COLUMN heartbeats TO renewals;
 ALTER TABLE workers ADD COLUMN lease_ms BIGINT NOT NULL DEFAULT 0;
 UPDATE tasks SET pending = pending - 1
-    WHERE state = 0 AND id IN (SELECT task FROM awaits WHERE any_end = 1);
+    WHERE state = {WAITING} AND id IN (SELECT task FROM awaits WHERE any_end = 1);
 DELETE FROM awaits WHERE any_end = 1;
 ALTER TABLE awaits DROP COLUMN any_end;
 ALTER TABLE tasks ADD COLUMN at_most_once BIGINT NOT NULL DEFAULT 0;
@@ -126,14 +138,16 @@ ALTER TABLE tasks ADD COLUMN steps_left BIGINT NOT NULL DEFAULT 0;
 ALTER TABLE tasks ADD COLUMN is_kept BIGINT NOT NULL DEFAULT 0;
 DROP INDEX waiting_tasks;
 DROP INDEX finished_tasks;
-CREATE INDEX waiting_tasks ON tasks (state) WHERE state < 1;
-CREATE INDEX due_tasks ON tasks (run_at) WHERE state = 0 AND pending = 0;
-CREATE INDEX limited_tasks ON tasks (concurrency_key, priority DESC, id) WHERE state = -1;
+CREATE INDEX waiting_tasks ON tasks (state) WHERE state {IS_BLOCKED};
+CREATE INDEX due_tasks ON tasks (run_at) WHERE state = {WAITING} AND pending = 0;
+CREATE INDEX limited_tasks ON tasks (concurrency_key, priority DESC, id)
+    WHERE state = {AWAITS_LIMIT};
 CREATE INDEX admitted_tasks ON tasks (concurrency_key)
-    WHERE concurrency_key <> '' AND state > 0 AND state < 3;
-CREATE INDEX unfinished_runs ON tasks (schedule, id, state) WHERE schedule <> '' AND state < 3;
-CREATE INDEX lost_tasks ON tasks (id) WHERE state = 6;
-CREATE INDEX finished_tasks ON tasks (finished_at) WHERE state > 2 AND is_kept = 0;
+    WHERE concurrency_key <> '' AND state {IS_UNBLOCKED} AND state {IS_UNFINISHED};
+CREATE INDEX unfinished_runs ON tasks (schedule, id, state)
+    WHERE schedule <> '' AND state {IS_UNFINISHED};
+CREATE INDEX lost_tasks ON tasks (id) WHERE state = {LOST};
+CREATE INDEX finished_tasks ON tasks (finished_at) WHERE state {IS_FINISHED} AND is_kept = 0;
 CREATE INDEX kept_tasks ON tasks (schedule) WHERE is_kept = 1;
 ALTER TABLE schedules ADD COLUMN runs BIGINT NOT NULL DEFAULT 0;
 ALTER TABLE schedules ADD COLUMN checked_at BIGINT NOT NULL DEFAULT 0;
@@ -159,14 +173,15 @@ CREATE TABLE runs (
     PRIMARY KEY (schedule, number)
 );
 CREATE TABLE notifications (
-    id {id},
+    id <id>,
     schedule TEXT NOT NULL,
     body TEXT NOT NULL,
     attempts BIGINT NOT NULL,
     next_at BIGINT NOT NULL
 );
 CREATE INDEX notifications_of_schedules ON notifications (schedule, id);
-",
+"
+    ),
 ];
 
 const JSON_EACH: &str = "
@@ -327,7 +342,7 @@ async fn migrate(
     let mut transaction = connection.begin().await?;
     // Another master that starts now waits for this row.
     let version = "UPDATE version SET number = number RETURNING number";
-    let version: i64 = sqlx::query(version).fetch_one(&mut *transaction).await?.get(0);
+    let version: i64 = sqlx::query(version).fetch_one(&mut *transaction).await?.get("number");
     ensure!(
         version as usize <= known,
         "it has version {version}, and this program knows versions up to {known}: use a newer one"
@@ -339,8 +354,8 @@ async fn migrate(
             // Without AUTOINCREMENT the id of a deleted task could be reused.
             ("INTEGER PRIMARY KEY AUTOINCREMENT", "BLOB", "")
         };
-        let migration = migration.replace("{id}", id).replace("{bytes}", bytes);
-        let migration = migration.replace("{json_each}", json_each);
+        let migration = migration.replace("<id>", id).replace("<bytes>", bytes);
+        let migration = migration.replace("<json_each>", json_each);
         let migrated = sqlx::raw_sql(AssertSqlSafe(migration)).execute(&mut *transaction).await;
         migrated.context("migrating its tables")?;
     }

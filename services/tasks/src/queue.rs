@@ -37,9 +37,10 @@ use std::fmt::{self, Display};
 use std::time::{Duration, Instant};
 
 use chassis::server::status::FieldError;
+use const_format::formatcp;
 use serde::Serialize;
 use sqlx::any::{AnyArguments, AnyRow};
-use sqlx::{Any, AnyConnection, Row as _};
+use sqlx::{Any, AnyConnection, FromRow, Row as _};
 
 pub(crate) use self::attempts::{Heartbeat, Reconciliation};
 pub(crate) use self::cancel::Action;
@@ -49,6 +50,7 @@ pub(crate) use self::results::PendingNotification;
 pub(crate) use self::settle::FinishedTask;
 use self::settle::Unsettled;
 pub(crate) use self::submission::NewTask;
+use crate::database::state::{READY, RUNNING};
 use crate::task::{AttemptId, NOT_FOR_LEGACY, SCHEDULE_VARIABLES, Spec, check_name, timestamp};
 
 /// The maximum number of tasks or schedules in one step of a transaction.
@@ -153,14 +155,20 @@ pub(crate) struct Transaction<'c> {
     unsettled: Unsettled,
 }
 
-/// A statement with its values. SQLite plans it again at every call if the plan may depend on a
-/// value. Frequent statements prevent this by writing `+$1` or `CAST($1 AS TEXT)`.
+/// A statement with its values. A literal text may name constants as `{NAME}`, which are inserted
+/// at compile time.
+///
+/// SQLite plans a statement again at every call if the plan may depend on a value. Frequent
+/// statements prevent this by writing `+$1` or `CAST($1 AS TEXT)`.
 macro_rules! sql {
+    ($text:literal $(, $value:expr)* $(,)?) => {
+        sqlx::query(const_format::formatcp!($text))$(.bind($value))*
+    };
     ($text:expr $(, $value:expr)* $(,)?) => { sqlx::query($text)$(.bind($value))* };
 }
 use sql;
 
-/// Like [`sql`], for a text that includes constant parts as `{NAME}`.
+/// Like [`sql`], for a text that also names variables, and so is formatted at each call.
 macro_rules! format_sql {
     ($text:literal $(, $value:expr)* $(,)?) => {
         sqlx::query(sqlx::AssertSqlSafe(format!($text)))$(.bind($value))*
@@ -244,18 +252,20 @@ impl<'c> Transaction<'c> {
         // Looks each target up in the index, however many tasks there are.
         let rows = sql!(
             "WITH RECURSIVE targets (target) AS (
-                SELECT min(target) FROM tasks WHERE state = 1
+                SELECT min(target) FROM tasks WHERE state = {READY}
                 UNION ALL
                 SELECT (SELECT min(tasks.target) FROM tasks
-                        WHERE state = 1 AND tasks.target > targets.target)
+                        WHERE state = {READY} AND tasks.target > targets.target)
                 FROM targets WHERE target IS NOT NULL
             ) SELECT target, (SELECT count(*) FROM (
-                SELECT 1 FROM tasks WHERE state = 1 AND tasks.target = targets.target LIMIT +$1
-            ) AS ready) FROM targets WHERE target IS NOT NULL",
+                SELECT 1 FROM tasks WHERE state = {READY} AND tasks.target = targets.target
+                LIMIT +$1
+            ) AS ready) AS count FROM targets WHERE target IS NOT NULL",
             limit as i64
         );
         let rows = rows.fetch_all(&mut *self.connection).await?;
-        Ok(rows.iter().map(|row| (row.get(0), row.get::<i64, _>(1) as usize)).collect())
+        let target = |row: &AnyRow| (row.get("target"), row.get::<i64, _>("count") as usize);
+        Ok(rows.iter().map(target).collect())
     }
 
     /// Orders the result of [`Self::ready_targets`] by the priority and age of the tasks. A target
@@ -269,12 +279,16 @@ impl<'c> Transaction<'c> {
         }
         let mut tasks = Vec::<(Reverse<i64>, i64, &String)>::new();
         for (target, ready) in &targets {
-            let first = "SELECT priority, id FROM tasks
-                         WHERE state = 1 AND target = CAST($1 AS TEXT)
-                         ORDER BY priority DESC, id LIMIT +$2";
+            let first = formatcp!(
+                "SELECT priority, id FROM tasks
+                         WHERE state = {READY} AND target = CAST($1 AS TEXT)
+                         ORDER BY priority DESC, id LIMIT +$2"
+            );
             let first = sql!(first, &**target, *ready as i64);
             let first = first.fetch_all(&mut *self.connection).await?;
-            tasks.extend(first.iter().map(|row| (Reverse(row.get(0)), row.get(1), target)));
+            tasks.extend(
+                first.iter().map(|row| (Reverse(row.get("priority")), row.get("id"), target)),
+            );
         }
         tasks.sort_unstable();
         let groups = tasks.chunk_by(|(.., target), (.., next)| target == next);
@@ -325,10 +339,10 @@ impl<'c> Transaction<'c> {
         let locked = self.skip_locked();
         let lease = format_sql!(
             "WITH chosen AS MATERIALIZED (
-                SELECT id FROM tasks WHERE state = 1 AND target = CAST($1 AS TEXT){condition}
+                SELECT id FROM tasks WHERE state = {READY} AND target = CAST($1 AS TEXT){condition}
                 ORDER BY priority DESC, id LIMIT +$2{locked}
             )
-            UPDATE tasks SET state = 2, attempt = attempt + 1, session = $3, worker = $4,
+            UPDATE tasks SET state = {RUNNING}, attempt = attempt + 1, session = $3, worker = $4,
                 started_at = $5, exit_code = -1, reason = '', dropped_bytes = 0
             WHERE id IN (SELECT id FROM chosen) RETURNING {ASSIGNMENT}",
             target,
@@ -338,7 +352,7 @@ impl<'c> Transaction<'c> {
             self.now
         );
         let leased = self.fetch(lease).await?;
-        self.effects.extend(leased.iter().map(|row| Effect::TaskChanged(row.get(0))));
+        self.effects.extend(leased.iter().map(|row| Effect::TaskChanged(row.get("id"))));
         leased.iter().map(assignment).collect()
     }
 
@@ -372,17 +386,27 @@ impl<'c> Transaction<'c> {
     }
 }
 
-/// From a row that begins with `id, attempt`.
+/// Converts all rows.
+fn decode<T: for<'r> FromRow<'r, AnyRow>>(rows: &[AnyRow]) -> Result<Vec<T>> {
+    rows.iter().map(|row| Ok(T::from_row(row)?)).collect()
+}
+
+/// Reads a column that is 0 or 1, because SQLite has no type for truth values.
+fn flag(row: &AnyRow, column: &str) -> bool {
+    row.get::<i64, _>(column) != 0
+}
+
+/// From a row with the columns `id` and `attempt`.
 fn read_attempt_id(row: &AnyRow) -> AttemptId {
-    AttemptId { task: row.get(0), attempt: row.get::<i64, _>(1) as u32 }
+    AttemptId { task: row.get("id"), attempt: row.get::<i64, _>("attempt") as u32 }
 }
 
 /// From a row of the columns [`ASSIGNMENT`].
 fn assignment(row: &AnyRow) -> Result<(AttemptId, Spec)> {
     let attempt_id = read_attempt_id(row);
-    let mut spec = parse_spec(&row.get::<String, _>(2))?;
-    let planned_at = timestamp(row.get(5)).map(|time| format!("{time:.0}"));
-    let values = [row.get(3), row.get(4), planned_at.unwrap_or_default()];
+    let mut spec = parse_spec(&row.get::<String, _>("spec"))?;
+    let planned_at = timestamp(row.get("planned_at")).map(|time| format!("{time:.0}"));
+    let values = [row.get("schedule"), row.get("step"), planned_at.unwrap_or_default()];
     let variables = SCHEDULE_VARIABLES.into_iter().zip(values).filter(|(_, it)| !it.is_empty());
     spec.env.extend(variables.map(|(name, value)| (name.to_owned(), value)));
     Ok((attempt_id, spec))

@@ -148,10 +148,11 @@ async fn fill(directory: &std::path::Path, count: u64) -> anyhow::Result<()> {
                     spec, created_at, attempt, worker, started_at, finished_at, exit_code)
                 WITH RECURSIVE numbers (number) AS
                     (SELECT 1 UNION ALL SELECT number + 1 FROM numbers WHERE number < $1)
-                SELECT 3, '', 0, time, 0, 0, '', '', '{\"cmd\":\"true\"}',
+                SELECT $2, '', 0, time, 0, 0, '', '', '{\"cmd\":\"true\"}',
                        time, 1, '1', time, time, 0
                 FROM (SELECT unixepoch() * 1000 - 80000 * number / 1000 AS time FROM numbers)";
-    sqlx::query(fill).bind(count as i64).execute(&mut database).await?;
+    let fill = sqlx::query(fill).bind(count as i64).bind(tasks::task::State::Succeeded as i64);
+    fill.execute(&mut database).await?;
     database.close().await.context("closing the database")
 }
 

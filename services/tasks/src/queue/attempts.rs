@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sqlx::Row as _;
+use const_format::formatcp;
+use sqlx::{FromRow as _, Row as _};
 use tasks_protocol::Semantics;
 
 use super::settle::FINISHED;
 use super::{
     ASSIGNMENT, Effect, Error, FinishedTask, IDS, Result, SHORT_TASK_MS, Transaction, assignment,
-    format_sql, list, parse_spec, read_attempt_id, rows, sql, table,
+    flag, format_sql, list, parse_spec, read_attempt_id, rows, sql, table,
 };
+use crate::database::state::{LOST, READY, RUNNING, SUCCEEDED, WAITING};
 use crate::task::{AttemptId, AttemptResult, Chunk, Labels, Report, ReportKind, Spec, State};
 
 /// A task fails when it has lost this many workers, because it may be what kills them.
@@ -85,8 +87,8 @@ impl Transaction<'_> {
             self.end_session(session, "its worker stopped").await?;
         }
         let Some(known) = known.filter(|_| !has_ended) else { return Ok(None) };
-        let is_draining = known.get::<i64, _>(0) != 0;
-        let stored_ms = known.get::<i64, _>(1);
+        let is_draining = flag(&known, "is_draining");
+        let stored_ms: i64 = known.get("lease_ms");
         if stored_ms < lease_ms {
             let store = "UPDATE workers SET lease_ms = $2 WHERE session = $1";
             self.execute(sql!(store, session, lease_ms)).await?;
@@ -107,7 +109,7 @@ impl Transaction<'_> {
         let new = table("task BIGINT, number BIGINT");
         let take_over = format_sql!(
             "UPDATE tasks SET session = $3 FROM {new}
-             WHERE id = task AND attempt = number AND session = $2 AND state = 2",
+             WHERE id = task AND attempt = number AND session = $2 AND state = {RUNNING}",
             rows(heartbeat.attempt_ids.iter().map(|it| (it.task, it.attempt))),
             ended,
             &*heartbeat.session
@@ -120,20 +122,21 @@ impl Transaction<'_> {
         let mut reconciliation = Reconciliation::default();
         let mut missing = Vec::new();
         let mut unknown = heartbeat.attempt_ids.clone();
-        let select = "SELECT id, attempt, is_cancelled FROM tasks WHERE session = $1 AND state = 2";
+        let select = formatcp!(
+            "SELECT id, attempt, is_cancelled FROM tasks WHERE session = $1 AND state = {RUNNING}"
+        );
         let assigned = self.fetch(sql!(select, &*heartbeat.session)).await?;
         for row in &assigned {
             let attempt_id = read_attempt_id(row);
             if !unknown.remove(&attempt_id) {
                 missing.push(attempt_id.task);
             }
-            if row.get::<i64, _>(2) != 0 {
+            if flag(row, "is_cancelled") {
                 reconciliation.cancelled.push(attempt_id);
             }
         }
         if !missing.is_empty() {
-            let select =
-                format_sql!("SELECT {ASSIGNMENT} FROM tasks WHERE id IN {IDS}", list(missing));
+            let select = sql!("SELECT {ASSIGNMENT} FROM tasks WHERE id IN {IDS}", list(missing));
             let missing = self.fetch(select).await?;
             reconciliation.missing = missing.iter().map(assignment).collect::<Result<_>>()?;
         }
@@ -157,17 +160,19 @@ impl Transaction<'_> {
         let new = table("task BIGINT, number BIGINT");
         let select = format_sql!(
             "SELECT id, parent FROM tasks, {new}
-             WHERE id = task AND attempt = number AND +state = 6 AND session <> $2",
+             WHERE id = task AND attempt = number AND +state = {LOST} AND session <> $2",
             rows(attempts.iter().map(|it| (it.task, it.attempt))),
             session
         );
         let mut ids = Vec::new();
         for row in self.fetch(select).await? {
-            let id: i64 = row.get(0);
-            let parent: i64 = row.get(1);
+            let id: i64 = row.get("id");
+            let parent: i64 = row.get("parent");
             self.reopen_run(if parent == 0 { id } else { parent }, false).await?;
-            let resume = "UPDATE tasks SET state = 2, session = $2, finished_at = 0, reason = ''
-                          WHERE id = $1 AND state = 6";
+            let resume = formatcp!(
+                "UPDATE tasks SET state = {RUNNING}, session = $2, finished_at = 0, reason = ''
+                          WHERE id = $1 AND state = {LOST}"
+            );
             if self.execute(sql!(resume, id, session)).await? > 0 && parent != 0 {
                 self.resume_parent(parent, 1).await?;
             }
@@ -191,14 +196,15 @@ impl Transaction<'_> {
         let worker = sql!("DELETE FROM workers WHERE session = $1 RETURNING name", session);
         let worker = self.fetch_first(worker).await?;
         self.effects.push(Effect::SessionEnded(session.to_owned()));
-        let select = "SELECT id, attempt FROM tasks WHERE session = $1 AND state = 2";
+        let select =
+            formatcp!("SELECT id, attempt FROM tasks WHERE session = $1 AND state = {RUNNING}");
         let result = AttemptResult { reason: reason.to_owned(), ..AttemptResult::default() };
         for row in self.fetch(sql!(select, session)).await? {
             let attempt_id = read_attempt_id(&row);
             self.interrupt(session, attempt_id, &result).await?;
         }
         match worker {
-            Some(worker) => self.cancel_orphaned_subtasks(&worker.get::<String, _>(0)).await,
+            Some(worker) => self.cancel_orphaned_subtasks(&worker.get::<String, _>("name")).await,
             None => Ok(()),
         }
     }
@@ -243,10 +249,12 @@ impl Transaction<'_> {
         sequence: u64,
         chunk: &Chunk,
     ) -> Result<usize> {
-        let write = "INSERT INTO output (task, attempt, sequence, is_error, data)
+        let write = formatcp!(
+            "INSERT INTO output (task, attempt, sequence, is_error, data)
                      SELECT id, attempt, $4, $5, $6 FROM tasks
-                     WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2
-                     ON CONFLICT DO NOTHING";
+                     WHERE id = $1 AND attempt = $2 AND session = $3 AND state = {RUNNING}
+                     ON CONFLICT DO NOTHING"
+        );
         let attempt = i64::from(attempt_id.attempt);
         let is_error = i64::from(chunk.is_error);
         let data = chunk.data.clone();
@@ -269,8 +277,10 @@ impl Transaction<'_> {
             return self.fail_attempt(session, attempt_id, result).await;
         }
         if result.dropped_bytes > 0 || !result.reason.is_empty() {
-            let update = "UPDATE tasks SET dropped_bytes = $4, reason = $5
-                          WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2";
+            let update = formatcp!(
+                "UPDATE tasks SET dropped_bytes = $4, reason = $5
+                          WHERE id = $1 AND attempt = $2 AND session = $3 AND state = {RUNNING}"
+            );
             let attempt = i64::from(attempt_id.attempt);
             let reason = &*result.reason;
             let dropped = result.dropped_bytes;
@@ -285,10 +295,10 @@ impl Transaction<'_> {
         if attempt_ids.is_empty() {
             return Ok(0);
         }
-        let succeed = format_sql!(
-            "UPDATE tasks SET state = 3, finished_at = $3,
+        let succeed = sql!(
+            "UPDATE tasks SET state = {SUCCEEDED}, finished_at = $3,
                 exit_code = CASE WHEN reason = 'sent' THEN -1 ELSE 0 END
-             WHERE session = $2 AND state = 2 AND (id, attempt) IN
+             WHERE session = $2 AND state = {RUNNING} AND (id, attempt) IN
                 (SELECT CAST(value ->> 0 AS BIGINT), CAST(value ->> 1 AS BIGINT) FROM json_each($1))
              RETURNING {FINISHED}",
             rows(attempt_ids.iter().map(|it| (it.task, it.attempt))),
@@ -296,7 +306,8 @@ impl Transaction<'_> {
             self.now
         );
         let succeeded = self.fetch(succeed).await?;
-        for task in succeeded.iter().map(FinishedTask::new) {
+        for row in &succeeded {
+            let task = FinishedTask::from_row(row)?;
             let is_short = task.duration_ms < SHORT_TASK_MS;
             self.effects.push(Effect::SlotFreed { session: session.to_owned(), is_short });
             self.unsettled.finished.push(task);
@@ -311,19 +322,21 @@ impl Transaction<'_> {
         AttemptId { task, attempt }: AttemptId,
         result: &AttemptResult,
     ) -> Result<()> {
-        let fail = "UPDATE tasks SET failures = failures + 1, exit_code = $4, reason = $5,
+        let fail = formatcp!(
+            "UPDATE tasks SET failures = failures + 1, exit_code = $4, reason = $5,
                         dropped_bytes = $6
-                    WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2
-                    RETURNING failures, is_cancelled, spec, concurrency_key";
+                    WHERE id = $1 AND attempt = $2 AND session = $3 AND state = {RUNNING}
+                    RETURNING failures, is_cancelled, spec, concurrency_key"
+        );
         let exit_code = result.exit_code.map_or(-1, i64::from);
         let dropped = result.dropped_bytes;
         let reason = if result.cancelled { "cancelled" } else { &*result.reason };
         let fail = sql!(fail, task, i64::from(attempt), session, exit_code, reason, dropped);
         let Some(row) = self.fetch_first(fail).await? else { return Ok(()) };
         self.effects.push(Effect::SlotFreed { session: session.to_owned(), is_short: false });
-        let failures: i64 = row.get(0);
-        let spec = parse_spec(&row.get::<String, _>(2))?;
-        if result.cancelled || row.get::<i64, _>(1) != 0 {
+        let failures: i64 = row.get("failures");
+        let spec = parse_spec(&row.get::<String, _>("spec"))?;
+        if result.cancelled || flag(&row, "is_cancelled") {
             return self.finish(task, State::Cancelled, "cancelled").await;
         }
         if failures >= i64::from(spec.attempts) {
@@ -334,10 +347,12 @@ impl Transaction<'_> {
         self.effects.push(Effect::Requeued { task, attempt, reason });
         let factor = 1_u64 << (failures - 1).min(30);
         let backoff = spec.backoff_ms.saturating_mul(factor).min(MAX_BACKOFF_MS) as i64;
-        let requeue = "UPDATE tasks SET state = 0, run_at = $2, session = '' WHERE id = $1";
+        let requeue = formatcp!(
+            "UPDATE tasks SET state = {WAITING}, run_at = $2, session = '' WHERE id = $1"
+        );
         self.execute(sql!(requeue, task, self.now + backoff)).await?;
         self.effects.push(Effect::TaskChanged(task));
-        self.unsettled.check_gates("", &row.get::<String, _>(3));
+        self.unsettled.check_gates("", &row.get::<String, _>("concurrency_key"));
         self.check_due();
         Ok(())
     }
@@ -349,20 +364,22 @@ impl Transaction<'_> {
         AttemptId { task, attempt }: AttemptId,
         AttemptResult { reason, not_started, .. }: &AttemptResult,
     ) -> Result<()> {
-        let lock = "UPDATE tasks SET session = $3
-                    WHERE id = $1 AND attempt = $2 AND session = $3 AND state = 2
-                    RETURNING attempt - attempts_before_retry - failures, is_cancelled,
-                        at_most_once";
+        let lock = formatcp!(
+            "UPDATE tasks SET session = $3
+                    WHERE id = $1 AND attempt = $2 AND session = $3 AND state = {RUNNING}
+                    RETURNING attempt - attempts_before_retry - failures AS losses,
+                        is_cancelled, at_most_once"
+        );
         let lock = sql!(lock, task, i64::from(attempt), session);
         let Some(row) = self.fetch_first(lock).await? else { return Ok(()) };
         self.effects.push(Effect::SlotFreed { session: session.to_owned(), is_short: false });
-        let [losses, is_cancelled, at_most_once] = [0, 1, 2].map(|it| row.get::<i64, _>(it));
+        let losses: i64 = row.get("losses");
         let semantics =
-            if at_most_once == 0 { Semantics::AtLeastOnce } else { Semantics::AtMostOnce };
+            if flag(&row, "at_most_once") { Semantics::AtMostOnce } else { Semantics::AtLeastOnce };
         if !semantics.allows_another_attempt(!not_started) {
             return self.finish(task, State::Lost, reason).await;
         }
-        if is_cancelled != 0 {
+        if flag(&row, "is_cancelled") {
             return self.finish(task, State::Cancelled, "cancelled").await;
         }
         if losses >= MAX_LOST_WORKERS {
@@ -374,8 +391,7 @@ impl Transaction<'_> {
             self.effects.push(Effect::Requeued { task, attempt, reason: reason.clone() });
         }
         self.effects.extend([Effect::TaskChanged(task), Effect::Ready]);
-        self.execute(sql!("UPDATE tasks SET state = 1, session = '' WHERE id = $1", task))
-            .await
-            .map(drop)
+        let requeue = sql!("UPDATE tasks SET state = {READY}, session = '' WHERE id = $1", task);
+        self.execute(requeue).await.map(drop)
     }
 }

@@ -1,5 +1,6 @@
 //! Cancels tasks, and retries them.
 
+use const_format::formatcp;
 use sqlx::Row as _;
 use sqlx::any::AnyRow;
 
@@ -7,6 +8,10 @@ use super::filter::Selection;
 use super::{
     BULK_LIMIT, Effect, Error, IDS, Result, Transaction, format_sql, list, parse_spec,
     read_attempt_id, sql,
+};
+use crate::database::state::{
+    CANCELLED, FAILED, IS_FINISHED, IS_UNFINISHED, IS_UNSUCCESSFUL, LOST, RUN_UNFINISHED, RUNNING,
+    SUCCEEDED, WAITING,
 };
 use crate::task::{Filter, State};
 
@@ -33,11 +38,15 @@ impl Transaction<'_> {
         self.settle().await?;
         let names_lost = !filter.ids.is_empty() || filter.state == Some(State::Lost);
         let condition = match action {
-            Action::Cancel if names_lost => "(state < 3 OR state = 6) AND is_cancelled = 0",
-            Action::Cancel => "state < 3 AND is_cancelled = 0",
+            Action::Cancel if names_lost => {
+                formatcp!("(state {IS_UNFINISHED} OR state = {LOST}) AND is_cancelled = 0")
+            }
+            Action::Cancel => formatcp!("state {IS_UNFINISHED} AND is_cancelled = 0"),
             // A subtask is retried with its parent, unless the filter names its id.
-            Action::Retry if filter.ids.is_empty() => "(state = 4 OR state = 5) AND parent = 0",
-            Action::Retry => "state > 2",
+            Action::Retry if filter.ids.is_empty() => {
+                formatcp!("(state = {FAILED} OR state = {CANCELLED}) AND parent = 0")
+            }
+            Action::Retry => formatcp!("state {IS_FINISHED}"),
         };
         let ids = Selection::of(filter)?.with(condition).ids(self, after).await?;
         let next = ids.get(BULK_LIMIT - 1).copied();
@@ -45,8 +54,8 @@ impl Transaction<'_> {
             self.cancel(&ids, "cancelled").await?;
             if names_lost {
                 // The command may still run. Its worker stops it if it returns.
-                let mark = format_sql!(
-                    "UPDATE tasks SET is_cancelled = 1 WHERE +state = 6
+                let mark = sql!(
+                    "UPDATE tasks SET is_cancelled = 1 WHERE +state = {LOST}
                         AND (id IN {IDS} OR parent IN {IDS} AND parent <> 0)",
                     list(&ids)
                 );
@@ -71,18 +80,18 @@ impl Transaction<'_> {
         while let Some(column) = selection.take() {
             let cancel = format_sql!(
                 "UPDATE tasks SET is_cancelled = 1, run_at = 0,
-                    reason = CASE WHEN state = 2 THEN reason ELSE $2 END,
-                    pending = CASE WHEN state = 2 THEN pending ELSE 0 END,
-                    state = CASE WHEN state = 2 THEN 2 ELSE 0 END
-                 WHERE {column} IN {IDS} AND {column} <> 0 AND +state < 3
+                    reason = CASE WHEN state = {RUNNING} THEN reason ELSE $2 END,
+                    pending = CASE WHEN state = {RUNNING} THEN pending ELSE 0 END,
+                    state = CASE WHEN state = {RUNNING} THEN {RUNNING} ELSE {WAITING} END
+                 WHERE {column} IN {IDS} AND {column} <> 0 AND +state {IS_UNFINISHED}
                  RETURNING id, attempt, session, state",
                 list(ids),
                 reason
             );
             for row in self.fetch(cancel).await? {
                 let attempt_id = read_attempt_id(&row);
-                match (row.get::<i64, _>(3), row.get::<String, _>(2)) {
-                    (0, _) => self.check_due(),
+                match (row.get::<i64, _>("state"), row.get::<String, _>("session")) {
+                    (WAITING, _) => self.check_due(),
                     (_, session) if session.is_empty() => selection = Some("parent"),
                     (_, session) => self.effects.push(Effect::Stop(session, attempt_id)),
                 }
@@ -97,20 +106,22 @@ impl Transaction<'_> {
         let locked = self.for_update();
         let select = format_sql!(
             "SELECT id, target, parent, spec FROM tasks
-             WHERE id = $1 AND state > 2 AND {MAY_START}{locked}",
+             WHERE id = $1 AND state {IS_FINISHED} AND {MAY_START}{locked}",
             id
         );
         let Some(row) = self.fetch_first(select).await? else { return Ok(false) };
-        let parent = row.get::<i64, _>(2);
-        let after = parse_spec(&row.get::<String, _>(3))?.after;
+        let parent: i64 = row.get("parent");
+        let after = parse_spec(&row.get::<String, _>("spec"))?.after;
         let awaited = match self.lock_dependencies(&after).await {
             Err(Error::Conflict(_)) => return Ok(false),
             awaited => awaited?,
         };
         let (whole, subtasks) = match parent {
             0 => {
-                let failed = "SELECT id, target FROM tasks
-                              WHERE parent = $1 AND parent <> 0 AND state > 3";
+                let failed = formatcp!(
+                    "SELECT id, target FROM tasks
+                              WHERE parent = $1 AND parent <> 0 AND state {IS_UNSUCCESSFUL}"
+                );
                 (id, self.fetch(sql!(failed, id)).await?)
             }
             _ => (parent, vec![row]),
@@ -129,34 +140,43 @@ impl Transaction<'_> {
     /// Continues the run of a task that is about to go on, if it has one. Returns false after an
     /// earlier step that has not succeeded, or if the task `runs_at_once` beside another run.
     pub(super) async fn reopen_run(&mut self, id: i64, runs_at_once: bool) -> Result<bool> {
-        let select = "SELECT schedule, run, steps_left, state,
+        let select = formatcp!(
+            "SELECT schedule, run, steps_left, state,
                 coalesce((SELECT CASE WHEN other.run = tasks.run AND run > 0 THEN state ELSE 0 END
                     FROM tasks AS other WHERE other.schedule = tasks.schedule
-                    AND other.schedule <> '' AND other.id < tasks.id ORDER BY id DESC LIMIT 1), 0),
+                    AND other.schedule <> '' AND other.id < tasks.id ORDER BY id DESC LIMIT 1), 0)
+                    AS earlier_state,
                 (SELECT count(*) FROM tasks AS other WHERE other.schedule = tasks.schedule
-                    AND other.schedule <> '' AND other.state < 3 AND other.run <> tasks.run)
-            FROM tasks WHERE id = $1 AND schedule <> ''";
+                    AND other.schedule <> '' AND other.state {IS_UNFINISHED}
+                    AND other.run <> tasks.run)
+                    AS others
+            FROM tasks WHERE id = $1 AND schedule <> ''"
+        );
         let Some(row) = self.fetch_first(sql!(select, id)).await? else { return Ok(true) };
-        let [run, steps_left, state, earlier_step, others] =
-            [1, 2, 3, 4, 5].map(|it| row.get::<i64, _>(it));
-        if earlier_step > 3 || (runs_at_once && others > 0) {
+        let is_unsuccessful = |column| row.get::<i64, _>(column) > SUCCEEDED;
+        let has_other_run = row.get::<i64, _>("others") > 0;
+        if is_unsuccessful("earlier_state") || (runs_at_once && has_other_run) {
             return Ok(false);
         }
-        if state > 3 {
-            let schedule: String = row.get(0);
-            let reopen =
-                "UPDATE runs SET state = 2, reason = '' WHERE schedule = $1 AND number = $2";
+        if is_unsuccessful("state") {
+            let schedule: String = row.get("schedule");
+            let run: i64 = row.get("run");
+            let steps_left: i64 = row.get("steps_left");
+            let reopen = formatcp!(
+                "UPDATE runs SET state = {RUN_UNFINISHED}, reason = ''
+                 WHERE schedule = $1 AND number = $2"
+            );
             self.execute(sql!(reopen, &*schedule, run)).await?;
-            let later = format_sql!(
+            let later = sql!(
                 "SELECT id FROM tasks WHERE schedule = $1 AND schedule <> '' AND id > $2
-                    AND run = $3 AND +state = 5 AND {MAY_START} ORDER BY id LIMIT $4",
+                    AND run = $3 AND +state = {CANCELLED} AND {MAY_START} ORDER BY id LIMIT $4",
                 schedule,
                 id,
                 run,
                 steps_left
             );
             for step in self.fetch(later).await? {
-                self.reset(step.get(0), &[]).await?;
+                self.reset(step.get("id"), &[]).await?;
             }
         }
         Ok(true)
@@ -166,8 +186,8 @@ impl Transaction<'_> {
     async fn retry_subtasks(&mut self, parent: i64, subtasks: &[AnyRow]) -> Result<()> {
         self.resume_parent(parent, subtasks.len()).await?;
         for subtask in subtasks {
-            self.reset(subtask.get(0), &[]).await?;
-            if let Some((_, worker)) = subtask.get::<String, _>(1).split_once('=') {
+            self.reset(subtask.get("id"), &[]).await?;
+            if let Some((_, worker)) = subtask.get::<String, _>("target").split_once('=') {
                 self.cancel_orphaned_subtasks(worker).await?;
             }
         }
@@ -176,9 +196,11 @@ impl Transaction<'_> {
 
     /// Lets a task for all workers run until this many more of its subtasks have finished.
     pub(super) async fn resume_parent(&mut self, parent: i64, subtasks: usize) -> Result<()> {
-        let resume = "UPDATE tasks SET state = 2, is_cancelled = 0, finished_at = 0, reason = '',
-                          pending = $2 + CASE WHEN state = 2 THEN pending ELSE 0 END
-                      WHERE id = $1 AND state >= 2";
+        let resume = formatcp!(
+            "UPDATE tasks SET state = {RUNNING}, is_cancelled = 0, finished_at = 0, reason = '',
+                          pending = $2 + CASE WHEN state = {RUNNING} THEN pending ELSE 0 END
+                      WHERE id = $1 AND state >= {RUNNING}"
+        );
         self.effects.push(Effect::TaskChanged(parent));
         self.execute(sql!(resume, parent, subtasks as i64)).await.map(drop)
     }
@@ -186,10 +208,12 @@ impl Transaction<'_> {
     /// Requeues a finished task. Its failures and lost workers no longer count.
     async fn reset(&mut self, id: i64, awaited: &[i64]) -> Result<()> {
         self.archive_attempt(id, None).await?;
-        let reset = "UPDATE tasks SET state = 0, pending = $2, run_at = $3, failures = 0,
+        let reset = formatcp!(
+            "UPDATE tasks SET state = {WAITING}, pending = $2, run_at = $3, failures = 0,
                          is_cancelled = 0, session = '', finished_at = 0, reason = '',
                          exit_code = -1, attempts_before_retry = attempt, is_kept = 0
-                     WHERE id = $1";
+                     WHERE id = $1"
+        );
         self.execute(sql!(reset, id, awaited.len() as i64, self.now)).await?;
         self.effects.push(Effect::TaskChanged(id));
         self.check_due();

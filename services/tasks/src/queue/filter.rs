@@ -6,6 +6,7 @@ use sqlx::query::Query;
 use sqlx::{Any, AnyConnection, Arguments as _, AssertSqlSafe, Encode, Row as _, Type};
 
 use super::{BULK_LIMIT, Result, Transaction};
+use crate::database::state::IS_QUEUED;
 use crate::task::{Filter, State};
 
 /// The maximum number of ids in a filter.
@@ -44,7 +45,8 @@ impl Selection {
             || filter.state == Some(State::Running);
         if let Some(state) = filter.state {
             let is_queued = state == State::Queued;
-            let comparison = if is_queued { "< 2".into() } else { format!("= {}", state as i64) };
+            let comparison =
+                if is_queued { IS_QUEUED.into() } else { format!("= {}", state as i64) };
             selection.conditions.push(format!("state {comparison}"));
         }
         for (name, value) in &filter.labels {
@@ -120,6 +122,6 @@ impl Selection {
         let after = self.bind(after);
         self.conditions.push(format!("{id} > {after}"));
         let query = self.query("id", &format!("ORDER BY {id}"), BULK_LIMIT);
-        Ok(query.fetch_all(&mut *txn.connection).await?.iter().map(|row| row.get(0)).collect())
+        Ok(query.fetch_all(&mut *txn.connection).await?.iter().map(|row| row.get("id")).collect())
     }
 }

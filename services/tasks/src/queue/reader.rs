@@ -4,15 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use const_format::formatcp;
 use serde::Serialize;
 use sqlx::any::AnyRow;
-use sqlx::{AnyPool, Row as _};
+use sqlx::{AnyPool, FromRow, Row as _};
 use tasks_protocol::StoredSession;
 
 use super::filter::Selection;
 use super::pool::Pool;
-use super::{Error, IDS, KEPT_RUNS, Result, format_sql, list, parse_spec, sql};
+use super::{Error, IDS, KEPT_RUNS, Result, decode, flag, format_sql, list, parse_spec, sql};
 use crate::database::Database;
+use crate::database::state::{
+    AWAITS_LIMIT, AWAITS_TURN, IS_BLOCKED, IS_QUEUED, IS_UNFINISHED, READY, RUNNING, WAITING,
+};
 use crate::schedule::{Run, RunState, Schedule};
 use crate::task::{
     Attempt, Chunk, Details, Filter, Labels, State, Target, Task, WORKER_LABEL, Worker, check_name,
@@ -42,6 +46,18 @@ pub(crate) struct Counts {
     pub(crate) notifications: i64,
 }
 
+impl FromRow<'_, AnyRow> for Counts {
+    fn from_row(row: &AnyRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            waiting: row.try_get("waiting")?,
+            ready: row.try_get("ready")?,
+            running: row.try_get("running")?,
+            oldest_ms: row.try_get("oldest_ms")?,
+            notifications: row.try_get("notifications")?,
+        })
+    }
+}
+
 /// The metrics of a schedule.
 #[derive(Clone, Debug)]
 pub(crate) struct ScheduleStatistics {
@@ -52,6 +68,20 @@ pub(crate) struct ScheduleStatistics {
     pub(crate) skips: i64,
     pub(crate) is_failing: i64,
     pub(crate) is_late: i64,
+}
+
+impl FromRow<'_, AnyRow> for ScheduleStatistics {
+    fn from_row(row: &AnyRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            name: row.try_get("name")?,
+            succeeded_at: row.try_get("succeeded_at")?,
+            duration_ms: row.try_get("duration_ms")?,
+            failures: row.try_get("failures")?,
+            skips: row.try_get("skips")?,
+            is_failing: row.try_get("is_failing")?,
+            is_late: row.try_get("is_late")?,
+        })
+    }
 }
 
 /// Reads the database concurrently with the transactions that change it.
@@ -73,7 +103,7 @@ impl Reader {
 
     /// A task.
     pub(crate) async fn task(&self, id: i64) -> Result<Task> {
-        let select = format_sql!("SELECT {TASK} FROM tasks WHERE id = $1", id);
+        let select = sql!("SELECT {TASK} FROM tasks WHERE id = $1", id);
         let row = self.pool.fetch(select).await?.pop();
         row.map_or_else(|| Err(Error::NotFound(format!("there is no task {id}"))), |row| task(&row))
     }
@@ -83,20 +113,9 @@ impl Reader {
         let task = self.task(id).await?;
         let attempts = "SELECT number, worker, exit_code, reason, started_at, finished_at
                         FROM attempts WHERE task = $1 ORDER BY number";
-        let attempts = self.pool.fetch(sql!(attempts, id)).await?;
-        let attempts = attempts.iter().map(|row| Attempt {
-            number: row.get::<i64, _>(0) as u32,
-            worker: row.get(1),
-            exit_code: exit_code(row.get(2)),
-            reason: row.get(3),
-            started_at: timestamp(row.get(4)).unwrap_or_default(),
-            finished_at: timestamp(row.get(5)).unwrap_or_default(),
-        });
-        let attempts = attempts.collect();
-        let subtasks = format_sql!(
-            "SELECT {TASK} FROM tasks WHERE parent = $1 AND parent <> 0 ORDER BY id",
-            id
-        );
+        let attempts = decode(&self.pool.fetch(sql!(attempts, id)).await?)?;
+        let subtasks =
+            sql!("SELECT {TASK} FROM tasks WHERE parent = $1 AND parent <> 0 ORDER BY id", id);
         let subtasks = self.pool.fetch(subtasks).await?;
         let mut tasks = subtasks.iter().map(self::task).collect::<Result<Vec<_>>>()?;
         tasks.push(task);
@@ -111,32 +130,37 @@ impl Reader {
         if queued.is_empty() {
             return Ok(());
         }
-        let others = "SELECT id FROM tasks AS other WHERE other.schedule = tasks.schedule
-                      AND other.schedule <> '' AND other.state < 3 AND other.id";
+        let others = formatcp!(
+            "SELECT id FROM tasks AS other WHERE other.schedule = tasks.schedule
+                      AND other.schedule <> '' AND other.state {IS_UNFINISHED} AND other.id"
+        );
         let select = format_sql!(
             "SELECT id, state, run_at, CASE
-                WHEN state = 0
+                WHEN state = {WAITING}
                     THEN coalesce((SELECT min(awaited) FROM awaits WHERE task = tasks.id), 0)
-                WHEN state = -2 THEN coalesce(({others} < tasks.id ORDER BY id DESC LIMIT 1),
+                WHEN state = {AWAITS_TURN} THEN coalesce(
+                    ({others} < tasks.id ORDER BY id DESC LIMIT 1),
                     ({others} > tasks.id ORDER BY id LIMIT 1), 0)
-                ELSE 0 END
+                ELSE 0 END AS awaited_task
              FROM tasks WHERE id IN {IDS}",
             list(queued.keys())
         );
         let rows = self.pool.fetch(select).await?;
         let workers = self.workers().await?;
         for row in rows {
-            let task = queued.get_mut(&row.get(0)).expect("it was selected");
+            let task = queued.get_mut(&row.get("id")).expect("it was selected");
             let key = &task.spec.concurrency_key;
             let limit = task.spec.concurrency.max(1);
-            task.reason = match (row.get::<i64, _>(1), row.get::<i64, _>(3)) {
+            task.reason = match (row.get::<i64, _>("state"), row.get::<i64, _>("awaited_task")) {
                 (_, other @ 1..) => format!("it waits for task {other}"),
-                (0, _) => {
-                    let time = timestamp(row.get(2)).unwrap_or_default();
+                (WAITING, _) => {
+                    let time = timestamp(row.get("run_at")).unwrap_or_default();
                     format!("it waits until {time:.0}")
                 }
-                (-1, _) => format!("the limit of {limit} for the concurrency key {key} is reached"),
-                (1, _) => missing_worker(&task.spec.target, &workers),
+                (AWAITS_LIMIT, _) => {
+                    format!("the limit of {limit} for the concurrency key {key} is reached")
+                }
+                (READY, _) => missing_worker(&task.spec.target, &workers),
                 _ => String::new(),
             };
         }
@@ -168,39 +192,43 @@ impl Reader {
                       ORDER BY sequence LIMIT 16";
         let chunks = self.pool.fetch(sql!(chunks, id, i64::from(attempt), after)).await?;
         let chunk = |row: &AnyRow| {
-            (row.get(0), Chunk { is_error: row.get::<i64, _>(1) != 0, data: row.get(2) })
+            (row.get("sequence"), Chunk { is_error: flag(row, "is_error"), data: row.get("data") })
         };
         Ok(chunks.iter().map(chunk).collect())
     }
 
     /// The workers, by name.
     pub(crate) async fn workers(&self) -> Result<Vec<Worker>> {
-        let workers = "SELECT name, labels, slots, is_draining, (SELECT count(*) FROM tasks
-                           WHERE state = 2 AND tasks.session = workers.session), session
-                       FROM workers ORDER BY name";
+        let workers = formatcp!(
+            "SELECT name, labels, slots, is_draining, (SELECT count(*) FROM tasks
+                           WHERE state = {RUNNING} AND tasks.session = workers.session) AS running,
+                           session
+                       FROM workers ORDER BY name"
+        );
         let workers = self.pool.fetch(sql!(workers)).await?;
         let silent = self.silent.lock().expect("no holder panics");
         let worker = |row: &AnyRow| Worker {
-            name: row.get(0),
-            labels: serde_json::from_str::<Labels>(&row.get::<String, _>(1)).unwrap_or_default(),
-            slots: row.get::<i64, _>(2) as u32,
-            draining: row.get::<i64, _>(3) != 0,
-            running: row.get::<i64, _>(4) as u32,
-            silent: silent.contains(&row.get::<String, _>(5)),
+            name: row.get("name"),
+            labels: serde_json::from_str::<Labels>(&row.get::<String, _>("labels"))
+                .unwrap_or_default(),
+            slots: row.get::<i64, _>("slots") as u32,
+            draining: flag(row, "is_draining"),
+            running: row.get::<i64, _>("running") as u32,
+            silent: silent.contains(&row.get::<String, _>("session")),
         };
         Ok(workers.iter().map(worker).collect())
     }
 
     /// The schedules with their last results, by name.
     pub(crate) async fn schedules(&self) -> Result<Vec<Schedule>> {
-        let select = format_sql!(
+        let select = sql!(
             "SELECT definition, next_at, last, coalesce((SELECT string_agg(CAST(state AS TEXT), ''
                 ORDER BY number) FROM runs
-                WHERE schedule = name AND number > schedules.runs - {KEPT_RUNS}), '')
+                WHERE schedule = name AND number > schedules.runs - {KEPT_RUNS}), '') AS results
              FROM schedules ORDER BY name"
         );
         let with_results = |row: &AnyRow| {
-            let digits: String = row.get(3);
+            let digits: String = row.get("results");
             let results = digits.chars().filter_map(|it| RunState::of(it.to_digit(10)?.into()));
             Ok(Schedule { results: results.collect(), ..schedule(row)? })
         };
@@ -215,38 +243,21 @@ impl Reader {
         self.pool.fetch(exists).await?.pop().ok_or_else(|| no_schedule(name))?;
         let select = "SELECT number, planned_at, state, task, reason, duration_ms FROM runs
                       WHERE schedule = $1 ORDER BY number DESC LIMIT $2";
-        let run = |row: &AnyRow| Run {
-            number: row.get(0),
-            planned_at: timestamp(row.get(1)).unwrap_or_default(),
-            state: RunState::of(row.get(2)).unwrap_or(RunState::Unfinished),
-            task: Some(row.get(3)).filter(|&task| task != 0),
-            reason: row.get(4),
-            duration_ms: row.get(5),
-        };
-        Ok(self.pool.fetch(sql!(select, name, limit)).await?.iter().map(run).collect())
+        decode(&self.pool.fetch(sql!(select, name, limit)).await?)
     }
 
     /// The metrics of all schedules.
     pub(crate) async fn statistics(&self) -> Result<Vec<ScheduleStatistics>> {
         let select = "SELECT name, succeeded_at, duration_ms, failures, skips, is_failing, is_late
                       FROM schedules";
-        let statistics = |row: &AnyRow| ScheduleStatistics {
-            name: row.get(0),
-            succeeded_at: row.get(1),
-            duration_ms: row.get(2),
-            failures: row.get(3),
-            skips: row.get(4),
-            is_failing: row.get(5),
-            is_late: row.get(6),
-        };
-        Ok(self.pool.fetch(sql!(select)).await?.iter().map(statistics).collect())
+        decode(&self.pool.fetch(sql!(select)).await?)
     }
 
     /// The sessions of all workers. `lease` is the shortest that one may have.
     pub(crate) async fn sessions(&self, lease: Duration) -> Result<Vec<(String, StoredSession)>> {
         let session = |row: &AnyRow| {
-            let lease = lease.max(Duration::from_millis(row.get::<i64, _>(2) as u64));
-            (row.get(0), StoredSession { heartbeats: row.get(1), lease })
+            let lease = lease.max(Duration::from_millis(row.get::<i64, _>("lease_ms") as u64));
+            (row.get("session"), StoredSession { heartbeats: row.get("renewals"), lease })
         };
         let select = sql!("SELECT session, renewals, lease_ms FROM workers");
         Ok(self.pool.fetch(select).await?.iter().map(session).collect())
@@ -254,27 +265,27 @@ impl Reader {
 
     /// The time of a PostgreSQL server, in milliseconds since 1970.
     pub(crate) async fn server_time(&self) -> Result<i64> {
-        let select = sql!("SELECT CAST(extract(epoch FROM clock_timestamp()) * 1000 AS BIGINT)");
-        Ok(self.pool.fetch(select).await?[0].get(0))
+        let select =
+            sql!("SELECT CAST(extract(epoch FROM clock_timestamp()) * 1000 AS BIGINT) AS now");
+        Ok(self.pool.fetch(select).await?[0].get("now"))
     }
 
     /// Counts the unfinished tasks.
     pub(crate) async fn counts(&self) -> Result<Counts> {
-        let [waiting, ready, running] = ["< 1", "= 1", "= 2"].map(|state| {
-            format!(
-                "(SELECT count(*) FROM (SELECT 1 FROM tasks WHERE state {state} \
+        let [waiting, ready, running] =
+            [IS_BLOCKED, formatcp!("= {READY}"), formatcp!("= {RUNNING}")].map(|state| {
+                format!(
+                    "(SELECT count(*) FROM (SELECT 1 FROM tasks WHERE state {state} \
                      LIMIT {COUNT_LIMIT}) AS some_tasks)"
-            )
-        });
+                )
+            });
         let select = format_sql!(
-            "SELECT {waiting}, {ready}, {running}, (SELECT count(*) FROM notifications),
-                coalesce((SELECT run_at FROM tasks WHERE state < 2 AND +state = 1
-                    ORDER BY id LIMIT 1), 0)"
+            "SELECT {waiting} AS waiting, {ready} AS ready, {running} AS running,
+                (SELECT count(*) FROM notifications) AS notifications,
+                coalesce((SELECT run_at FROM tasks WHERE state {IS_QUEUED} AND +state = {READY}
+                    ORDER BY id LIMIT 1), 0) AS oldest_ms"
         );
-        let row = self.pool.fetch(select).await?.remove(0);
-        let [waiting, ready, running, notifications, oldest_ms] =
-            [0, 1, 2, 3, 4].map(|it| row.get(it));
-        Ok(Counts { waiting, ready, running, oldest_ms, notifications })
+        Ok(Counts::from_row(&self.pool.fetch(select).await?[0])?)
     }
 }
 
@@ -316,34 +327,60 @@ fn exit_code(code: i64) -> Option<i32> {
     (code != -1).then_some(code as i32)
 }
 
+impl FromRow<'_, AnyRow> for Attempt {
+    fn from_row(row: &AnyRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            number: row.try_get::<i64, _>("number")? as u32,
+            worker: row.try_get("worker")?,
+            exit_code: exit_code(row.try_get("exit_code")?),
+            reason: row.try_get("reason")?,
+            started_at: timestamp(row.try_get("started_at")?).unwrap_or_default(),
+            finished_at: timestamp(row.try_get("finished_at")?).unwrap_or_default(),
+        })
+    }
+}
+
+impl FromRow<'_, AnyRow> for Run {
+    fn from_row(row: &AnyRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            number: row.try_get("number")?,
+            planned_at: timestamp(row.try_get("planned_at")?).unwrap_or_default(),
+            state: RunState::of(row.try_get("state")?).unwrap_or(RunState::Unfinished),
+            task: Some(row.try_get("task")?).filter(|&task| task != 0),
+            reason: row.try_get("reason")?,
+            duration_ms: row.try_get("duration_ms")?,
+        })
+    }
+}
+
 /// From a row of the columns [`TASK`].
 fn task(row: &AnyRow) -> Result<Task> {
-    let mut spec = parse_spec(&row.get::<String, _>(2))?;
+    let mut spec = parse_spec(&row.get::<String, _>("spec"))?;
     spec.hide_values();
     Ok(Task {
-        id: row.get(0),
-        // The numbers below 1 are those of tasks that wait.
-        state: State::of(row.get(1)).unwrap_or(State::Queued),
+        id: row.get("id"),
+        // Clients see a blocked task as queued.
+        state: State::of(row.get("state")).unwrap_or(State::Queued),
         spec,
-        attempt: row.get::<i64, _>(3) as u32,
-        worker: row.get(4),
-        exit_code: exit_code(row.get(5)),
-        reason: row.get(6),
-        created_at: timestamp(row.get(7)).unwrap_or_default(),
-        started_at: timestamp(row.get(8)),
-        finished_at: timestamp(row.get(9)),
-        parent: Some(row.get(10)).filter(|&parent| parent != 0),
-        schedule: row.get(11),
-        dropped_bytes: row.get(12),
-        step: row.get(13),
-        planned_at: timestamp(row.get(14)),
+        attempt: row.get::<i64, _>("attempt") as u32,
+        worker: row.get("worker"),
+        exit_code: exit_code(row.get("exit_code")),
+        reason: row.get("reason"),
+        created_at: timestamp(row.get("created_at")).unwrap_or_default(),
+        started_at: timestamp(row.get("started_at")),
+        finished_at: timestamp(row.get("finished_at")),
+        parent: Some(row.get("parent")).filter(|&parent| parent != 0),
+        schedule: row.get("schedule"),
+        dropped_bytes: row.get("dropped_bytes"),
+        step: row.get("step"),
+        planned_at: timestamp(row.get("planned_at")),
     })
 }
 
 /// From a row of `definition, next_at, last`.
 pub(super) fn schedule(row: &AnyRow) -> Result<Schedule> {
-    let schedule = serde_json::from_str::<Schedule>(&row.get::<String, _>(0));
+    let schedule = serde_json::from_str::<Schedule>(&row.get::<String, _>("definition"));
     let schedule = schedule.map_err(|error| Error::Database(format!("a schedule: {error}")))?;
-    let last = Some(row.get(2)).filter(|&last| last != 0);
-    Ok(Schedule { next_at: timestamp(row.get(1)), last, ..schedule })
+    let last = Some(row.get("last")).filter(|&last| last != 0);
+    Ok(Schedule { next_at: timestamp(row.get("next_at")), last, ..schedule })
 }

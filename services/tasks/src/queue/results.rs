@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
-use sqlx::Row as _;
+use sqlx::any::AnyRow;
+use sqlx::{FromRow, Row as _};
 
 use super::{
-    BULK_LIMIT, FinishedTask, NAMES, Result, Transaction, format_sql, list, parse_spec, rows, sql,
-    table,
+    BULK_LIMIT, FinishedTask, NAMES, Result, Transaction, decode, format_sql, list, parse_spec,
+    rows, sql, table,
 };
+use crate::database::state::RUN_UNFINISHED;
 use crate::task::{State, timestamp};
 
 /// The maximum number of characters of a command in a notification.
@@ -43,6 +45,16 @@ pub(crate) struct PendingNotification {
     pub(crate) body: String,
     /// How often its delivery has begun.
     pub(crate) attempts: i64,
+}
+
+impl FromRow<'_, AnyRow> for PendingNotification {
+    fn from_row(row: &AnyRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            id: row.try_get("id")?,
+            body: row.try_get("body")?,
+            attempts: row.try_get("attempts")?,
+        })
+    }
 }
 
 /// What the finished runs of a transaction change in their schedule.
@@ -120,18 +132,18 @@ impl Transaction<'_> {
         let finish = format_sql!(
             "UPDATE runs SET state = result, reason = why, duration_ms = coalesce(
                 (SELECT $2 - started_at FROM tasks WHERE id = runs.task AND started_at > 0), 0)
-             FROM {new} WHERE schedule = name AND number = run AND state = 2
+             FROM {new} WHERE schedule = name AND number = run AND state = {RUN_UNFINISHED}
              RETURNING schedule, number, duration_ms",
             rows(last_tasks.values().map(result)),
             self.now
         );
         let mut tallies = BTreeMap::<String, Tally>::new();
         for row in self.fetch(finish).await? {
-            let task = last_tasks[&(row.get(0), row.get(1))];
+            let task = last_tasks[&(row.get("schedule"), row.get("number"))];
             if task.state != State::Cancelled {
-                let tally = tallies.entry(row.get(0)).or_default();
+                let tally = tallies.entry(row.get("schedule")).or_default();
                 tally.is_failing = task.state != State::Succeeded;
-                tally.duration_ms = row.get(2);
+                tally.duration_ms = row.get("duration_ms");
                 tally.failures += i64::from(tally.is_failing);
                 tally.succeeded = tally.succeeded.or((!tally.is_failing).then_some(task.id));
             }
@@ -154,7 +166,7 @@ impl Transaction<'_> {
             schedule,
             ..Notification::default()
         };
-        self.notify(recovered.iter().map(|row| notification(row.get(0))).collect()).await?;
+        self.notify(recovered.iter().map(|row| notification(row.get("name"))).collect()).await?;
         let row = |(name, it): (_, &Tally)| {
             (
                 name,
@@ -191,8 +203,10 @@ impl Transaction<'_> {
         );
         let late = self.fetch(mark).await?;
         self.note_backlog(late.len());
-        let notification = |(schedule, succeeded_at): (String, i64)| {
-            let last = timestamp(succeeded_at).map_or("none".to_owned(), |it| format!("{it:.0}"));
+        let notification = |row: &AnyRow| {
+            let schedule: String = row.get("name");
+            let last = timestamp(row.get("succeeded_at"))
+                .map_or("none".to_owned(), |it| format!("{it:.0}"));
             Notification {
                 text: format!(
                     "Schedule {schedule} has not succeeded in time. Last success: {last}"
@@ -202,7 +216,7 @@ impl Transaction<'_> {
                 ..Notification::default()
             }
         };
-        self.notify(late.iter().map(|row| notification((row.get(0), row.get(1)))).collect()).await
+        self.notify(late.iter().map(notification).collect()).await
     }
 
     async fn notify(&mut self, notifications: Vec<Notification>) -> Result<()> {
@@ -242,12 +256,7 @@ impl Transaction<'_> {
             self.now,
             time.as_millis() as i64
         );
-        let claimed = self.fetch_first(claim).await?;
-        Ok(claimed.map(|it| PendingNotification {
-            id: it.get(0),
-            body: it.get(1),
-            attempts: it.get(2),
-        }))
+        Ok(decode(&self.fetch(claim).await?)?.pop())
     }
 
     /// Deletes a notification that was delivered, or sets the delay until the next attempt.

@@ -1,8 +1,10 @@
 //! Deletes old tasks, except those of the last runs of each schedule.
 
 use sqlx::Row as _;
+use sqlx::any::AnyRow;
 
-use super::{BULK_LIMIT, IDS, KEPT_RUNS, Result, Transaction, format_sql, list};
+use super::{BULK_LIMIT, IDS, KEPT_RUNS, Result, Transaction, flag, format_sql, list, sql};
+use crate::database::state::IS_FINISHED;
 
 impl Transaction<'_> {
     /// Deletes some of the tasks that finished before this time, with their output, attempts and
@@ -17,29 +19,30 @@ impl Transaction<'_> {
                 WHEN NOT EXISTS (SELECT 1 FROM schedules WHERE name = tasks.schedule) THEN 0
                 WHEN run < (SELECT number FROM runs
                     WHERE runs.schedule = tasks.schedule AND task <> 0
-                    ORDER BY number DESC LIMIT 1 OFFSET {later_runs}) THEN 0 ELSE 1 END, parent
-             FROM tasks WHERE state > 2 AND is_kept = 0 AND finished_at < $1
+                    ORDER BY number DESC LIMIT 1 OFFSET {later_runs}) THEN 0
+                ELSE 1 END AS is_recent, parent
+             FROM tasks WHERE state {IS_FINISHED} AND is_kept = 0 AND finished_at < $1
              ORDER BY finished_at LIMIT {BULK_LIMIT}{locked}",
             ended_before
         );
         let old = self.fetch(select).await?;
         self.note_backlog(old.len());
         // A subtask goes with its parent.
-        let stays = |row: &&sqlx::any::AnyRow| row.get::<i64, _>(1) + row.get::<i64, _>(2) != 0;
+        let stays = |row: &&AnyRow| flag(row, "is_recent") || row.get::<i64, _>("parent") != 0;
         let (kept, old): (Vec<_>, Vec<_>) = old.iter().partition(stays);
         let [kept, mut old] =
-            [kept, old].map(|it| Vec::from_iter(it.iter().map(|it| it.get::<i64, _>(0))));
+            [kept, old].map(|it| Vec::from_iter(it.iter().map(|it| it.get::<i64, _>("id"))));
         if !kept.is_empty() {
-            let keep = format_sql!("UPDATE tasks SET is_kept = 1 WHERE id IN {IDS}", list(kept));
+            let keep = sql!("UPDATE tasks SET is_kept = 1 WHERE id IN {IDS}", list(kept));
             self.execute(keep).await?;
         }
         if old.is_empty() {
             return Ok(0);
         }
         let subtasks =
-            format_sql!("SELECT id FROM tasks WHERE parent IN {IDS} AND parent <> 0", list(&old));
-        old.extend(self.fetch(subtasks).await?.iter().map(|row| row.get::<i64, _>(0)));
-        let output = format_sql!(
+            sql!("SELECT id FROM tasks WHERE parent IN {IDS} AND parent <> 0", list(&old));
+        old.extend(self.fetch(subtasks).await?.iter().map(|row| row.get::<i64, _>("id")));
+        let output = sql!(
             "DELETE FROM output WHERE (task, attempt, sequence) IN
                 (SELECT task, attempt, sequence FROM output WHERE task IN {IDS}
                  LIMIT {BULK_LIMIT})",

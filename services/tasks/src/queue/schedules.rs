@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use const_format::formatcp;
 use sqlx::Row as _;
 use sqlx::any::AnyRow;
 
@@ -10,6 +11,7 @@ use super::submission::Origin;
 use super::{
     BULK_LIMIT, Error, NAMES, NewTask, Result, Transaction, format_sql, list, rows, sql, table,
 };
+use crate::database::state::IS_UNFINISHED;
 use crate::schedule::{Decision, Overlap, RunState, Schedule};
 use crate::task::{Spec, check_name};
 
@@ -22,9 +24,11 @@ const CLOCK_TOLERANCE_MS: i64 = 5_000;
 /// After a smaller step back of the clock, fixed times do not run again, as in Debian's cron.
 const CORRECTION_MS: i64 = 3 * 60 * 60 * 1_000;
 /// The columns that [`LockedSchedule::new`] reads.
-const LOCKED: &str = "definition, next_at, last, runs, coalesce((SELECT id FROM tasks
-    WHERE schedule = name AND schedule <> '' AND state < 3 ORDER BY id LIMIT 1), 0),
-    rewound_from";
+const LOCKED: &str = formatcp!(
+    "definition, next_at, last, runs, coalesce((SELECT id FROM tasks
+    WHERE schedule = name AND schedule <> '' AND state {IS_UNFINISHED} ORDER BY id LIMIT 1), 0)
+    AS unfinished, rewound_from"
+);
 
 /// A schedule whose row this transaction has locked.
 struct LockedSchedule {
@@ -41,9 +45,9 @@ struct LockedSchedule {
 
 impl LockedSchedule {
     fn new(row: &AnyRow) -> Result<Self> {
-        let next_at = row.get(1);
-        let runs = row.get(3);
-        let unfinished = Some(row.get(4)).filter(|&id| id != 0);
+        let next_at = row.get("next_at");
+        let runs = row.get("runs");
+        let unfinished = Some(row.get("unfinished")).filter(|&id| id != 0);
         Ok(Self {
             schedule: schedule(row)?,
             next_at,
@@ -174,7 +178,7 @@ impl Transaction<'_> {
             check_name("key", key)?;
             let existing = sql!("SELECT id FROM tasks WHERE key = $1 AND key <> ''", key);
             if let Some(row) = self.fetch_first(existing).await? {
-                return Ok(row.get(0));
+                return Ok(row.get("id"));
             }
         }
         if let Some(id) = locked.blocked_by() {
@@ -200,7 +204,7 @@ impl Transaction<'_> {
         let mut rewound = Vec::new();
         for row in self.fetch(select).await? {
             let mut schedule = LockedSchedule::new(&row)?;
-            if schedule.next_at <= row.get(5) {
+            if schedule.next_at <= row.get("rewound_from") {
                 rewound.push((schedule.schedule.name.clone(), schedule.next_at));
             }
             schedule.plan(self.now, awake_since);
@@ -236,7 +240,7 @@ impl Transaction<'_> {
         );
         let found = self.fetch(select).await?;
         let found: BTreeSet<(String, i64)> =
-            found.iter().map(|it| (it.get(0), it.get(1))).collect();
+            found.iter().map(|it| (it.get("schedule"), it.get("planned_at"))).collect();
         for LockedSchedule { schedule, new_runs, late_at, .. } in due {
             for (time, skipped) in new_runs {
                 if found.contains(&(schedule.name.clone(), *time)) {
@@ -251,11 +255,12 @@ impl Transaction<'_> {
     /// Stores the new runs and the next time of schedules. Returns the ids of the new tasks.
     async fn create_runs(&mut self, due: &[LockedSchedule], key: &str) -> Result<Vec<i64>> {
         if due.iter().any(LockedSchedule::replaces) {
-            let select = format_sql!(
-                "SELECT id FROM tasks WHERE schedule IN {NAMES} AND schedule <> '' AND state < 3",
+            let select = sql!(
+                "SELECT id FROM tasks
+                 WHERE schedule IN {NAMES} AND schedule <> '' AND state {IS_UNFINISHED}",
                 list(due.iter().filter(|it| it.replaces()).map(|it| &it.schedule.name))
             );
-            let ids: Vec<_> = self.fetch(select).await?.iter().map(|row| row.get(0)).collect();
+            let ids: Vec<_> = self.fetch(select).await?.iter().map(|row| row.get("id")).collect();
             self.cancel(&ids, "a later run has replaced it").await?;
         }
         let tasks: Vec<_> = due.iter().flat_map(|it| it.new_tasks(key)).collect();
@@ -309,7 +314,7 @@ impl Transaction<'_> {
             &*schedules
         );
         self.execute(forget).await?;
-        let release = format_sql!(
+        let release = sql!(
             "UPDATE tasks SET is_kept = 0 WHERE is_kept = 1 AND schedule IN {NAMES}",
             schedules
         );
@@ -327,12 +332,12 @@ impl Transaction<'_> {
         let mut changes = Vec::new();
         for row in self.fetch(select).await? {
             let schedule = schedule(&row)?;
-            let step_back = row.get::<i64, _>(3) - self.now;
+            let step_back = row.get::<i64, _>("checked_at") - self.now;
             let timetable = schedule.timetable().ok().filter(|timetable| {
                 !schedule.paused && (CORRECTION_MS <= step_back || !timetable.has_fixed_times())
             });
             let next_at = timetable.and_then(|timetable| timetable.next_after(self.now));
-            changes.push((schedule.name, next_at.unwrap_or(row.get(1))));
+            changes.push((schedule.name, next_at.unwrap_or(row.get("next_at"))));
         }
         self.note_backlog(changes.len());
         if !changes.is_empty() {

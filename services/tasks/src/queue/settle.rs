@@ -2,21 +2,31 @@
 //! does it for all of them together.
 //!
 //! A queued task passes three gates in this order: its time and the tasks that it waits for
-//! (state 0), its turn in its schedule (-2), and its concurrency limit (-1).
+//! ([`WAITING`]), its turn in its schedule ([`AWAITS_TURN`]), and its concurrency limit
+//! ([`AWAITS_LIMIT`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sqlx::Row as _;
+use const_format::formatcp;
 use sqlx::any::AnyRow;
+use sqlx::{FromRow, Row as _};
 
-use super::{BULK_LIMIT, Effect, IDS, Result, Transaction, format_sql, list, rows, sql, table};
+use super::{
+    BULK_LIMIT, Effect, IDS, Result, Transaction, decode, flag, format_sql, list, rows, sql, table,
+};
+use crate::database::state::{
+    AWAITS_LIMIT, AWAITS_TURN, CANCELLED, FAILED, IS_UNBLOCKED, IS_UNFINISHED, LOST, READY,
+    RUNNING, SUCCEEDED, WAITING,
+};
 use crate::task::State;
 
-/// The columns that [`FinishedTask::new`] reads. Only a failure needs the command.
-pub(super) const FINISHED: &str = "id, state, is_awaited, parent, schedule, run, step, steps_left, \
+/// The columns that make a [`FinishedTask`]. Only a failure needs the command.
+pub(super) const FINISHED: &str = formatcp!(
+    "id, state, is_awaited, parent, schedule, run, step, steps_left, \
     concurrency_key, worker, exit_code, reason, \
-    CASE WHEN started_at = 0 THEN 0 ELSE finished_at - started_at END, \
-    CASE WHEN state = 4 OR state = 6 THEN spec ELSE '' END";
+    CASE WHEN started_at = 0 THEN 0 ELSE finished_at - started_at END AS duration_ms, \
+    CASE WHEN state = {FAILED} OR state = {LOST} THEN spec ELSE '' END AS spec"
+);
 /// How many levels of dependents one transaction cancels.
 const LEVELS_LIMIT: usize = 3;
 
@@ -40,25 +50,25 @@ pub(crate) struct FinishedTask {
     pub(super) spec: String,
 }
 
-impl FinishedTask {
+impl FromRow<'_, AnyRow> for FinishedTask {
     /// From a row of the columns [`FINISHED`].
-    pub(super) fn new(row: &AnyRow) -> Self {
-        Self {
-            id: row.get(0),
-            state: State::of(row.get(1)).expect("the statement has set a final state"),
-            is_awaited: row.get::<i64, _>(2) != 0,
-            parent: row.get(3),
-            schedule: row.get(4),
-            run: row.get(5),
-            step: row.get(6),
-            steps_left: row.get(7),
-            concurrency_key: row.get(8),
-            worker: row.get(9),
-            exit_code: Some(row.get(10)).filter(|code| *code != -1),
-            reason: row.get(11),
-            duration_ms: row.get(12),
-            spec: row.get(13),
-        }
+    fn from_row(row: &AnyRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            id: row.try_get("id")?,
+            state: State::of(row.try_get("state")?).expect("the statement has set a final state"),
+            is_awaited: flag(row, "is_awaited"),
+            parent: row.try_get("parent")?,
+            schedule: row.try_get("schedule")?,
+            run: row.try_get("run")?,
+            step: row.try_get("step")?,
+            steps_left: row.try_get("steps_left")?,
+            concurrency_key: row.try_get("concurrency_key")?,
+            worker: row.try_get("worker")?,
+            exit_code: Some(row.try_get("exit_code")?).filter(|code| *code != -1),
+            reason: row.try_get("reason")?,
+            duration_ms: row.try_get("duration_ms")?,
+            spec: row.try_get("spec")?,
+        })
     }
 }
 
@@ -66,7 +76,7 @@ impl FinishedTask {
 #[derive(Debug, Default)]
 pub(super) struct Unsettled {
     pub(super) finished: Vec<FinishedTask>,
-    /// Whether a task in state 0 may no longer wait.
+    /// Whether a task that is [`WAITING`] may be able to go on.
     pub(super) may_be_due: bool,
     /// The schedules and the concurrency keys in which a task may go on.
     schedules: BTreeSet<String>,
@@ -115,7 +125,7 @@ impl Transaction<'_> {
 
     /// Gives a running task its final state.
     pub(super) async fn finish(&mut self, id: i64, state: State, reason: &str) -> Result<()> {
-        let finish = format_sql!(
+        let finish = sql!(
             "UPDATE tasks SET state = $2, finished_at = $3, reason = $4 WHERE id = $1
              RETURNING {FINISHED}",
             id,
@@ -124,7 +134,7 @@ impl Transaction<'_> {
             reason
         );
         let finished = self.fetch(finish).await?;
-        self.unsettled.finished.extend(finished.iter().map(FinishedTask::new));
+        self.unsettled.finished.extend(decode::<FinishedTask>(&finished)?);
         Ok(())
     }
 
@@ -133,12 +143,12 @@ impl Transaction<'_> {
         let locked = self.skip_locked();
         let start = format_sql!(
             "WITH due AS MATERIALIZED (
-                SELECT id FROM tasks WHERE state = 0 AND pending = 0 AND run_at <= +$1
+                SELECT id FROM tasks WHERE state = {WAITING} AND pending = 0 AND run_at <= +$1
                 ORDER BY run_at LIMIT {BULK_LIMIT}{locked}
             )
             UPDATE tasks SET finished_at = $1 * is_cancelled, state = CASE
-                WHEN is_cancelled = 1 THEN 5 WHEN schedule <> '' THEN -2
-                WHEN concurrency_key <> '' THEN -1 ELSE 1 END
+                WHEN is_cancelled = 1 THEN {CANCELLED} WHEN schedule <> '' THEN {AWAITS_TURN}
+                WHEN concurrency_key <> '' THEN {AWAITS_LIMIT} ELSE {READY} END
             WHERE id IN (SELECT id FROM due) RETURNING {FINISHED}",
             self.now
         );
@@ -146,9 +156,12 @@ impl Transaction<'_> {
         self.note_backlog(started.len());
         self.effects.extend((!started.is_empty()).then_some(Effect::Ready));
         for row in &started {
-            match row.get::<i64, _>(1) {
-                5 => self.unsettled.finished.push(FinishedTask::new(row)),
-                _ => self.unsettled.check_gates(&row.get::<String, _>(4), &row.get::<String, _>(8)),
+            if row.get::<i64, _>("state") == CANCELLED {
+                self.unsettled.finished.push(FinishedTask::from_row(row)?);
+            } else {
+                let schedule: String = row.get("schedule");
+                let key: String = row.get("concurrency_key");
+                self.unsettled.check_gates(&schedule, &key);
             }
         }
         Ok(())
@@ -182,7 +195,7 @@ impl Transaction<'_> {
         };
         let own = format!("FROM awaits WHERE task = tasks.id AND +awaited IN {IDS}");
         let dependents = format!(
-            "id IN (SELECT task FROM awaits WHERE awaited IN {IDS}) AND +state = 0
+            "id IN (SELECT task FROM awaits WHERE awaited IN {IDS}) AND +state = {WAITING}
              AND is_cancelled = 0"
         );
         if let Some(ids) = select(|it| it.is_awaited && it.state == State::Succeeded) {
@@ -203,11 +216,11 @@ impl Transaction<'_> {
             self.execute(cancel).await?;
         }
         if let Some(ids) = select(|it| it.is_awaited) {
-            self.execute(format_sql!("DELETE FROM awaits WHERE awaited IN {IDS}", ids)).await?;
+            self.execute(sql!("DELETE FROM awaits WHERE awaited IN {IDS}", ids)).await?;
             self.check_due();
         }
         if let Some(ids) = select(|it| it.state == State::Cancelled) {
-            self.execute(format_sql!("DELETE FROM awaits WHERE task IN {IDS}", ids)).await?;
+            self.execute(sql!("DELETE FROM awaits WHERE task IN {IDS}", ids)).await?;
         }
         Ok(())
     }
@@ -223,9 +236,10 @@ impl Transaction<'_> {
         }
         let new = table("name TEXT, number BIGINT, task BIGINT, why TEXT");
         let cancel = format_sql!(
-            "UPDATE tasks SET state = 0, is_cancelled = 1, run_at = 0, reason = why FROM {new}
-             WHERE schedule = name AND schedule <> '' AND state < 3 AND id > task AND run = number
-                AND is_cancelled = 0",
+            "UPDATE tasks SET state = {WAITING}, is_cancelled = 1, run_at = 0, reason = why
+             FROM {new}
+             WHERE schedule = name AND schedule <> '' AND state {IS_UNFINISHED} AND id > task
+                AND run = number AND is_cancelled = 0",
             rows(broken)
         );
         self.unsettled.may_be_due |= self.execute(cancel).await? > 0;
@@ -234,14 +248,20 @@ impl Transaction<'_> {
 
     /// Counts finished subtasks, and finishes their parent after the last one.
     async fn finish_subtasks(&mut self, parent: i64, count: i64) -> Result<()> {
-        let update = "UPDATE tasks SET pending = pending - $2 WHERE id = $1 AND state = 2
-                      RETURNING pending, is_cancelled";
+        let update = formatcp!(
+            "UPDATE tasks SET pending = pending - $2 WHERE id = $1 AND state = {RUNNING}
+                      RETURNING pending, is_cancelled"
+        );
         let row = self.fetch_first(sql!(update, parent, count)).await?;
-        let Some(row) = row.filter(|row| row.get::<i64, _>(0) == 0) else { return Ok(()) };
-        let failed = "SELECT count(*) FROM tasks WHERE parent = $1 AND parent <> 0 AND state <> 3";
-        let (state, reason) = match self.fetch(sql!(failed, parent)).await?[0].get::<i64, _>(0) {
+        let Some(row) = row.filter(|row| row.get::<i64, _>("pending") == 0) else { return Ok(()) };
+        let failed = formatcp!(
+            "SELECT count(*) AS failed FROM tasks
+             WHERE parent = $1 AND parent <> 0 AND state <> {SUCCEEDED}"
+        );
+        let failed: i64 = self.fetch(sql!(failed, parent)).await?[0].get("failed");
+        let (state, reason) = match failed {
             0 => (State::Succeeded, String::new()),
-            _ if row.get::<i64, _>(1) != 0 => (State::Cancelled, "cancelled".to_owned()),
+            _ if flag(&row, "is_cancelled") => (State::Cancelled, "cancelled".to_owned()),
             1 => (State::Failed, "it did not succeed on 1 worker".to_owned()),
             failed => (State::Failed, format!("it did not succeed on {failed} workers")),
         };
@@ -256,18 +276,20 @@ impl Transaction<'_> {
             return Ok(());
         }
         let admit = format_sql!(
-            "UPDATE tasks SET state = CASE WHEN concurrency_key = '' THEN 1 ELSE -1 END
+            "UPDATE tasks
+             SET state = CASE WHEN concurrency_key = '' THEN {READY} ELSE {AWAITS_LIMIT} END
              WHERE id IN (SELECT (SELECT id FROM tasks AS own
-                    WHERE own.schedule = name AND own.schedule <> '' AND own.state < 3
+                    WHERE own.schedule = name AND own.schedule <> '' AND own.state {IS_UNFINISHED}
                     ORDER BY id LIMIT 1) FROM {new})
-                AND +state = -2 AND NOT EXISTS (SELECT 1 FROM tasks AS other
+                AND +state = {AWAITS_TURN} AND NOT EXISTS (SELECT 1 FROM tasks AS other
                     WHERE other.schedule = tasks.schedule AND other.schedule <> ''
-                    AND other.state < 3 AND +other.state IN (-1, 1, 2))
+                    AND other.state {IS_UNFINISHED}
+                    AND +other.state IN ({AWAITS_LIMIT}, {READY}, {RUNNING}))
              RETURNING concurrency_key",
             list(schedules)
         );
         for row in self.fetch(admit).await? {
-            self.unsettled.check_gates("", &row.get::<String, _>(0));
+            self.unsettled.check_gates("", &row.get::<String, _>("concurrency_key"));
         }
         self.effects.push(Effect::Ready);
         Ok(())
@@ -279,17 +301,19 @@ impl Transaction<'_> {
         let new = table("name TEXT");
         while !keys.is_empty() {
             let admit = format_sql!(
-                "UPDATE tasks SET state = 1
+                "UPDATE tasks SET state = {READY}
                  WHERE id IN (SELECT (SELECT id FROM tasks AS own
-                        WHERE own.state = -1 AND own.concurrency_key = name
+                        WHERE own.state = {AWAITS_LIMIT} AND own.concurrency_key = name
                         ORDER BY priority DESC, id LIMIT 1) FROM {new})
-                    AND +state = -1 AND concurrency > (SELECT count(*) FROM tasks AS other
+                    AND +state = {AWAITS_LIMIT}
+                    AND concurrency > (SELECT count(*) FROM tasks AS other
                         WHERE other.concurrency_key = tasks.concurrency_key
-                        AND other.concurrency_key <> '' AND other.state > 0 AND other.state < 3)
+                        AND other.concurrency_key <> ''
+                        AND other.state {IS_UNBLOCKED} AND other.state {IS_UNFINISHED})
                  RETURNING concurrency_key",
                 list(&keys)
             );
-            keys = self.fetch(admit).await?.iter().map(|row| row.get(0)).collect();
+            keys = self.fetch(admit).await?.iter().map(|row| row.get("concurrency_key")).collect();
             self.effects.push(Effect::Ready);
         }
         Ok(())

@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use chassis::server::status::field_error;
+use const_format::formatcp;
 use jiff::Timestamp;
 use sqlx::Row as _;
 
 use super::{
     ASSIGNMENT, Effect, Error, IDS, Result, Transaction, assignment, format_sql, list, parse_spec,
     rows, sql, table,
+};
+use crate::database::state::{
+    AWAITS_LIMIT, AWAITS_TURN, IS_QUEUED, IS_UNFINISHED, READY, RUNNING, SUCCEEDED, WAITING,
 };
 use crate::task::{AttemptId, Labels, SPEC_LIMIT, Spec, Target, WORKER_LABEL, label_text};
 
@@ -90,10 +94,10 @@ impl Transaction<'_> {
             let Origin { parent, schedule, run, planned_at, step, steps_left } = origin;
             let run_at = spec.start_at.map_or(0, Timestamp::as_millisecond).max(now);
             let state = match (pending > 0 || run_at > now, &**schedule, limited) {
-                (true, ..) => 0,
-                (false, "", "") => 1,
-                (false, "", _) => -1,
-                (false, ..) => -2,
+                (true, ..) => WAITING,
+                (false, "", "") => READY,
+                (false, "", _) => AWAITS_LIMIT,
+                (false, ..) => AWAITS_TURN,
             };
             has_more |= spec.at_most_once || !limited.is_empty() || *run > 0;
             self.unsettled.check_gates(schedule, limited);
@@ -114,7 +118,7 @@ impl Transaction<'_> {
             now
         );
         // Ids ascend in the order of the rows, but they may be returned in another one.
-        let mut ids: Vec<i64> = self.fetch(insert).await?.iter().map(|row| row.get(0)).collect();
+        let mut ids: Vec<i64> = self.fetch(insert).await?.iter().map(|row| row.get("id")).collect();
         ids.sort_unstable();
         let labels = tasks.iter().zip(&ids).flat_map(|(task, id)| {
             task.spec.labels.iter().map(move |(name, value)| (format!("{name}={value}"), id))
@@ -134,8 +138,8 @@ impl Transaction<'_> {
             let existing =
                 sql!("SELECT id, spec FROM tasks WHERE key = $1 AND key <> ''", &*task.spec.key);
             if let Some(row) = existing.fetch_optional(&mut *self.connection).await? {
-                let id: i64 = row.get(0);
-                let spec: String = row.get(1);
+                let id: i64 = row.get("id");
+                let spec: String = row.get("spec");
                 // A relative start such as "in an hour" differs in each submission.
                 let first = Spec { start_at: task.spec.start_at, ..parse_spec(&spec)? };
                 return if first == task.spec {
@@ -160,20 +164,21 @@ impl Transaction<'_> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        let mark = format_sql!(
+        let mark = sql!(
             "UPDATE tasks SET is_awaited = 1 WHERE id IN {IDS} RETURNING id, state",
             list(ids)
         );
         let marked = self.fetch(mark).await?;
-        let states: BTreeMap<i64, i64> = marked.iter().map(|it| (it.get(0), it.get(1))).collect();
+        let states: BTreeMap<i64, i64> =
+            marked.iter().map(|it| (it.get("id"), it.get("state"))).collect();
         for id in ids {
             return Err(Error::Conflict(match states.get(id) {
-                Some(..=3) => continue,
+                Some(..=SUCCEEDED) => continue,
                 Some(_) => format!("after: task {id} did not succeed"),
                 None => format!("after: there is no task {id}"),
             }));
         }
-        Ok(states.into_iter().filter(|(_, state)| *state < 3).map(|(id, _)| id).collect())
+        Ok(states.into_iter().filter(|(_, state)| *state < SUCCEEDED).map(|(id, _)| id).collect())
     }
 
     pub(super) async fn add_dependencies(&mut self, id: i64, awaited: &[i64]) -> Result<()> {
@@ -195,7 +200,7 @@ impl Transaction<'_> {
         }
         let locked = self.skip_locked();
         let select = format_sql!(
-            "SELECT {ASSIGNMENT} FROM tasks WHERE state = 1 AND target = '*' LIMIT 10{locked}"
+            "SELECT {ASSIGNMENT} FROM tasks WHERE state = {READY} AND target = '*' LIMIT 10{locked}"
         );
         for row in self.fetch(select).await? {
             let (AttemptId { task: parent, .. }, spec) = assignment(&row)?;
@@ -207,12 +212,14 @@ impl Transaction<'_> {
                 let spec = Spec { target, key, after, labels, ..spec.clone() };
                 NewTask::from_validated(spec, Origin { parent, ..Origin::default() })
             };
-            let subtasks = workers.iter().map(|row| subtask(row.get(0))).collect::<Vec<_>>();
+            let subtasks = workers.iter().map(|row| subtask(row.get("name"))).collect::<Vec<_>>();
             self.insert(&subtasks.iter().collect::<Vec<_>>()).await?;
-            let start = "UPDATE tasks SET state = 2, attempt = attempt + 1, started_at = $2,
+            let start = formatcp!(
+                "UPDATE tasks SET state = {RUNNING}, attempt = attempt + 1, started_at = $2,
                              pending = (SELECT count(*) FROM tasks
-                                        WHERE parent = $1 AND parent <> 0 AND state < 3)
-                         WHERE id = $1";
+                                        WHERE parent = $1 AND parent <> 0 AND state {IS_UNFINISHED})
+                         WHERE id = $1"
+            );
             self.execute(sql!(start, parent, self.now)).await?;
             self.effects.push(Effect::TaskChanged(parent));
         }
@@ -225,9 +232,11 @@ impl Transaction<'_> {
             return Ok(());
         }
         let target = label_text(&Labels::from([(WORKER_LABEL.into(), worker.to_owned())]));
-        let select = "SELECT id FROM tasks WHERE state < 2 AND target = $1 AND parent <> 0";
+        let select = formatcp!(
+            "SELECT id FROM tasks WHERE state {IS_QUEUED} AND target = $1 AND parent <> 0"
+        );
         let subtasks = self.fetch(sql!(select, target)).await?;
-        let ids: Vec<_> = subtasks.iter().map(|row| row.get(0)).collect();
+        let ids: Vec<_> = subtasks.iter().map(|row| row.get("id")).collect();
         self.cancel(&ids, "the worker is gone").await
     }
 }

@@ -13,6 +13,7 @@ use testing::process::free_address;
 use super::postgres::Postgres;
 use super::*;
 use crate::database::Database;
+use crate::database::state::FAILED;
 use crate::task::{
     AttemptResult, Chunk, Details, Filter, Report, ReportKind, SPEC_LIMIT, State, now_ms,
 };
@@ -444,7 +445,7 @@ async fn retry_of_many_tasks_visits_each_once() {
         queue.change(async |txn| txn.insert(&[&task; BULK_LIMIT]).await).await.unwrap();
         let filter = Filter { command: "x".into(), ..Filter::default() };
         for (after, expected) in [(0, (499, Some(501))), (501, (1, None))] {
-            sql!("UPDATE tasks SET state = 4").execute(&mut queue.connection).await.unwrap();
+            sql!("UPDATE tasks SET state = {FAILED}").execute(&mut queue.connection).await.unwrap();
             assert_eq!(queue.change_page(Action::Retry, &filter, after).await, expected);
         }
     })
