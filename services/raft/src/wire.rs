@@ -6,7 +6,6 @@
 //! protocol checks whether the content is plausible.
 
 pub(crate) mod entry;
-mod legacy;
 pub(crate) mod snapshot;
 #[cfg(test)]
 mod tests;

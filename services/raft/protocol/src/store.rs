@@ -302,7 +302,7 @@ impl Store {
     fn remove_lease(&mut self, id: LeaseId, batch: &mut Batch) -> Result<(), StoreError> {
         let keys = self.leases.keys(id).cloned().collect::<Vec<_>>();
         self.leases.remove(id).then_some(()).ok_or(StoreError::NoLease(id))?;
-        let revision = self.next_revision(batch);
+        let revision = self.next_revision();
         for key in &keys {
             self.delete_key(key, revision, batch);
         }
@@ -310,8 +310,8 @@ impl Store {
     }
 
     /// The revision of the next change.
-    fn next_revision(&self, batch: &Batch) -> Revision {
-        if self.head.is_legacy { batch.index.0.cast_signed() } else { self.head.revision + 1 }
+    fn next_revision(&self) -> Revision {
+        self.head.revision + 1
     }
 
     fn lease_state(&self, id: LeaseId, with_keys: bool, time: Time) -> Result<Output, StoreError> {
@@ -338,11 +338,6 @@ impl StateMachine for Store {
 
     /// Advances the clock, expires leases and sessions, and then runs the command.
     fn apply(&mut self, index: Index, time: Time, command: Option<&Command>) -> Applied<Self> {
-        if self.head.is_legacy && command.is_some_and(|command| !command.is_legacy) {
-            // Their stored responses have no revisions, and their clients cannot connect any more.
-            self.head.is_legacy = false;
-            self.sessions = Sessions::default();
-        }
         let before = (self.head.revision, self.head.compacted);
         let mut batch = Batch { index, events: Vec::new() };
         self.head.time = self.head.time.max(time);

@@ -13,8 +13,7 @@ use super::directory::Directory;
 
 pub(super) const NAME: &str = "meta";
 const KIND: &str = "ensemble-raft";
-/// The format of the whole directory. Format 1 is the one before revisions. Its programs would read
-/// a newer command as a no-op, so [`Meta::upgrade`] locks them out.
+/// The format of the whole directory.
 const FORMAT: u32 = 2;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -31,9 +30,6 @@ pub(super) struct Meta {
     /// Whether this node may form a new cluster; none until that is decided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) bootstrap: Option<bool>,
-    /// Whether the file has an earlier format.
-    #[serde(skip)]
-    is_outdated: bool,
 }
 
 impl Meta {
@@ -46,13 +42,7 @@ impl Meta {
             initial_members: owner.initial_members.clone(),
             peers: BTreeMap::new(),
             bootstrap: None,
-            is_outdated: false,
         }
-    }
-
-    /// Rewrites a file of an earlier format. This must precede any other write in the new format.
-    pub(super) fn upgrade(&mut self, directory: &Directory) -> io::Result<()> {
-        if std::mem::take(&mut self.is_outdated) { self.write(directory) } else { Ok(()) }
     }
 
     pub(super) fn write(&self, directory: &Directory) -> io::Result<()> {
@@ -80,7 +70,13 @@ impl Meta {
             None => {
                 return Err(directory.damage_error(NAME, "its first line is damaged"));
             }
-            Some(1..=FORMAT) => (),
+            Some(FORMAT) => (),
+            Some(format @ ..FORMAT) => bail!(
+                "data directory {}: its format is {format}, and this program supports {FORMAT}; \
+                 read its keys with the program version that created it, and set RAFT_DIRECTORY \
+                 to an empty directory",
+                directory.path.display()
+            ),
             Some(format) => bail!(
                 "data directory {}: its format is {format}, and this program supports {FORMAT}; \
                  use the program version that created it, or a later one",
@@ -92,7 +88,7 @@ impl Meta {
         }
         let meta: Self = serde_json::from_str(content)
             .with_context(|| directory.damage_error(NAME, "its content is malformed"))?;
-        Ok(Some(Self { is_outdated: format != Some(FORMAT), ..meta }))
+        Ok(Some(meta))
     }
 
     pub(super) fn check_owner(&self, directory: &Directory, owner: &Owner) -> anyhow::Result<()> {

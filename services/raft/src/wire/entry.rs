@@ -12,7 +12,7 @@ use raft_protocol::{
     Configuration, Entry, EntryId, Index, Member, MemberRole, Payload, Term, Time,
 };
 
-use super::{index, legacy, pack, term, time, unpack};
+use super::{index, pack, term, time, unpack};
 
 pub(crate) const ENTRIES_LIMIT: usize = 100_000;
 const MEMBERS_LIMIT: usize = 1_000;
@@ -66,8 +66,8 @@ fn decode_entry(entry: pb::Entry) -> Parsed<Entry> {
     let payload = match entry.payload {
         None => Payload::Noop,
         Some(Wire::Command(command)) => Payload::Command(unpack("command", &command)?),
-        Some(Wire::LegacyCommand(command)) => {
-            Payload::Command(legacy::decode_command(command, index)?)
+        Some(Wire::Format1Command(_)) => {
+            return Err(field_error("command", "it has format 1, which is no longer supported"));
         }
         Some(Wire::Configuration(members)) => {
             Payload::Configuration(Arc::new(decode_configuration(members)?))

@@ -8,7 +8,7 @@ use raft_protocol::store::Store;
 use raft_protocol::{Configuration, EntryId, Snapshot, StateMachine as _};
 
 use super::entry::{decode_configuration, encode_configuration};
-use super::{legacy, pack, unpack};
+use super::{pack, unpack};
 
 /// Encodes the chunks on demand, beginning with the members.
 pub(crate) fn encode_chunks(snapshot: &Snapshot) -> impl Iterator<Item = pb::SnapshotChunk> {
@@ -18,7 +18,7 @@ pub(crate) fn encode_chunks(snapshot: &Snapshot) -> impl Iterator<Item = pb::Sna
     [members].into_iter().chain(store).map(|chunk| pb::SnapshotChunk { chunk: Some(chunk) })
 }
 
-/// Assembles a snapshot from its chunks, in the current format or in that before revisions.
+/// Assembles a snapshot from its chunks.
 #[derive(Default)]
 pub(crate) struct SnapshotDecoder {
     configuration: Option<Configuration>,
@@ -28,21 +28,18 @@ pub(crate) struct SnapshotDecoder {
 impl SnapshotDecoder {
     pub(crate) fn add(&mut self, chunk: pb::SnapshotChunk) -> Parsed<()> {
         use pb::snapshot_chunk::Chunk as Wire;
-        let chunk = match chunk.chunk.ok_or_else(|| field_error("chunk", "missing"))? {
+        match chunk.chunk.ok_or_else(|| field_error("chunk", "missing"))? {
             Wire::Configuration(members) => {
-                return match self.configuration.replace(decode_configuration(members)?) {
+                match self.configuration.replace(decode_configuration(members)?) {
                     Some(_) => Err(field_error("configuration", "is there twice")),
                     None => Ok(()),
-                };
+                }
             }
-            Wire::Store(chunk) => unpack("store", &chunk)?,
-            Wire::Head(head) => legacy::decode_head(head)?,
-            Wire::Items(items) => legacy::decode_items(&items)?,
-            Wire::Leases(leases) => legacy::decode_leases(&leases)?,
-            Wire::Sessions(sessions) => legacy::decode_sessions(&sessions)?,
-            Wire::History(history) => legacy::decode_history(&history, self.store.time())?,
-        };
-        self.store.add_chunk(chunk).map_err(|reason| field_error("store", reason))
+            Wire::Store(chunk) => {
+                let chunk = unpack("store", &chunk)?;
+                self.store.add_chunk(chunk).map_err(|reason| field_error("store", reason))
+            }
+        }
     }
 
     /// Returns the snapshot that ends with the entry `last`.

@@ -1,7 +1,6 @@
 //! Round trips and rejected fields.
 
 mod format;
-mod legacy;
 
 use prost::Message as _;
 use protocol::{NodeId, RequestId, Trace};
@@ -236,7 +235,7 @@ fn malformed_entries_are_rejected_by_field() {
         payload: Some(pb::entry::Payload::Command(bytes.into())),
         ..good(1)
     };
-    let legacy = Some(pb::entry::Payload::LegacyCommand(<_>::default()));
+    let old = Some(pb::entry::Payload::Format1Command(<_>::default()));
     for (entries, expected) in [
         (vec![good(1), good(1)], "entries[1].index"),
         (vec![good(1), good(3)], "entries[1].index"),
@@ -245,7 +244,7 @@ fn malformed_entries_are_rejected_by_field() {
         (vec![good(0)], "entries[0].index"),
         (vec![pb::Entry { term: 0, ..good(1) }], "entries[0].term"),
         (vec![with_command(b"\x80")], "entries[0].command"),
-        (vec![pb::Entry { payload: legacy, ..good(1) }], "entries[0].action"),
+        (vec![pb::Entry { payload: old, ..good(1) }], "entries[0].command"),
         ((1..=ENTRIES_LIMIT as u64 + 1).map(good).collect(), "entries"),
     ] {
         assert_eq!(field(decode_entries(entries)), expected);
@@ -271,14 +270,17 @@ fn malformed_members_are_rejected_by_field() {
 fn malformed_snapshots_are_rejected_by_field() {
     use pb::snapshot_chunk::Chunk as Wire;
     let members = Some(Wire::Configuration(encode_configuration(&members())));
-    let leases = pb::Leases { leases: vec![pb::leases::Lease { id: 1, ..<_>::default() }; 2] };
+    let mut store = Store::default();
+    let grant = Action::Grant(store::LeaseId(1), std::time::Duration::from_secs(1));
+    store.apply(Index(1), Time(1), Some(&grant.into()));
+    let leases = store.chunks().find(|chunk| matches!(chunk, store::StoreChunk::Leases(_)));
+    let leases = Some(Wire::Store(pack(&leases.unwrap())));
     for (chunks, expected) in [
         (vec![], "configuration"),
         (vec![members.clone(), members], "configuration"),
         (vec![None], "chunk"),
         (vec![Some(Wire::Store(pack(&"Colours")))], "store"),
-        (vec![Some(Wire::Leases(leases))], "store"),
-        (vec![Some(Wire::History(<_>::default()))], "events"),
+        (vec![leases.clone(), leases], "store"),
     ] {
         let chunks = chunks.into_iter().map(|chunk| pb::SnapshotChunk { chunk });
         assert_eq!(field(decode_chunks(chunks)), expected);

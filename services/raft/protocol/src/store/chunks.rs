@@ -48,16 +48,12 @@ pub struct Head {
     pub is_full: bool,
     /// The id of the restore that is in progress.
     pub restore: Option<u64>,
-    /// Whether all commands so far come from a log of the format before revisions. Their
-    /// comparisons refer to the indexes of entries, so until then a change has its index as its
-    /// revision.
-    pub is_legacy: bool,
 }
 
 impl Default for Head {
     fn default() -> Self {
         let time = Time(0);
-        Self { time, revision: 1, compacted: 0, is_full: false, restore: None, is_legacy: true }
+        Self { time, revision: 1, compacted: 0, is_full: false, restore: None }
     }
 }
 

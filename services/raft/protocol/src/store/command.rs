@@ -28,11 +28,6 @@ pub struct Command {
     /// with different settings still agree on the result.
     #[serde(default, skip_serializing_if = "is_default")]
     pub quota_bytes: u64,
-    /// Whether it comes from a log of the format before revisions: see [`Head::is_legacy`].
-    ///
-    /// [`Head::is_legacy`]: super::Head::is_legacy
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub is_legacy: bool,
     /// The trace it belongs to.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trace: Trace,
@@ -42,7 +37,7 @@ impl<A: Into<Action>> From<A> for Command {
     fn from(action: A) -> Self {
         let action = action.into();
         let trace = Trace::default();
-        Self { action, session_sequence: None, quota_bytes: 0, is_legacy: false, trace }
+        Self { action, session_sequence: None, quota_bytes: 0, trace }
     }
 }
 

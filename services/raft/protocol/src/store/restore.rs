@@ -50,7 +50,6 @@ impl Store {
     pub fn skip_to(&mut self, revision: Revision) {
         self.head.revision = revision.max(self.head.revision + 2);
         self.head.compacted = self.head.revision;
-        self.head.is_legacy = false;
         self.history = <_>::default();
     }
 }

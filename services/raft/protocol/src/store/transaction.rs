@@ -56,7 +56,7 @@ impl Store {
         if let Some(bytes) = added {
             self.reserve(bytes, quota)?;
         }
-        Ok(self.run(&plan, self.next_revision(batch), batch))
+        Ok(self.run(&plan, self.next_revision(), batch))
     }
 
     fn plan<'a>(&self, operation: &'a Operation) -> Plan<'a> {
@@ -121,9 +121,7 @@ impl Store {
         let previous = self.get(&put.key).cloned();
         if let Some(previous) = &previous {
             item.create_revision = previous.create_revision;
-            if !self.head.is_legacy {
-                item.version = previous.version + 1;
-            }
+            item.version = previous.version + 1;
             if put.keeps_value {
                 item.value = previous.value.clone();
             }
@@ -161,11 +159,6 @@ impl Store {
 
     fn record(&mut self, event: Event, batch: &mut Batch) {
         self.head.revision = event.revision;
-        if self.head.is_legacy {
-            // Its snapshots have no usable history, and all members must have the same.
-            self.head.compacted = event.revision;
-            return;
-        }
         let event = Arc::new(event);
         self.history.push(event.clone());
         batch.events.push(event);

@@ -165,8 +165,7 @@ type Request = (Key, Input);
 impl SequentialStore {
     /// Executes a request as if the last change had had `self.version`.
     fn execute(&mut self, (key, input): &Request) -> Output {
-        let head =
-            Head { revision: self.version.cast_signed(), is_legacy: false, ..Head::default() };
+        let head = Head { revision: self.version.cast_signed(), ..Head::default() };
         self.store.add_chunk(StoreChunk::Head(head)).expect("any head is valid");
         let applied = self.store.apply(Index(1), Time(0), Some(&operation(key, input).into()));
         self.version = self.store.revision().cast_unsigned();

@@ -78,8 +78,7 @@ fn every_entry() -> Vec<Arc<Entry>> {
         Action::Restore(6, RestoreStep::Finish(9)),
     ];
     let actions = every_operation().into_iter().map(Action::from).chain(actions);
-    let full =
-        Command { quota_bytes: 100, is_legacy: true, ..in_session(1, 2, Action::OpenSession) };
+    let full = Command { quota_bytes: 100, ..in_session(1, 2, Action::OpenSession) };
     let commands = actions.map(Command::from).chain([full]).map(Payload::Command);
     let payloads = [Payload::Configuration(members())].into_iter().chain(commands);
     let forwarded_by = Some((NodeId(2), RequestId(8)));
@@ -134,7 +133,7 @@ fn full_store() -> Store {
     store.add_chunk(StoreChunk::Sessions(vec![session])).unwrap();
     let time = Time(4);
     let restore = Some(6);
-    let head = Head { time, revision: 4, compacted: 2, is_full: true, restore, is_legacy: false };
+    let head = Head { time, revision: 4, compacted: 2, is_full: true, restore };
     store.add_chunk(StoreChunk::Head(head)).unwrap();
     store
 }

@@ -1,8 +1,8 @@
-//! Directories that nodes of each format have written.
+//! A directory that a node of today's format has written, which every later version must read.
 //!
-//! Only the zeros at the ends of their logs are removed. Each has a snapshot with the keys `a`,
-//! `gone` and `leased`. The log then has a put with each result of a condition, and deletes `gone`:
-//! in entry 30 of `format-1/`, which has no revisions. `format-2/` is then compacted at revision 3.
+//! Only the zeros at the ends of its logs are removed. It has a snapshot with the keys `a`, `gone`
+//! and `leased`. The log then has a put with each result of a condition, deletes `gone`, and
+//! compacts the history at revision 3.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use protocol::NodeId;
 use raft::storage::{Owner, Storage};
-use raft_protocol::store::{Item, LeaseId, Store};
+use raft_protocol::store::{Item, LeaseId};
 use raft_protocol::{Config, Configuration, Entry, Raft, Record, Snapshot, StateMachine as _};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -29,43 +29,6 @@ fn open(directory: &Path) -> (Storage, Snapshot) {
     let random = StdRng::seed_from_u64(0);
     let raft = Raft::new(config, Configuration::default(), records, random);
     (storage, raft.into_snapshot_of_log())
-}
-
-fn assert_has_old_keys(store: &Store) {
-    for (key, value, create_revision, mod_revision, lease) in
-        [("a", "2", 3, 6, None), ("c", "6", 27, 27, None), ("leased", "5", 15, 18, Some(12))]
-    {
-        let value = value.into();
-        let lease = lease.map(LeaseId);
-        let item = Item { value, create_revision, mod_revision, version: 1, lease };
-        assert_eq!(store.get(&key.into()), Some(&item), "{key}");
-    }
-    assert_eq!(store.summary().leases, 1);
-}
-
-#[tokio::test]
-async fn old_directory_keeps_its_keys_and_locks_out_old_programs() {
-    let directory = stored("format-1");
-    let (storage, old) = open(directory.path());
-    assert_has_old_keys(&old.state);
-    assert_eq!((old.state.summary().keys, old.state.revision()), (3, 30));
-    assert_eq!(storage.identity(), 6_382_339_654_245_058_239);
-    let meta = fs::read_to_string(directory.path().join("meta")).unwrap();
-    assert!(meta.starts_with("ensemble-raft 2\n"), "{meta}");
-
-    let entry = put(old.last.index.0 + 1, old.last.term.0, b"new");
-    let entry = Arc::new(Entry { time: old.time, ..(*entry).clone() });
-    storage.persist(vec![Record::Append(vec![entry])]).await.unwrap();
-    storage.close().await.unwrap();
-    let (storage, mixed) = open(directory.path());
-    assert_has_old_keys(&mixed.state);
-    assert_eq!((mixed.state.summary().keys, mixed.state.revision()), (4, 31));
-
-    storage.persist(vec![Record::Compact(Arc::new(mixed.clone()))]).await.unwrap();
-    storage.close().await.unwrap();
-    let (storage, new) = open(directory.path());
-    assert_eq!(new.state, mixed.state);
-    storage.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -86,12 +49,40 @@ async fn directory_of_format_2_keeps_its_keys_leases_and_history() {
     storage.close().await.unwrap();
 }
 
+#[tokio::test]
+async fn stored_directory_takes_new_entries_and_snapshots() {
+    let directory = stored("format-2");
+    let (storage, old) = open(directory.path());
+    let entry = put(old.last.index.0 + 1, old.last.term.0, b"new");
+    let entry = Arc::new(Entry { time: old.time, ..(*entry).clone() });
+    storage.persist(vec![Record::Append(vec![entry])]).await.unwrap();
+    storage.close().await.unwrap();
+    let (storage, mixed) = open(directory.path());
+    assert_eq!((mixed.state.summary().keys, mixed.state.revision()), (4, 8));
+
+    storage.persist(vec![Record::Compact(Arc::new(mixed.clone()))]).await.unwrap();
+    storage.close().await.unwrap();
+    let (storage, new) = open(directory.path());
+    assert_eq!(new.state, mixed.state);
+    storage.close().await.unwrap();
+}
+
+#[test]
+fn earlier_format_is_rejected_and_left_untouched() {
+    assert_is_rejected(1, "to an empty directory");
+}
+
 #[test]
 fn later_format_is_rejected_and_left_untouched() {
+    assert_is_rejected(99, "or a later one");
+}
+
+fn assert_is_rejected(format: u32, remedy: &str) {
     let directory = stored("format-2");
     let path = directory.path();
     let meta = fs::read_to_string(path.join("meta")).unwrap();
-    fs::write(path.join("meta"), meta.replace("ensemble-raft 2", "ensemble-raft 99")).unwrap();
+    let meta = meta.replace("ensemble-raft 2", &format!("ensemble-raft {format}"));
+    fs::write(path.join("meta"), meta).unwrap();
     // A successful start removes an unfinished file.
     for name in ["LOCK", "meta.new"] {
         fs::write(path.join(name), "").unwrap();
@@ -102,6 +93,6 @@ fn later_format_is_rejected_and_left_untouched() {
     };
     let before = files();
     let error = Storage::open(path, &owner()).unwrap_err().to_string();
-    assert!(error.contains("format is 99") && error.contains("or a later one"), "{error}");
+    assert!(error.contains(&format!("format is {format},")) && error.contains(remedy), "{error}");
     assert_eq!(files(), before);
 }

@@ -185,29 +185,3 @@ fn lease_counts_down_between_entries_and_ends_at_its_deadline() {
     }
     assert_eq!(fixture.apply(Action::KeepAlive(id)).outcome, Err(StoreError::NoLease(id)));
 }
-
-#[test]
-fn old_log_keeps_its_indexes_as_revisions_until_the_first_new_command() {
-    let legacy = |operation: Operation| Command { is_legacy: true, ..operation.into() };
-    let mut fixture = Fixture { last: Index(9), ..Fixture::default() };
-    assert_eq!(fixture.run(legacy(Operation::put("a", "1"))), 10);
-    fixture.apply_entry(None);
-    let session = SessionId(12);
-    fixture.run(Command { is_legacy: true, ..Action::OpenSession.into() });
-    // A member that restarts from a snapshot continues like one that replays the whole log.
-    let mut restarted =
-        Fixture { store: assemble(fixture.store.chunks()).unwrap(), ..fixture.clone() };
-    for fixture in [&mut fixture, &mut restarted] {
-        let update =
-            transaction([equals("a", Operand::ModRevision(10))], [Operation::put("a", "2")]);
-        assert_eq!(fixture.run(in_session(session, (1, 0), legacy(update))), 13);
-        fixture.apply_entry(None);
-        assert_eq!(fixture.run(Operation::put("b", "1")), 14);
-        assert_eq!(fixture.events(), ["14 b"]);
-        assert_eq!(fixture.read_at(13).unwrap(), ["a=2"]);
-        assert_eq!(fixture.read_at(12), Err(StoreError::Compacted(13)));
-        let retry = fixture.apply(in_session(session, (1, 0), Operation::put("a", "3")));
-        assert_eq!(retry.outcome, Err(StoreError::NoSession(session)));
-    }
-    assert!(fixture.store == restarted.store);
-}
