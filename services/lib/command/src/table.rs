@@ -53,38 +53,41 @@ impl Table {
         Self { rows: vec![heading.map(|text| Cell::painted(text, Colour::BrightBlack)).into()] }
     }
 
-    /// Adds a row.
+    /// Adds a row. A line break in a cell becomes a space.
     pub fn row<const N: usize>(&mut self, cells: [Cell; N]) {
-        self.rows.push(cells.into());
+        let one_line = |cell: Cell| Cell { text: cell.text.replace('\n', " "), ..cell };
+        self.rows.push(cells.map(one_line).into());
     }
 }
 
 impl Display for Table {
     /// Without a line break after the last row.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let width = |column: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(column));
-            cells.map(|cell| cell.text.chars().count()).max().unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
-        for (number, row) in self.rows.iter().enumerate() {
-            if number > 0 {
-                writeln!(f)?;
-            }
-            for (column, cell) in row.iter().enumerate() {
-                match cell.colour {
-                    Some(colour) => f.write_str(&paint(colour, &cell.text))?,
-                    None => f.write_str(&cell.text)?,
-                }
-                if row[column + 1..].iter().any(|cell| !cell.text.is_empty()) {
-                    let gap = widths[column] - cell.text.chars().count() + 2;
-                    write!(f, "{:gap$}", "")?;
-                }
-            }
+        let mut layout = comfy_table::Table::new();
+        layout.load_style(comfy_table::presets::NOTHING);
+        layout.add_rows(self.rows.iter().map(|row| row.iter().map(|cell| &cell.text)));
+        for column in layout.column_iter_mut() {
+            column.set_padding((0, 2));
         }
-        Ok(())
+        let mut rows = self.rows.iter();
+        let lines = layout.lines().map(|line| {
+            let cells = rows.next().map_or(&[][..], Vec::as_slice);
+            paint_cells(line.trim_end(), cells)
+        });
+        f.write_str(&lines.collect::<Vec<_>>().join("\n"))
     }
+}
+
+/// Adds the colours of its cells to a line after the layout, which would count them as text.
+fn paint_cells(mut line: &str, cells: &[Cell]) -> String {
+    let mut painted = String::new();
+    for Cell { text, colour } in cells.iter().filter(|cell| !cell.text.is_empty()) {
+        let Some((gap, rest)) = line.split_once(text) else { break };
+        painted.push_str(gap);
+        painted.push_str(&colour.map_or_else(|| text.clone(), |colour| paint(colour, text)));
+        line = rest;
+    }
+    painted + line
 }
 
 #[cfg(test)]
@@ -99,5 +102,13 @@ mod tests {
         let text = table.to_string();
         assert!(text.contains("\x1b[31mred\x1b[0m  z"), "{text}");
         assert_eq!(strip(&text), "NAME    X    Y\na       1\nlonger  red  z");
+    }
+
+    #[test]
+    fn columns_are_aligned_by_the_width_of_their_characters() {
+        let mut table = Table::new(["KEY", "X"]);
+        table.row(["東京".into(), 1.into()]);
+        table.row(["e\u{301}".into(), 2.into()]);
+        assert_eq!(strip(&table.to_string()), "KEY   X\n東京  1\ne\u{301}     2");
     }
 }
