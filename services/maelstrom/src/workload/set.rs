@@ -255,8 +255,8 @@ fn first_times(
 ) -> BTreeMap<u64, u64> {
     let mut times = BTreeMap::new();
     for (time, Ranges(ranges)) in sets {
-        for (first, last) in ranges {
-            while let Some(&value) = remaining.range(first..=last).next() {
+        for range in ranges {
+            while let Some(&value) = remaining.range(range.clone()).next() {
                 remaining.remove(&value);
                 times.insert(value, time);
             }

@@ -1,59 +1,50 @@
 //! A set of numbers, kept as ranges: bytes of a file, or numbers of packets.
 
-use std::collections::BTreeMap;
-
 use crate::Chunk;
 
-/// Disjoint ranges by their start, with their end (exclusive).
+/// A set of numbers, with the operations that a sender and a receiver need.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RangeSet(BTreeMap<u64, u64>);
+pub(crate) struct RangeSet(rangemap::RangeSet<u64>);
 
 impl RangeSet {
     pub(crate) fn of(start: u64, end: u64) -> Self {
-        Self((start < end).then_some((start, end)).into_iter().collect())
+        let mut set = Self::default();
+        set.insert(start, end);
+        set
     }
 
     /// Adds the numbers from `start` to `end` (exclusive). Returns false if none of them is new.
-    pub(crate) fn insert(&mut self, mut start: u64, mut end: u64) -> bool {
-        let before =
-            self.0.range(..=start).next_back().filter(|(_, range_end)| start <= **range_end);
-        if end <= before.map_or(start, |(_, range_end)| *range_end) {
-            return false;
+    pub(crate) fn insert(&mut self, start: u64, end: u64) -> bool {
+        let is_new = self.0.get(&start).map_or(start, |known| known.end) < end;
+        if is_new {
+            self.0.insert(start..end);
         }
-        start = before.map_or(start, |(before, _)| *before);
-        while let Some((&next, &range_end)) = self.0.range(start + 1..=end).next() {
-            self.0.remove(&next);
-            end = end.max(range_end);
-        }
-        self.0.insert(start, end);
-        true
+        is_new
     }
 
     /// Removes and returns the first contiguous numbers, at most `length` of them.
     pub(crate) fn take_first(&mut self, length: u64) -> Option<Chunk> {
-        let (start, end) = self.0.pop_first()?;
-        let length = length.min(end - start);
-        if start + length < end {
-            self.0.insert(start + length, end);
-        }
+        let start = self.0.first()?.start;
+        let length = length.min(self.first_length());
+        self.0.remove(start..start + length);
         Some(Chunk { start, length })
     }
 
     /// The length of the first range.
     pub(crate) fn first_length(&self) -> u64 {
-        self.0.first_key_value().map_or(0, |(start, end)| end - start)
+        self.0.first().map_or(0, |first| first.end - first.start)
     }
 
     /// Removes all ranges that end at or before `bound`.
     pub(crate) fn remove_before(&mut self, bound: u64) {
-        while self.0.first_key_value().is_some_and(|(_, end)| *end <= bound) {
-            self.0.pop_first();
+        while let Some(first) = self.0.first().filter(|first| first.end <= bound) {
+            self.0.remove(first.clone());
         }
     }
 
     /// Returns the length of the range that starts at zero.
     pub(crate) fn prefix(&self) -> u64 {
-        self.0.get(&0).copied().unwrap_or_default()
+        self.0.get(&0).map_or(0, |first| first.end)
     }
 
     /// The number of ranges.
@@ -63,7 +54,7 @@ impl RangeSet {
 
     /// The ranges, the highest first.
     pub(crate) fn descending(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.0.iter().rev().map(|(start, end)| (*start, *end))
+        self.0.iter().rev().map(|range| (range.start, range.end))
     }
 }
 

@@ -21,13 +21,14 @@ const COLUMNS: usize = 100;
 /// Names that do not tell what a module or a package contains.
 const VAGUE_NAMES: [&str; 7] = ["common", "helper", "helpers", "misc", "shared", "util", "utils"];
 /// The only dependencies of a protocol, so that it cannot use a clock, a socket or a task.
-const PROTOCOL_DEPENDENCIES: [&str; 9] = [
+const PROTOCOL_DEPENDENCIES: [&str; 10] = [
     "bytes",
     "foca",
     "goldenscript",
     "linearizability",
     "protocol",
     "rand",
+    "rangemap",
     "rmp-serde",
     "serde",
     "simulator",
