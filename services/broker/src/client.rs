@@ -3,16 +3,20 @@
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use zeromq::{ReqSocket, SubSocket};
 
 use crate::compat::CompatRequest;
+use crate::compat_sockets::CompatSocket;
 use crate::zmtp::{self, Connection, error_of};
 
 /// A connection with one request in flight at a time, like a REQ socket.
 #[derive(Debug)]
-pub struct Client {
-    inputs: Connection,
-    /// The compat socket `client_outputs`. The service port needs none.
-    outputs: Option<Connection>,
+pub struct Client(Sockets);
+
+#[derive(Debug)]
+enum Sockets {
+    Service(Connection),
+    Compat { inputs: CompatSocket<ReqSocket>, outputs: CompatSocket<SubSocket> },
 }
 
 impl Client {
@@ -27,15 +31,18 @@ impl Client {
         let mut errors = Vec::new();
         for (position, address) in addresses.iter().enumerate() {
             match Connection::open(address, "REQ").await {
-                Ok(inputs) if inputs.peer.is("REP") => {
+                // The crate `zeromq` does not tell which type of socket the server has.
+                Ok(connection) if connection.peer.is("REP") => {
                     let next = addresses.get(position + 1).cloned().or_else(|| next_port(address));
                     let next = next.context("no address of client_outputs is known")?;
-                    let outputs = subscribe(&next).await.with_context(|| {
+                    // The handshake of `inputs` gives the server time to read the subscription.
+                    let outputs = CompatSocket::subscribe(&next, "").await.with_context(|| {
                         format!("client_outputs at {next} (to change it: --endpoints {address},…)")
                     })?;
-                    return Ok(Self { inputs, outputs: Some(outputs) });
+                    let inputs = CompatSocket::connect(address).await.context(address.clone())?;
+                    return Ok(Self(Sockets::Compat { inputs, outputs }));
                 }
-                Ok(inputs) => return Ok(Self { inputs, outputs: None }),
+                Ok(connection) => return Ok(Self(Sockets::Service(connection))),
                 Err(error) => errors.push(format!("{address}: {error}")),
             }
         }
@@ -44,7 +51,7 @@ impl Client {
 
     /// Whether it uses the compat sockets.
     pub fn is_compat(&self) -> bool {
-        self.outputs.is_some()
+        matches!(self.0, Sockets::Compat { .. })
     }
 
     /// Sends a request, and returns the frames of its reply. The caller must apply a timeout.
@@ -53,22 +60,15 @@ impl Client {
     ///
     /// The connection is lost, or the reply is an error.
     pub async fn request(&mut self, line: Bytes) -> anyhow::Result<Vec<Bytes>> {
-        let request = [line];
-        // An empty delimiter frame separates the envelope from the body.
-        self.inputs.send(&[Bytes::new()], &request).await?;
-        let (_, mut reply) = zmtp::split_envelope(self.inputs.receive().await?, false);
-        if let Some(outputs) = &mut self.outputs
-            && error_of(&reply).is_none()
-        {
-            // All legacy clients receive all replies, and some servers echo requests.
-            let compat_request = CompatRequest::from_request(&request);
-            reply = loop {
-                let message = outputs.receive().await?;
-                if message != request && CompatRequest::from_reply(&message) == compat_request {
-                    break message;
-                }
-            };
-        }
+        let reply = match &mut self.0 {
+            Sockets::Service(connection) => {
+                // An empty delimiter frame separates the envelope from the body.
+                connection.send(&[Bytes::new()], &[line]).await?;
+                let (_, body) = zmtp::split_envelope(connection.receive().await?, false);
+                body
+            }
+            Sockets::Compat { inputs, outputs } => request_compat(inputs, outputs, line).await?,
+        };
         match error_of(&reply) {
             Some(reason) => bail!("{reason}"),
             None => Ok(reply),
@@ -76,13 +76,28 @@ impl Client {
     }
 }
 
+async fn request_compat(
+    inputs: &mut CompatSocket<ReqSocket>,
+    outputs: &mut CompatSocket<SubSocket>,
+    line: Bytes,
+) -> anyhow::Result<Vec<Bytes>> {
+    inputs.send(line.clone()).await?;
+    let acknowledgement = inputs.receive().await?;
+    if error_of(&acknowledgement).is_some() {
+        return Ok(acknowledgement);
+    }
+    // All legacy clients receive all replies, and some servers echo requests.
+    let request = [line];
+    let compat_request = CompatRequest::from_request(&request);
+    loop {
+        let message = outputs.receive().await?;
+        if message != request && CompatRequest::from_reply(&message) == compat_request {
+            return Ok(message);
+        }
+    }
+}
+
 fn next_port(address: &str) -> Option<String> {
     let (host, port) = address.rsplit_once(':')?;
     Some(format!("{host}:{}", port.parse::<u16>().ok()?.checked_add(1)?))
-}
-
-async fn subscribe(address: &str) -> std::io::Result<Connection> {
-    let mut outputs = Connection::open(address, "SUB").await?;
-    outputs.subscribe("").await?;
-    Ok(outputs)
 }

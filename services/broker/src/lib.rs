@@ -15,12 +15,14 @@
 //! | `server.rs`, `outbox.rs` | the connections, and the send queue of each peer |
 //! | `client.rs` | a client of the service port or of the compat sockets |
 //! | `worker.rs` | a worker, and what it computes |
-//! | `zmtp.rs` | ZMTP, the wire protocol of ZeroMQ |
+//! | `zmtp.rs` | ZMTP, the wire protocol of ZeroMQ, for the broker and the service port |
+//! | `compat_sockets.rs` | the crate `zeromq`, for a client and a worker on the compat sockets |
 //! | `role.rs` | the processes `broker`, `broker-prime` and `broker-gcd`, and their settings |
 //! | `../tools/` | its commands, checks, fault test and panel (crate `broker-tools`) |
 
 mod client;
 mod compat;
+mod compat_sockets;
 mod outbox;
 mod queue;
 mod role;

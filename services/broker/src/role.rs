@@ -63,7 +63,8 @@ chassis::settings! {
         /// The name of this node in the console; `prime` or `gcd` when unset.
         id: Option<String> = "",
         /// The worker sends a heartbeat when the broker has been silent for this time, and
-        /// reconnects after five without a reply, in milliseconds.
+        /// reconnects after five without a reply, in milliseconds. On the compat sockets, it opens
+        /// a second connection instead, after five times this silence.
         heartbeat_ms: u32 = "2000",
     }
 }

@@ -381,8 +381,10 @@ impl Router {
         body: Result<Vec<Bytes>, String>,
     ) -> Result<(), String> {
         let topics = &mut self.connections.get_mut(&(port, peer)).expect("it has joined").topics;
-        topics.apply(&body?[0]);
-        if port == Port::WorkerInputs {
+        let message = &body?[0];
+        topics.apply(message);
+        let is_cancellation = message.starts_with(&[0]);
+        if port == Port::WorkerInputs && !is_cancellation {
             self.resend_at = Some(now + JOIN_DELAY);
         }
         match self.limits.max_queue_bytes {

@@ -5,16 +5,20 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use bytes::Bytes;
-use chassis::Shutdown;
 use chassis::client::Backoff;
+use chassis::{Flow, Shutdown};
 use num_bigint::BigInt;
 use num_integer::Integer as _;
 use num_prime::PrimalityTestConfig;
 use serde::Serialize;
 use tokio::sync::watch;
+use tokio::time::timeout;
+use zeromq::PubSocket;
 
-use crate::zmtp::{Connection, Options, error_of, split_envelope};
+use crate::compat_sockets::CompatSocket;
+use crate::zmtp::{Connection, HEARTBEAT_LIVENESS, Options, error_of, split_envelope};
 
 /// The maximum number of digits, so that no request takes long.
 pub(crate) const MAX_DIGITS: usize = 1000;
@@ -145,6 +149,7 @@ impl Worker {
                     backoff.reset();
                 }
                 self.set_connected(false);
+                let reason = format!("{reason:#}");
                 tracing::warn!(?endpoint, %reason, "no connection to the broker: retrying");
                 backoff.wait().await;
             }
@@ -155,7 +160,7 @@ impl Worker {
         }
     }
 
-    async fn serve(&self, address: &str) -> io::Result<Infallible> {
+    async fn serve(&self, address: &str) -> anyhow::Result<Infallible> {
         let mut broker = Connection::open_with(address, "REP", self.options.clone()).await?;
         self.set_connected(true);
         loop {
@@ -164,24 +169,34 @@ impl Worker {
         }
     }
 
-    async fn serve_compat(&self, inputs: &str, outputs: &str) -> io::Result<Infallible> {
-        let mut outputs = Connection::open_with(outputs, "PUB", self.options.clone()).await?;
-        let mut inputs = Connection::open_with(inputs, "SUB", self.options.clone()).await?;
-        inputs.subscribe(self.handler.service).await?;
+    async fn serve_compat(&self, inputs: &str, outputs: &str) -> anyhow::Result<Infallible> {
+        let Options { heartbeat_interval, network } = &self.options;
+        let max_silence = *heartbeat_interval * HEARTBEAT_LIVENESS;
+        network.transmit(Flow::Outgoing).await;
+        // In this order, the server can subscribe to replies before the first request arrives.
+        let mut outputs = CompatSocket::<PubSocket>::connect(outputs).await?;
+        let mut inputs = CompatSocket::subscribe(inputs, self.handler.service).await?;
         self.set_connected(true);
         loop {
-            let request = tokio::select! {
-                request = inputs.receive() => request?,
-                // Only subscriptions arrive here, and the error when the connection ends.
-                subscription = outputs.receive() => subscription.map(|_| Vec::new())?,
+            let received = tokio::select! {
+                received = timeout(max_silence, inputs.receive()) => received,
+                closed = outputs.closed() => return closed,
             };
-            if request.is_empty() {
+            let Ok(request) = received else {
+                let probing = async {
+                    network.transmit(Flow::Outgoing).await;
+                    inputs.probe().await
+                };
+                timeout(*heartbeat_interval, probing).await.context("the server is silent")??;
                 continue;
-            }
-            let reply = self.reply(request).await?;
+            };
+            network.transmit(Flow::Incoming).await;
+            let reply = self.reply(request?).await?;
             // Legacy workers ignore malformed lines.
             if error_of(&reply).is_none() {
-                outputs.send(&[], &reply).await?;
+                let [reply] = reply;
+                network.transmit(Flow::Outgoing).await;
+                outputs.send(reply).await?;
             }
         }
     }

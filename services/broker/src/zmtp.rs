@@ -5,6 +5,8 @@
 //! blocks on slow readers, and cannot take over an accepted connection. Here a message that is too
 //! long is skipped without being stored, and so is one for which the memory that all connections
 //! share has no room.
+//!
+//! Clients and workers of the service port use it too, for its heartbeats, which the crate lacks.
 
 pub(crate) mod fuzz;
 
@@ -28,11 +30,11 @@ const COMMAND_LIMIT: usize = 64 << 10;
 /// A frame counts as at least this many bytes, because even an empty one needs memory.
 const MIN_FRAME_BYTES: usize = size_of::<Bytes>();
 /// A peer must complete the handshake within this time.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default of [`Options::heartbeat_interval`].
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// A client disconnects after this many heartbeats without a reply.
-const HEARTBEAT_LIVENESS: u32 = 5;
+pub(crate) const HEARTBEAT_LIVENESS: u32 = 5;
 /// The time that an injected loss costs, as with TCP.
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -439,8 +441,6 @@ pub struct Connection {
     pub(crate) peer: Peer,
     input: Input,
     output: OwnedWriteHalf,
-    /// A message that arrived during [`Connection::subscribe`].
-    buffered: Option<Vec<Bytes>>,
     heartbeat_interval: Duration,
 }
 
@@ -472,30 +472,13 @@ impl Connection {
             write_ready(&mut handshake, socket);
             let (peer, input, output) =
                 Input::open(stream, MESSAGE_LIMIT, &handshake, network).await?;
-            let is_compatible = match socket {
-                "REQ" => peer.is("ROUTER") || peer.is("REP"),
-                "SUB" => peer.is("PUB") || peer.is("XPUB"),
-                "PUB" => peer.is("SUB") || peer.is("XSUB"),
-                _ => true,
-            };
-            if !is_compatible {
+            if socket == "REQ" && !peer.is("ROUTER") && !peer.is("REP") {
                 let peer_socket = String::from_utf8_lossy(&peer.socket);
                 return Err(violation(format!("a {peer_socket} socket does not serve {socket}")));
             }
-            Ok(Self { peer, input, output, buffered: None, heartbeat_interval })
+            Ok(Self { peer, input, output, heartbeat_interval })
         };
         timeout(HANDSHAKE_TIMEOUT, opening).await?
-    }
-
-    /// Subscribes to a topic, and waits until the server has read the subscription, because a
-    /// publisher drops all messages until then.
-    pub(crate) async fn subscribe(&mut self, topic: &str) -> io::Result<()> {
-        self.send(&[], &[subscription(topic)]).await?;
-        if self.peer.has_heartbeats {
-            self.ping().await?;
-            self.buffered = self.next().await?;
-        }
-        Ok(())
     }
 
     /// Waits for the next message. Sends heartbeats and replies to them meanwhile.
@@ -504,23 +487,13 @@ impl Connection {
     ///
     /// The connection is lost.
     pub async fn receive(&mut self) -> io::Result<Vec<Bytes>> {
-        loop {
-            if let Some(frames) = self.buffered.take() {
-                return Ok(frames);
-            }
-            self.buffered = self.next().await?;
-        }
-    }
-
-    /// Waits for the next message, or returns `None` for a command.
-    async fn next(&mut self) -> io::Result<Option<Vec<Bytes>>> {
         let mut heartbeats = 0;
         loop {
             match self.input.decode()? {
-                Some(Received::Message(frames)) => return Ok(Some(frames)),
+                Some(Received::Message(frames)) => return Ok(frames),
                 Some(Received::Truncated(..)) => return Err(violation("a message is too long")),
                 Some(Received::Ping(context)) => self.output.write_all(&pong(&context)).await?,
-                Some(Received::Ready(_) | Received::Other) => return Ok(None),
+                Some(Received::Ready(_) | Received::Other) => (),
                 None => match timeout(self.heartbeat_interval, self.input.read()).await {
                     Ok(read) => heartbeats = read.map(|()| 0)?,
                     Err(_) if !self.peer.has_heartbeats => (),

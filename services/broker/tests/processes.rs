@@ -46,7 +46,10 @@ impl Broker {
     }
 
     async fn with(settings: &[(&'static str, &str)]) -> Self {
-        let addresses = PORTS.map(|_| free_address());
+        Self::at(PORTS.map(|_| free_address()), settings).await
+    }
+
+    async fn at(addresses: [String; 6], settings: &[(&'static str, &str)]) -> Self {
         let mut variables = vec![("ENSEMBLE_CONNECTIONS", "6000".to_owned())];
         variables.extend(settings.iter().map(|&(name, value)| (name, value.to_owned())));
         variables.extend(PORTS.into_iter().zip(addresses.iter().map(|address| port_of(address))));
@@ -66,7 +69,12 @@ impl Broker {
 
     /// Starts a worker on the compat sockets.
     fn start_legacy_gcd(&self) -> Process {
+        self.start_legacy_gcd_with("2000")
+    }
+
+    fn start_legacy_gcd_with(&self, heartbeat_ms: &str) -> Process {
         let variables = [
+            ("BROKER_HEARTBEAT_MS", heartbeat_ms.to_owned()),
             ("BROKER_ADDRESS", port_of(&self.addresses[2])),
             ("BROKER_OUTPUTS_ADDRESS", port_of(&self.addresses[3])),
             ("BROKER_SIDE_PORT", port_of(&free_address())),
@@ -272,6 +280,32 @@ async fn requests_of_a_dead_or_frozen_worker_are_retried_on_another() {
     let _second = broker.start_prime();
     assert_eq!(round_trip(&mut client, "isprime 8").await, "8 is not prime");
     assert_eq!(round_trip(&mut client, "isprime 11").await, "11 is prime");
+}
+
+#[tokio::test]
+async fn legacy_worker_notices_a_frozen_broker_and_joins_the_next_one() {
+    let broker = Broker::start().await;
+    let worker = broker.start_legacy_gcd_with("200");
+    assert_eq!(round_trip(&mut broker.client().await, "gcd 4 6").await, "gcd for 4 6 is 2");
+    broker.process.signal(Signal::STOP);
+    until(&worker, async || worker.log().contains("the server is silent").then_some(())).await;
+    let Broker { addresses, process } = broker;
+    drop(process);
+    let broker = Broker::at(addresses, &[]).await;
+    assert_eq!(round_trip(&mut broker.client().await, "gcd 6 9").await, "gcd for 6 9 is 3");
+}
+
+#[tokio::test]
+async fn client_of_the_compat_sockets_fails_when_the_broker_dies() {
+    let broker = Broker::start().await;
+    let mut worker = broker.worker("job").await;
+    let mut client = broker::Client::connect(&broker.addresses[..2]).await.expect("connected");
+    let kill = async {
+        receive(&mut worker).await;
+        broker.process.signal(Signal::KILL);
+    };
+    let (reply, ()) = tokio::join!(timeout(DEADLINE, client.request("job".into())), kill);
+    reply.expect("in time").expect_err("the connection is lost");
 }
 
 /// Returns the handshake of a client, as the specification defines it.
