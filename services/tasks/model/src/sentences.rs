@@ -1,0 +1,210 @@
+//! One sentence for each step: a clause for its input, and one for each effect that matters.
+
+use protocol::{Effect, NodeId};
+use simulator::{NarratedStep, Sentence, Trigger, list};
+
+use crate::TasksModel;
+use crate::labels::{describe_attempt, name};
+use crate::node::{
+    Change, Event, MasterView, Message, Notification, Outcome, Record, Row, State, Timer, View,
+    WorkerView,
+};
+
+type Step<'a> = NarratedStep<'a, TasksModel>;
+
+const RENEW: &str = "A worker counts its lease from the moment when it sent the heartbeat, so the \
+                     lease ends there first (Gray and Cheriton, section 2)";
+const EXPIRE: &str = "The master waits longer than the lease, because clocks run at different \
+                      rates (Gray and Cheriton, section 5)";
+const RECOVER: &str = "The master stores the longest lease before it grants it, and waits for it \
+                       in full after a restart (Gray and Cheriton, section 2)";
+const STORE: &str = "The master stores each change before it sends a message about it";
+const START: &str = "A worker starts an attempt only once, and only while it has a lease";
+const KILL: &str = "The shim kills a command at the end of the lease, even if its worker is paused";
+const RETRY: &str = "A task that runs at least once gets a new attempt when the last one is \
+                     certainly dead";
+const ONCE: &str = "A task that runs at most once gets no second attempt, so its command needs no \
+                    lease (Birrell and Nelson, section 3.1)";
+const REPORT: &str = "A worker repeats a report until the master has stored it";
+const SESSION: &str = "An expired session never returns, so its late messages change nothing";
+
+/// The last clause that is not routine gives the sentence its rule.
+pub(crate) fn explain(step: &Step<'_>) -> Sentence {
+    let mut clauses = match (step.before, step.after) {
+        (View::Master(before), View::Master(after)) => master(step, before, after),
+        (View::Worker(before), View::Worker(after)) => worker(step, before, after),
+        (View::Master(_) | View::Worker(_), _) => Vec::new(),
+    };
+    if clauses.iter().any(|clause| !clause.is_routine) {
+        clauses.retain(|clause| !clause.is_routine);
+    }
+    let node = name(step.node);
+    let Some(main) = clauses.last().cloned() else {
+        return Sentence::routine(format!("{node} has nothing to do"), "");
+    };
+    let texts: Vec<_> = clauses.into_iter().map(|clause| clause.text).collect();
+    let text = match texts.split_last() {
+        Some((last, others)) if !others.is_empty() => format!("{}, and {last}", others.join(", ")),
+        Some(_) | None => texts.concat(),
+    };
+    Sentence { text: format!("{node} {text}"), ..main }
+}
+
+fn master(step: &Step<'_>, before: &MasterView, after: &MasterView) -> Vec<Sentence> {
+    let changes = step.effects.iter().flat_map(|effect| {
+        let Effect::Persist(Record::Transaction(changes)) = effect else { return &[][..] };
+        changes
+    });
+    let input = match step.trigger {
+        Trigger::Start => Some(Sentence::new("starts with an empty database", "")),
+        Trigger::Restart => Some(recovered(after)),
+        Trigger::Message(from, message) => Some(master_received(step, *from, message)),
+        Trigger::Timeout(_) => Some(Sentence::routine("checks the leases", EXPIRE)),
+        Trigger::Unreachable(_) | Trigger::Request(_) => None,
+    };
+    input.into_iter().chain(changes.map(|change| changed(step, before, change))).collect()
+}
+
+fn recovered(view: &MasterView) -> Sentence {
+    let waits = view.sessions.iter().map(|session| {
+        format!("{} ms for {}", session.expires_ms.unwrap_or_default(), name(session.worker))
+    });
+    if view.sessions.is_empty() {
+        Sentence::new("reads its database, which has no session", RECOVER)
+    } else {
+        Sentence::new(format!("reads its database, and will wait {}", list(waits)), RECOVER)
+    }
+}
+
+fn master_received(step: &Step<'_>, from: NodeId, message: &Message) -> Sentence {
+    let worker = name(from);
+    let mut responses = step.sent().filter(|(to, _)| *to == from).map(|(_, message)| message);
+    match (message, responses.next()) {
+        (Message::Heartbeat(..), Some(Message::Expired(session))) => {
+            let text = format!("tells {worker} that session {} has expired", session.number);
+            Sentence::new(text, SESSION)
+        }
+        (Message::Heartbeat(..), _) => {
+            let repeats = responses.any(|it| matches!(it, Message::Assignment(..)));
+            let suffix = if repeats { ", and repeats the assignments that it lacks" } else { "" };
+            Sentence::routine(format!("renews the lease of {worker}{suffix}"), RENEW)
+        }
+        (Message::Report(_, id, _), Some(_)) => {
+            let attempt = describe_attempt(*id);
+            Sentence::routine(format!("acknowledges the report of {worker} on {attempt}"), REPORT)
+        }
+        _ => Sentence::routine(format!("ignores a report of {worker} in no session"), SESSION),
+    }
+}
+
+fn changed(step: &Step<'_>, before: &MasterView, change: &Change) -> Sentence {
+    match change {
+        Change::Setting(lease) => {
+            Sentence::new(format!("sets the length of new leases to {} ms", lease.as_millis()), "")
+        }
+        Change::Granted(session, _) => {
+            // An injected bug may have changed the record, so the length is that of the message.
+            let length = step.sent().find_map(|(_, message)| {
+                let Message::Renewal(_, _, length) = message else { return None };
+                Some(length.as_millis())
+            });
+            let worker = name(session.worker);
+            let ms = length.unwrap_or_default();
+            Sentence::new(format!("grants {worker} a lease of {ms} ms"), RECOVER)
+        }
+        Change::Ended(session) if matches!(step.trigger, Trigger::Timeout(_)) => {
+            Sentence::new(format!("expires the lease of {}", name(session.worker)), EXPIRE)
+        }
+        Change::Ended(session) => {
+            let text = format!("ends session {} of {}", session.number, name(session.worker));
+            Sentence::new(text, SESSION)
+        }
+        Change::Task(row) => task_changed(before, row),
+    }
+}
+
+fn task_changed(before: &MasterView, row: &Row) -> Sentence {
+    let task = row.attempt.task;
+    let attempt = describe_attempt(row.attempt);
+    let Some(worker) = row.session.map(|session| name(session.worker)) else {
+        return Sentence::new(format!("stores task {task}"), STORE);
+    };
+    match row.state {
+        State::Queued => Sentence::new(format!("queues task {task} again"), RETRY),
+        State::Running if before.tasks.iter().any(|it| it.id == row.attempt) => {
+            Sentence::new(format!("gives the lost task {task} back to {worker}"), ONCE)
+        }
+        State::Running => Sentence::new(format!("assigns {attempt} to {worker}"), STORE),
+        State::Succeeded => Sentence::new(format!("stores that task {task} has succeeded"), REPORT),
+        State::Lost => Sentence::new(format!("marks task {task} as lost"), ONCE),
+    }
+}
+
+fn worker(step: &Step<'_>, before: &WorkerView, after: &WorkerView) -> Vec<Sentence> {
+    let sends_heartbeat = step.sent().any(|(_, it)| matches!(it, Message::Heartbeat(..)));
+    let input = match step.trigger {
+        Trigger::Message(_, message) => Some(worker_received(message, before, after)),
+        Trigger::Timeout(Timer::Heartbeat) if sends_heartbeat => {
+            Some(Sentence::routine("sends a heartbeat", RENEW))
+        }
+        Trigger::Timeout(Timer::Heartbeat) => {
+            Some(Sentence::routine("waits for the responses to its heartbeats", RENEW))
+        }
+        Trigger::Timeout(Timer::Lease) => {
+            let is_killing = after.running.len() < before.running.len();
+            Some(Sentence::new("reaches the end of its lease", RENEW)).filter(|_| !is_killing)
+        }
+        Trigger::Request(_) => Some(Sentence::new("rejects the request, which is for m1", "")),
+        Trigger::Start | Trigger::Restart | Trigger::Timeout(_) | Trigger::Unreachable(_) => None,
+    };
+    let effects = step.effects.iter().filter_map(|effect| match effect {
+        Effect::Notify(Notification::Attempt(id, event)) => {
+            attempt_changed(step, &describe_attempt(*id), *event)
+        }
+        Effect::Persist(_) => {
+            Some(Sentence::new(format!("begins session {}", after.session), SESSION))
+        }
+        Effect::Notify(_) | Effect::Send(..) | Effect::Arm(..) | Effect::Disarm(_) => None,
+    });
+    input.into_iter().chain(effects).collect()
+}
+
+fn worker_received(message: &Message, before: &WorkerView, after: &WorkerView) -> Sentence {
+    match message {
+        Message::Renewal(_, number, length) if before.lease_end_ms < after.lease_end_ms => {
+            let ms = length.as_millis();
+            Sentence::routine(format!("has a lease until {ms} ms after heartbeat {number}"), RENEW)
+        }
+        Message::Assignment(_, id, _) => {
+            Sentence::routine(format!("ignores the assignment of {}", describe_attempt(*id)), START)
+        }
+        Message::Acknowledgement(_, id) if after.ended.len() < before.ended.len() => {
+            Sentence::routine(format!("forgets the result of {}", describe_attempt(*id)), REPORT)
+        }
+        Message::Renewal(..)
+        | Message::Expired(_)
+        | Message::Acknowledgement(..)
+        | Message::Heartbeat(..)
+        | Message::Report(..) => Sentence::routine("ignores an outdated response", SESSION),
+    }
+}
+
+fn attempt_changed(step: &Step<'_>, attempt: &str, event: Event) -> Option<Sentence> {
+    Some(match (event, step.trigger) {
+        (Event::Started(_), _) => Sentence::new(format!("starts {attempt}"), START),
+        (Event::Running(None), Trigger::Timeout(Timer::Lease)) => {
+            Sentence::new(format!("lets {attempt} run on"), ONCE)
+        }
+        (Event::Running(_), _) => return None,
+        (Event::Ended(Outcome::Succeeded), _) => {
+            Sentence::new(format!("reports that {attempt} has succeeded"), REPORT)
+        }
+        (Event::Ended(Outcome::Killed), Trigger::Message(_, Message::Expired(_))) => {
+            Sentence::new(format!("kills {attempt}"), SESSION)
+        }
+        (Event::Ended(Outcome::Killed), _) => Sentence::new(
+            format!("reports that the shim has killed {attempt} at the end of the lease"),
+            KILL,
+        ),
+    })
+}
