@@ -2,7 +2,7 @@
 //! `docs/origin.md`), the commands, and those parts of joining, leaving and identity checks that
 //! need real processes.
 //!
-//! The simulations of `chord-protocol` and `ensemble test chord` show that no key is lost.
+//! The simulations of `chord-model` and `ensemble test chord` show that no key is lost.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

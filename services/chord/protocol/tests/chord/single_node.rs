@@ -351,7 +351,7 @@ fn leaving_node_finishes_its_requests_and_rejects_new_ones() {
     test.respond(24, PeerResponse::Executed(Outcome::Located(TIME)));
     let execute = test.requests.pop().expect("a request to 24 is pending");
     test.handle(Input::Request(Request::Leave));
-    assert_eq!(test.drain_receivers(), [], "nothing is handed over yet");
+    assert!(test.drain_receivers().is_empty(), "nothing is handed over yet");
     let find = operation(Id(20), Key::default(), Action::Find);
     let late = Request::Execute(RequestId(10), find, Mode::Iterative, seconds(10));
     test.handle(Input::Request(late));
@@ -573,7 +573,7 @@ fn paused_node_sends_no_write_after_its_deadline() {
     let mut test = with_request(20, save(), Mode::Iterative);
     test.now += seconds(3_600);
     test.respond(24, PeerResponse::Executed(Outcome::Located(TIME)));
-    assert_eq!(test.drain_receivers(), []);
+    assert!(test.drain_receivers().is_empty());
     assert_eq!(error_at_timeout(test), OperationError::NotReady);
 }
 
@@ -593,7 +593,7 @@ fn redirect_is_followed_only_towards_the_id() {
 #[test]
 fn lost_recursive_lookup_is_retried_iteratively() {
     let mut test = with_request(0, Action::Find, Mode::Recursive);
-    assert_eq!(test.drain_receivers(), [], "a recursive lookup sends no request");
+    assert!(test.drain_receivers().is_empty(), "a recursive lookup sends no request");
     let route = test.routes.pop().expect("the lookup is forwarded");
     let timer = test.timers.iter().rfind(|timer| matches!(timer, Timer::Rpc(_)));
     let timer = *timer.expect("a timeout is armed");

@@ -1,0 +1,83 @@
+//! The bugs that `setup bug=NAME` and `ensemble test chord --bug NAME` inject.
+
+use std::collections::BTreeSet;
+
+use chord_protocol::{
+    Body, Chord, Event, Interval, Message, Notification, PeerResponse, Request, Timer,
+};
+use protocol::{Effect, Input, NodeId, Protocol as _};
+use simulator::{Bug, Mutation, list};
+
+pub(crate) const ALL: &[Bug<Chord>] = &[
+    Bug {
+        name: "forget-silent-nodes",
+        about: "A node that is cut off takes the others for dead, and continues as a smaller ring",
+        test: "small-ring",
+        mutation: || Box::<ForgetSilentNodes>::default(),
+    },
+    Bug {
+        name: "skip-anti-entropy",
+        about: "A node takes over an interval without comparing its keys with the other replicas",
+        test: "small-ring",
+        mutation: || Box::<SkipAntiEntropy>::default(),
+    },
+];
+
+/// Replaces the timeout of a request by the operator's decision to give up the silent nodes. Has
+/// those nodes until the next election.
+#[derive(Default)]
+struct ForgetSilentNodes(BTreeSet<NodeId>);
+
+impl Mutation<Chord> for ForgetSilentNodes {
+    fn input(&mut self, chord: &Chord, input: Input<Chord>) -> Option<Input<Chord>> {
+        if matches!(input, Input::Timeout(Timer::Rpc(_))) && chord.successors().len() < 2 {
+            let ids: Vec<_> = chord.view().awaited.iter().map(|peer| peer.id).collect();
+            if !ids.is_empty() {
+                self.0.extend(ids.iter().copied().map(NodeId::from));
+                return Some(Input::Request(Request::Forget(ids)));
+            }
+        }
+        Some(input)
+    }
+
+    fn effects(&mut self, node: NodeId, _: &Chord, out: &mut Vec<Effect<Chord>>) -> Option<String> {
+        let interval = won_election(out)?;
+        let silent = std::mem::take(&mut self.0);
+        let text = || format!("{node} serves {interval:?}, and has given up {}", list(&silent));
+        (!silent.is_empty()).then(text)
+    }
+}
+
+/// Makes every comparison of replicas report no difference. Has the nodes whose keys have differed
+/// since the last election.
+#[derive(Default)]
+struct SkipAntiEntropy(BTreeSet<NodeId>);
+
+impl Mutation<Chord> for SkipAntiEntropy {
+    fn input(&mut self, _: &Chord, mut input: Input<Chord>) -> Option<Input<Chord>> {
+        if let Input::Message(from, Message { body: Body::Response { response, .. }, .. }) =
+            &mut input
+            && let PeerResponse::Compared(difference) = response
+            && difference.take().is_some()
+        {
+            self.0.insert(*from);
+        }
+        Some(input)
+    }
+
+    fn effects(&mut self, node: NodeId, _: &Chord, out: &mut Vec<Effect<Chord>>) -> Option<String> {
+        let interval = won_election(out)?;
+        let others = std::mem::take(&mut self.0);
+        (!others.is_empty())
+            .then(|| format!("{node} serves {interval:?} with other keys than {}", list(&others)))
+    }
+}
+
+fn won_election(effects: &[Effect<Chord>]) -> Option<Interval> {
+    effects.iter().find_map(|effect| {
+        let Effect::Notify(Notification::Event(Event::Elected { interval, .. })) = effect else {
+            return None;
+        };
+        Some(*interval)
+    })
+}

@@ -1,0 +1,233 @@
+//! The requests of the clients, and their history, which must be linearizable for each key.
+//!
+//! | request | what it does |
+//! |---|---|
+//! | `locate 54` | finds the node that is responsible for an id |
+//! | `find KEY`, `remove KEY` | returns or removes the value |
+//! | `save KEY VALUE` | saves the value, and replaces an existing one |
+//! | `insert KEY VALUE` | saves the value if the key has none |
+//! | `list 2 after KEY`, `list 2 M after KEY` | lists 2 keys, or 2 that begin with M |
+//!
+//! The key `24` is its own id, so that a learner can predict its node. `Minsk@3` has the id 3.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use chord_protocol::{Action, Id, IdSpace, Key, Operation, OperationError, Outcome, Value};
+use protocol::{NodeId, RequestId, Trace};
+use simulator::{Call, Violation, list};
+
+use crate::invariants::{LINEARIZABILITY, NO_LOST_KEYS, NO_STALE_READS};
+use crate::labels::{describe_key, describe_outcome, text};
+
+/// The history of a key is checked after each of its operations, so it must be short.
+const OPERATIONS_LIMIT: usize = 1_000;
+/// The size of the padding of all values together.
+const PADDING_BYTES_LIMIT: usize = 256 << 20;
+
+pub(crate) struct Clients {
+    id_space: IdSpace,
+    padding: usize,
+    padding_bytes: usize,
+    /// Counts the beginnings and ends of operations.
+    time: u64,
+    /// The key of each operation, except `locate` and `list`.
+    keys: BTreeMap<RequestId, (Id, Key)>,
+    /// The operations on each key, without those that certainly had no effect.
+    pub(crate) histories: BTreeMap<(Id, Key), BTreeMap<RequestId, Entry>>,
+    /// The node of each request that waits for its response.
+    pub(crate) pending: BTreeMap<RequestId, NodeId>,
+}
+
+/// The output is the outcome, and the event of the response.
+type Entry = linearizability::Operation<Input, (Outcome, usize)>;
+
+/// An operation on one key. The values have no padding.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Input {
+    Find,
+    Save(Value),
+    Insert(Value),
+    Remove,
+}
+
+impl Display for Input {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Find => write!(f, "find"),
+            Self::Save(value) => write!(f, "save {}", text(value)),
+            Self::Insert(value) => write!(f, "insert {}", text(value)),
+            Self::Remove => write!(f, "remove"),
+        }
+    }
+}
+
+/// The sequential specification of one key.
+struct OneKey;
+
+impl linearizability::Model for OneKey {
+    type State = Option<Value>;
+    type Input = Input;
+    type Output = (Outcome, usize);
+
+    fn step(
+        value: &Self::State,
+        input: &Input,
+        output: Option<&Self::Output>,
+    ) -> Option<Self::State> {
+        let (expected, after) = match (input, value) {
+            (Input::Find | Input::Remove, None) => (Outcome::Missing, None),
+            (Input::Find, Some(old)) => (Outcome::Found(old.clone()), Some(old)),
+            (Input::Insert(_), Some(old)) => (Outcome::Exists, Some(old)),
+            (Input::Insert(new) | Input::Save(new), _) => (Outcome::Saved, Some(new)),
+            (Input::Remove, Some(_)) => (Outcome::Removed, None),
+        };
+        output.is_none_or(|(outcome, _)| *outcome == expected).then(|| after.cloned())
+    }
+
+    fn is_read(_: &Input, (outcome, _): &Self::Output) -> bool {
+        !matches!(outcome, Outcome::Saved | Outcome::Removed)
+    }
+}
+
+impl Clients {
+    pub(crate) fn new(id_space: IdSpace, padding: usize) -> Self {
+        Self {
+            id_space,
+            padding,
+            padding_bytes: 0,
+            time: 0,
+            keys: BTreeMap::new(),
+            histories: BTreeMap::new(),
+            pending: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn read_key(&self, word: &str) -> Result<(Id, Key)> {
+        let (name, id) = word.split_once('@').unzip();
+        let last = self.id_space.last();
+        let id = id.unwrap_or(word).parse().ok().map(Id).filter(|id| *id <= last);
+        let id = id.with_context(|| format!("a key is a number from 0 to {last}"))?;
+        Ok((id, name.map_or_else(|| id.to_string(), str::to_owned).into()))
+    }
+
+    /// Reads a request, and adds it to the history of its key.
+    pub(crate) fn begin(&mut self, call: Call, words: &[&str]) -> Result<Operation> {
+        let bytes = |word: &str| Value::from(word.to_owned());
+        let padded = |word: &str| Value::from([word.as_bytes(), &vec![0; self.padding]].concat());
+        let (key, action, input) = match *words {
+            ["locate", key] => (key, Action::Locate, None),
+            ["find", key] => (key, Action::Find, Some(Input::Find)),
+            ["remove", key] => (key, Action::Remove, Some(Input::Remove)),
+            ["save", key, it] => (key, Action::Overwrite(padded(it)), Some(Input::Save(bytes(it)))),
+            ["insert", key, it] => (key, Action::Save(padded(it)), Some(Input::Insert(bytes(it)))),
+            ["list", limit, ref prefix @ .., "after", key] => {
+                let limit = limit.parse::<u16>().context("write list 2 after KEY")?.into();
+                (key, Action::List { prefix: prefix.concat().into(), limit }, None)
+            }
+            _ => bail!("write locate KEY, find KEY, save KEY VALUE or remove KEY"),
+        };
+        ensure!(words.iter().all(|word| !word.contains('\0')), "a request has no zero bytes");
+        let (id, key) = self.read_key(key)?;
+        if let Some(input) = input {
+            self.add(call.id, (id, key.clone()), input)?;
+        }
+        self.pending.insert(call.id, call.node);
+        Ok(Operation { id, key, action, trace: Trace::default() })
+    }
+
+    fn add(&mut self, id: RequestId, key: (Id, Key), input: Input) -> Result<()> {
+        let length = self.histories.get(&key).map_or(0, BTreeMap::len);
+        ensure!(length < OPERATIONS_LIMIT, "a key has at most {OPERATIONS_LIMIT} operations");
+        if matches!(input, Input::Save(_) | Input::Insert(_)) {
+            ensure!(self.padding_bytes < PADDING_BYTES_LIMIT, "the values are too large");
+            self.padding_bytes += self.padding;
+        }
+        self.time += 1;
+        self.keys.insert(id, key.clone());
+        let entry = Entry { input, invoked: self.time, response: None };
+        self.histories.entry(key).or_default().insert(id, entry);
+        Ok(())
+    }
+
+    /// The outcomes of the requests of a node that has stopped remain unknown.
+    pub(crate) fn abandon(&mut self, node: NodeId) {
+        self.pending.retain(|_, entry_node| *entry_node != node);
+    }
+
+    pub(crate) fn end(
+        &mut self,
+        id: RequestId,
+        result: Result<&Outcome, OperationError>,
+        event: usize,
+    ) {
+        self.pending.remove(&id);
+        let Some(history) = self.keys.get(&id).and_then(|key| self.histories.get_mut(key)) else {
+            return;
+        };
+        let outcome = match result {
+            Ok(Outcome::Found(value)) => Outcome::Found(text(value).into_owned().into()),
+            Ok(outcome) => outcome.clone(),
+            Err(OperationError::Unknown) => return,
+            Err(_) => return drop(history.remove(&id)),
+        };
+        self.time += 1;
+        history.entry(id).and_modify(|entry| entry.response = Some((self.time, (outcome, event))));
+    }
+
+    /// Whether an operation on a key has ended without an error.
+    pub(crate) fn has_succeeded(&self, id: RequestId) -> bool {
+        let entry = self.keys.get(&id).and_then(|key| self.histories[key].get(&id));
+        entry.is_some_and(|entry| entry.response.is_some())
+    }
+
+    /// Checks the history of the key of an operation that has just ended.
+    pub(crate) fn check(&self, id: RequestId) -> Result<(), Violation> {
+        let Some(key) = self.keys.get(&id) else { return Ok(()) };
+        let may_matter = |entry: &&Entry| entry.response.is_some() || entry.input != Input::Find;
+        let history: Vec<_> = self.histories[key].values().filter(may_matter).cloned().collect();
+        let linearizability::Outcome::Violated { operations, .. } =
+            linearizability::check::<OneKey>(&history)
+        else {
+            return Ok(());
+        };
+        let name = describe_key(key.0, &key.1);
+        let last = self.histories[key].get(&id);
+        if let Some(violation) = last.and_then(|last| explain_find(&name, last, &history)) {
+            return Err(violation);
+        }
+        let responses = operations.iter().filter_map(|at| {
+            let (_, (outcome, event)) = history[*at].response.as_ref()?;
+            Some((format!("{} ({})", history[*at].input, describe_outcome(outcome)), *event))
+        });
+        let (responses, related): (Vec<_>, _) = responses.unzip();
+        let reason =
+            format!("No order of the operations on key {name} explains {}", list(responses));
+        Err(Violation { related, ..LINEARIZABILITY.violated(reason) })
+    }
+}
+
+/// Names the usual violation: a find contradicts the last write that was acknowledged before it.
+fn explain_find(key: &str, find: &Entry, history: &[Entry]) -> Option<Violation> {
+    let (_, (outcome, _)) = find.response.as_ref().filter(|_| find.input == Input::Find)?;
+    let (write, event) = history.iter().rev().find_map(|write| match write.response {
+        Some((at, (Outcome::Saved | Outcome::Removed, event))) if at < find.invoked => {
+            Some((&write.input, event))
+        }
+        _ => None,
+    })?;
+    let (expected, write) = match write {
+        Input::Save(it) | Input::Insert(it) => {
+            (Outcome::Found(it.clone()), format!("{} was saved", text(it)))
+        }
+        Input::Remove | Input::Find => (Outcome::Missing, "the key was removed".to_owned()),
+    };
+    let (invariant, result) = if let Outcome::Found(value) = outcome {
+        (NO_STALE_READS, format!("returns {}", text(value)))
+    } else {
+        (NO_LOST_KEYS, "finds nothing".to_owned())
+    };
+    let reason = format!("A find of key {key} {result}, although {write} before");
+    (*outcome != expected).then(|| invariant.violated(reason).contradicts(event))
+}

@@ -1,0 +1,61 @@
+//! The ids of the nodes and of the keys.
+
+use anyhow::{Result, ensure};
+use chord_protocol::{Id, IdSpace};
+use protocol::NodeId;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use simulator::Setup;
+
+/// The circle has this many slots of equal length, and a slot has at most one node.
+pub(crate) const NODES_LIMIT: u64 = 64;
+/// The ring in the figures of the paper, with six bits, and the node that joins it there.
+const PAPER: [u64; 11] = [1, 8, 14, 21, 32, 38, 42, 48, 51, 56, 26];
+
+/// A hash of a key, as an id on this circle.
+pub fn key_id(key: &[u8], id_space: IdSpace) -> Id {
+    let mixed = key.iter().fold(1_u64, |hash, byte| {
+        (hash.wrapping_mul(31).wrapping_add(u64::from(*byte))).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    });
+    id_space.after(Id(0), mixed ^ (mixed >> 29))
+}
+
+/// Returns the circle and the ids of all nodes, the initial ones first.
+pub(crate) fn choose(setup: &Setup) -> Result<(IdSpace, Vec<NodeId>)> {
+    let mut random = StdRng::seed_from_u64(setup.number("seed"));
+    let nodes = setup.number("nodes") as usize;
+    let pool = if setup.is_on("pool") { setup.number("pool") } else { NODES_LIMIT };
+    ensure!(nodes as u64 <= pool, "pool must be at least nodes");
+    if !setup.is_on("random_bits") {
+        let mut ids = spaced(setup.number("bits"), random);
+        ids[..nodes].sort_unstable();
+        ids.truncate(pool as usize);
+        return Ok((IdSpace::new(setup.number("bits") as u32), ids));
+    }
+    let id_space = IdSpace::new(setup.number("random_bits") as u32);
+    ensure!(pool - 1 <= id_space.last().0, "the circle has fewer ids than the pool has nodes");
+    let mut ids = Vec::new();
+    while ids.len() < pool as usize {
+        let id = NodeId(random.random::<u64>() & id_space.last().0);
+        ids.extend((!ids.contains(&id)).then_some(id));
+    }
+    Ok((id_space, ids))
+}
+
+/// Random ids, but so far apart that each node can be drawn at its id. `bits` is at least 6.
+fn spaced(bits: u64, mut random: StdRng) -> Vec<NodeId> {
+    let mut shuffled: Vec<_> = (0..NODES_LIMIT).collect();
+    shuffled.shuffle(&mut random);
+    let mut slots = if bits == 6 { PAPER.to_vec() } else { Vec::new() };
+    // The first nodes keep the largest distance, because a small ring is drawn with large nodes.
+    for gap in [4, 2, 1] {
+        for slot in &shuffled {
+            if slots.iter().all(|it| (gap..=NODES_LIMIT - gap).contains(&it.abs_diff(*slot))) {
+                slots.push(*slot);
+            }
+        }
+    }
+    let length = (1 << bits) / NODES_LIMIT;
+    slots.iter().map(|slot| NodeId(slot * length + random.random_range(0..=length / 4))).collect()
+}

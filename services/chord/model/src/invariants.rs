@@ -1,0 +1,296 @@
+//! The invariants. Those of the keys are checked in `clients`, and those of a stable ring in
+//! `ring`.
+//!
+//! Most guarantees need fewer than r crashes at once. A user may cause more, so the checker counts
+//! them. The random tests read that count, and stay below r.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chord_protocol::{Chord, Event, Id, IdSpace, Interval, Notification};
+use protocol::{NodeId, Protocol as _};
+use simulator::{
+    EventCounts, Invariant, Observation, Run, Setup, Simulator, Stop, Violation, require,
+};
+
+use crate::labels::describe_key;
+use crate::{ChordModel, Ring};
+
+pub(crate) const NO_LOST_KEYS: Invariant = Invariant::new(
+    "No Lost Keys",
+    "A find never misses a key that was saved before and not removed. Keys are only in memory, so \
+     this is checked until r nodes have crashed at once and the ring reports a loss.",
+);
+pub(crate) const NO_STALE_READS: Invariant = Invariant::new(
+    "No Stale Reads",
+    "A find never returns a value that was overwritten or removed before. The limit is the same.",
+);
+pub(crate) const LINEARIZABILITY: Invariant = Invariant::new(
+    "Linearizability",
+    "Each operation on a key takes effect at one instant before its response, and a refused one \
+     has no effect. The limit is the same.",
+);
+const SAFE_ELECTIONS: Invariant = Invariant::new(
+    "Safe Elections",
+    "Each election for an id has a higher term than the last one, and its group is large enough \
+     for r copies. It is checked with check_elections=1, so that a bug can first show its effect.",
+);
+pub(crate) const ONE_RING: Invariant = Invariant::new(
+    "One Ring",
+    "There is one ordered ring, and every member is on it or leads to it (Zave). A partition \
+     splits the ring, so this is checked at every step only with check_ring=1.",
+);
+pub(crate) const RECOVERY: Invariant = Invariant::new(
+    "Recovery",
+    "After the faults, all neighbours and fingers become right, each key is on exactly its group, \
+     and a find of it succeeds. This needs fewer than r crashes at once.",
+);
+
+pub(crate) const ALL: &[Invariant] =
+    &[NO_LOST_KEYS, NO_STALE_READS, LINEARIZABILITY, SAFE_ELECTIONS, ONE_RING, RECOVERY];
+
+/// The rounds of maintenance that the recovery may take.
+const RECOVERY_ROUNDS: u32 = 250;
+/// With more drift, the rates of two clocks can differ by more than a lease allows.
+const DRIFT_LIMIT_PPM: u32 = 50_000;
+
+pub(crate) struct Checker {
+    id_space: IdSpace,
+    replicas: usize,
+    round: Duration,
+    checks_ring: bool,
+    checks_elections: bool,
+    pub(crate) crashes: CrashBudget,
+    /// Whether the ring was allowed to forget keys and terms.
+    pub(crate) has_lost_state: bool,
+    /// The nodes that were told to leave, and whether they have finished.
+    leaving: BTreeMap<NodeId, bool>,
+    /// The interval, the term and the event of each election.
+    elections: Vec<(Interval, u64, usize)>,
+    /// The successors of each member when the ring was last checked.
+    successors: BTreeMap<NodeId, Vec<Id>>,
+    has_ring_changed: bool,
+}
+
+/// Fewer than r nodes may crash until the ring is stable again, and one must survive.
+pub(crate) struct CrashBudget {
+    pub(crate) remaining: usize,
+    pub(crate) is_exceeded: bool,
+    /// The size of the last stable ring, less the departures since. No group may be smaller than
+    /// both this and r.
+    ring_size: usize,
+    renew_at: Duration,
+}
+
+impl Checker {
+    pub(crate) fn new(id_space: IdSpace, setup: &Setup) -> Self {
+        let renew_at = Duration::ZERO;
+        Self {
+            id_space,
+            replicas: setup.number("replicas") as usize,
+            round: setup.duration("stabilize"),
+            checks_ring: setup.is_on("check_ring"),
+            checks_elections: setup.is_on("check_elections"),
+            crashes: CrashBudget { remaining: 0, is_exceeded: false, ring_size: 1, renew_at },
+            has_lost_state: false,
+            leaving: BTreeMap::new(),
+            elections: Vec::new(),
+            successors: BTreeMap::new(),
+            has_ring_changed: false,
+        }
+    }
+
+    fn ring<'a>(&self, cluster: &'a Simulator<Chord>) -> Ring<'a> {
+        Ring::new(self.id_space, self.replicas, cluster.nodes().map(|(_, chord)| chord))
+    }
+
+    /// The number of members, if all have the right neighbours and groups, and none is leaving.
+    pub(crate) fn stable_size(&self, cluster: &Simulator<Chord>) -> Option<usize> {
+        let ring = self.ring(cluster);
+        (self.leaving.is_empty() && ring.check_links().is_ok()).then(|| ring.size())
+    }
+
+    /// Returns whether the ring is stable.
+    fn renew_budget(&mut self, cluster: &Simulator<Chord>) -> bool {
+        self.crashes.renew_at = cluster.now() + 2 * self.round;
+        let Some(size @ 1..) = self.stable_size(cluster) else { return false };
+        self.crashes.ring_size = size;
+        self.crashes.remaining = self.replicas.min(size) - 1;
+        true
+    }
+
+    pub(crate) fn on_leave(&mut self, node: NodeId, cluster: &Simulator<Chord>) {
+        if !cluster.is_up(node) || self.leaving.contains_key(&node) {
+            return;
+        }
+        let is_stable = self.renew_budget(cluster);
+        self.checks_ring &= is_stable;
+        self.leaving.insert(node, false);
+        let budget = &mut self.crashes;
+        // The last node takes the keys with it.
+        budget.is_exceeded |= budget.ring_size == 1;
+        // In an unstable ring a group may be small already, and a departure can leave one node.
+        budget.ring_size = if is_stable { (budget.ring_size - 1).max(1) } else { 1 };
+        // For Zave's invariant, a departure is like a crash.
+        let limit = if self.checks_ring { 0 } else { budget.ring_size - 1 };
+        budget.remaining = budget.remaining.min(limit);
+    }
+
+    pub(crate) fn on_down(&mut self, node: NodeId, counts: &mut EventCounts) {
+        self.has_ring_changed |= self.successors.remove(&node).is_some();
+        if self.leaving.remove(&node) != Some(true) {
+            counts.count("crashed");
+            self.crashes.is_exceeded |= self.crashes.remaining == 0;
+            self.crashes.remaining = self.crashes.remaining.saturating_sub(1);
+        }
+    }
+
+    pub(crate) fn check(
+        &mut self,
+        step: &Observation<'_, Chord>,
+        counts: &mut EventCounts,
+    ) -> Result<(), Violation> {
+        self.has_lost_state |= DRIFT_LIMIT_PPM < step.cluster.fault_profile().drift_ppm;
+        for notification in step.notifications {
+            match notification {
+                Notification::Left => _ = self.leaving.insert(step.node, true),
+                Notification::Event(Event::KeysMayBeLost(_) | Event::RingCreated) => {
+                    self.has_lost_state |= self.crashes.is_exceeded;
+                }
+                Notification::Event(Event::Elected { interval, term, group })
+                    if self.checks_elections && !self.has_lost_state =>
+                {
+                    self.check_election(step, *interval, *term, group.len())?;
+                }
+                Notification::Completed(..)
+                | Notification::Joined(_)
+                | Notification::Ready
+                | Notification::Event(_) => (),
+            }
+        }
+        if self.crashes.renew_at <= step.now {
+            self.renew_budget(step.cluster);
+        }
+        self.note_successors(step);
+        if std::mem::take(&mut self.has_ring_changed)
+            && let Err(violation) = self.ring(step.cluster).check_one_ring()
+        {
+            counts.count("not one ring");
+            if self.checks_ring && !self.crashes.is_exceeded {
+                return Err(violation);
+            }
+        }
+        Ok(())
+    }
+
+    /// Most steps change no successor, and need no check of the whole ring.
+    fn note_successors(&mut self, step: &Observation<'_, Chord>) {
+        let Some(member) = step.protocol.filter(|chord| chord.is_member()) else {
+            self.has_ring_changed |= self.successors.remove(&step.node).is_some();
+            return;
+        };
+        let ids = member.successors().iter().map(|peer| peer.id);
+        if self.successors.get(&step.node).is_none_or(|old| old.iter().copied().ne(ids.clone())) {
+            self.successors.insert(step.node, ids.collect());
+            self.has_ring_changed = true;
+        }
+    }
+
+    fn check_election(
+        &mut self,
+        step: &Observation<'_, Chord>,
+        interval: Interval,
+        term: u64,
+        group_size: usize,
+    ) -> Result<(), Violation> {
+        let node = step.node;
+        let overlaps = |other: Interval| {
+            interval.contains(other.to, self.id_space) || other.contains(interval.to, self.id_space)
+        };
+        let later = self.elections.iter().find(|(ids, other, _)| term <= *other && overlaps(*ids));
+        if let Some((ids, other, event)) = later {
+            let reason = format!(
+                "{node} is elected for {interval:?} in term {term}, after term {other} of {ids:?}"
+            );
+            return Err(SAFE_ELECTIONS.violated(reason).contradicts(*event));
+        }
+        self.elections.push((interval, term, step.event));
+        let copies = self.replicas.min(self.crashes.ring_size);
+        require!(
+            copies <= group_size,
+            SAFE_ELECTIONS,
+            "{node} is elected for {interval:?} with {group_size} of at least {copies} nodes"
+        );
+        Ok(())
+    }
+}
+
+/// Starts all nodes on a good network, and checks that the ring and every key recover.
+pub(crate) fn recover(run: &mut Run<ChordModel>) -> Result<(), Stop> {
+    let round = run.setup().duration("stabilize");
+    let limit = run.now() + round * RECOVERY_ROUNDS;
+    let last_spike = run.setup().is_on("spikes").then(|| run.setup().duration("spike_max"));
+    let last_arrival = run.now() + last_spike.unwrap_or_default();
+    // A message takes at most a fifth of the timeout.
+    let jitter = (20 * run.setup().number("stabilize") - 100).min(10_000);
+    run.execute(&format!("network latency=1 jitter={jitter} spikes=0 duplication=0 hints=0"))?;
+    run.start_all();
+    run.run_for(Duration::ZERO)?;
+    if run.model().checker.crashes.is_exceeded {
+        return Ok(());
+    }
+    wait_for_ideal_ring(run, limit)?;
+    let repaired = run.cluster().nodes().map(|(_, chord)| chord.view().totals.repaired).sum();
+    run.model_mut().counts.add("repaired", repaired);
+    // A delayed message is a fault that has not ended: it may disturb the ring once more.
+    let may_be_disturbed = run.now() < last_arrival;
+    let mut unavailable = find_every_key(run)?;
+    if unavailable.is_some() && may_be_disturbed {
+        run.run_for(last_arrival.saturating_sub(run.now()))?;
+        wait_for_ideal_ring(run, limit)?;
+        unavailable = find_every_key(run)?;
+    }
+    let Some(key) = unavailable else { return Ok(()) };
+    Err(RECOVERY.violated(format!("A find of key {key} fails in a stable ring")).into())
+}
+
+fn wait_for_ideal_ring(run: &mut Run<ChordModel>, limit: Duration) -> Result<(), Stop> {
+    while let Err(Violation { reason, .. }) = check_ideal_ring(run) {
+        require!(run.now() < limit, RECOVERY, "After {RECOVERY_ROUNDS} rounds, {reason}");
+        run.run_for(run.setup().duration("stabilize"))?;
+    }
+    Ok(())
+}
+
+fn check_ideal_ring(run: &Run<ChordModel>) -> Result<(), Violation> {
+    let model = run.model();
+    for (node, chord) in run.cluster().nodes() {
+        require!(chord.is_member(), RECOVERY, "{node} is {}", chord.view().phase);
+    }
+    let waiting: BTreeSet<_> = model.clients.pending.values().collect();
+    require!(waiting.is_empty(), RECOVERY, "clients still wait for {waiting:?}");
+    let ring = model.checker.ring(run.cluster());
+    ring.check_one_ring()?;
+    ring.check_links()?;
+    ring.check_fingers()?;
+    model.clients.histories.keys().try_for_each(|(id, key)| ring.check_copies(*id, key))
+}
+
+/// Returns the first key whose find fails.
+fn find_every_key(run: &mut Run<ChordModel>) -> Result<Option<String>, Stop> {
+    let keys: Vec<_> = run.model().clients.histories.keys().cloned().collect();
+    let nodes: Vec<_> = run.cluster().nodes().map(|(node, _)| node).collect();
+    let modes = ["recursively", "iteratively"].into_iter().cycle();
+    let round = run.setup().duration("stabilize");
+    for (((id, key), node), mode) in keys.into_iter().zip(nodes.into_iter().cycle()).zip(modes) {
+        let key = describe_key(id, &key);
+        let request = run.request(node, &format!("find {key} {mode}"))?;
+        while run.model().clients.pending.contains_key(&request) {
+            run.run_for(round / 10)?;
+        }
+        if !run.model().clients.has_succeeded(request) {
+            return Ok(Some(key));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,280 @@
+//! Chord in the simulator: `ensemble simulate chord`.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `lib.rs` | the parameters, the nodes and the commands |
+//! | `ids` | the ids of the nodes |
+//! | `clients` | the requests, and the invariants of their history |
+//! | `invariants` | all invariants; checks the ring, the elections and the recovery |
+//! | `ring` | the properties of a stable ring |
+//! | `random_tests` | joins, departures and crashes on faulty networks |
+//! | `bugs` | the injected bugs |
+//! | `sentences`, `labels` | steps and messages in words |
+//! | `lessons/`, `scripts/` | scripts with the sentences of their runs |
+
+mod bugs;
+mod clients;
+mod ids;
+mod invariants;
+mod labels;
+mod random_tests;
+mod ring;
+mod sentences;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use chord_protocol::{
+    Chord, Config, Id, IdSpace, Message, Mode, Notification, Peer, Record, Request, Timer, Totals,
+    VALUE_LIMIT, View,
+};
+use protocol::{NodeId, Protocol as _};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use serde::Serialize;
+use simulator::{
+    Bug, Call, EventCounts, Invariant, Label, Model, NarratedStep, Observation, Parameter,
+    RandomTest, Run, Sentence, Setup, Simulation, Simulator, Stop, Violation, WarmUp, list,
+};
+
+use self::clients::Clients;
+pub use self::ids::key_id;
+use self::invariants::Checker;
+use self::labels::Fields;
+pub use self::ring::Ring;
+use self::sentences::Narrator;
+
+/// Chord in the simulator.
+pub static SIMULATION: Simulation = Simulation::of::<ChordModel>();
+
+/// The rounds after the last join, in which each node refreshes all its fingers.
+const WARM_UP_ROUNDS: u32 = 8;
+const MEMORY_BYTES: u64 = 256 << 20;
+
+/// One run of a ring and its clients.
+pub struct ChordModel {
+    setup: Setup,
+    id_space: IdSpace,
+    /// The initial nodes, and then the spare ones.
+    ids: Vec<NodeId>,
+    started: BTreeSet<NodeId>,
+    clients: Clients,
+    checker: Checker,
+    counts: EventCounts,
+    /// Only the sentences read it, so it cannot change a run.
+    narrator: RefCell<Narrator>,
+}
+
+/// What the page draws of a node.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct State {
+    #[serde(flatten)]
+    view: View,
+    /// The lookup for a client of this node, with the fields of a forwarded one.
+    lookup: Option<Fields>,
+}
+
+impl Model for ChordModel {
+    type Protocol = Chord;
+    type State = State;
+
+    const NAME: &str = "chord";
+    const TITLE: &str = "Chord";
+    const PARAMETERS: &[Parameter] = &[
+        Parameter::new("nodes", "Nodes", [1, 10, ids::NODES_LIMIT]),
+        Parameter::new("bits", "m: bits of an id", [6, 6, 10]),
+        Parameter::new("replicas", "r: copies of a write", [2, 2, 4]),
+        Parameter::new(
+            "stabilize",
+            "Time between stabilizations, and timeout, ms",
+            [10, 500, 10_000],
+        ),
+        Parameter::new("recursive", "Nodes forward a lookup, 0 or 1", [0, 1, 1]),
+        Parameter::advanced("random_bits", "If not 0: m, with ids at any distance", [0, 0, 64]),
+        Parameter::advanced(
+            "pool",
+            "If not 0: the nodes that can run; all are contacts, also before they start",
+            [0, 0, ids::NODES_LIMIT],
+        ),
+        Parameter::advanced("warm_up", "The run begins with a stable ring, 0 or 1", [0, 1, 1]),
+        Parameter::advanced("deadline", "Rounds for which a client waits", [1, 10, 100]),
+        Parameter::advanced("timeouts", "Timeouts until a node is suspected", [1, 3, 10]),
+        Parameter::advanced("create_after", "Wait before a new ring, ms", [0, 8_000, 60_000]),
+        Parameter::advanced("tombstone", "Life of a tombstone, ms", [0, 600_000, 600_000]),
+        Parameter::advanced("memory", "Space for keys, bytes", [0, MEMORY_BYTES, MEMORY_BYTES]),
+        Parameter::advanced("small_node", "If not 0: only it has that limit", [0, 0, u64::MAX]),
+        Parameter::advanced("lookups", "Concurrent lookups of a node", [1, 4_096, 4_096]),
+        Parameter::advanced("padding", "Bytes added to a value", [0, 0, VALUE_LIMIT as u64 / 2]),
+        Parameter::advanced("check_ring", "No live node will be suspected, 0 or 1", [0, 0, 1]),
+        Parameter::advanced("check_elections", "Check each election, 0 or 1", [0, 0, 1]),
+    ];
+    const REQUESTS: &[&str] = &["locate 54", "save 24 x", "find 24", "remove 24"];
+    const ACTIONS: &[&str] = &["owners", "copies 24"];
+    const INVARIANTS: &[Invariant] = invariants::ALL;
+    const TESTS: &[RandomTest<Self>] = random_tests::ALL;
+    const BUGS: &[Bug<Chord>] = bugs::ALL;
+    const LESSONS: &[(&str, &str)] =
+        simulator::lessons!["lookup", "log-n", "join", "crash", "lost-key", "two-rings"];
+
+    fn new(setup: &Setup) -> Result<Self> {
+        let is_slow_enough = 10 * setup.number("latency") <= setup.number("stabilize");
+        ensure!(is_slow_enough, "stabilize must be at least ten times latency");
+        let (id_space, ids) = ids::choose(setup)?;
+        Ok(Self {
+            setup: setup.clone(),
+            id_space,
+            ids,
+            started: BTreeSet::new(),
+            clients: Clients::new(id_space, setup.number("padding") as usize),
+            checker: Checker::new(id_space, setup),
+            counts: EventCounts::default(),
+            narrator: RefCell::default(),
+        })
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.ids[..self.setup.number("nodes") as usize].to_vec()
+    }
+
+    fn spare_nodes(&self) -> Vec<NodeId> {
+        self.ids[self.setup.number("nodes") as usize..].to_vec()
+    }
+
+    fn warm_up(&self) -> WarmUp {
+        let round = self.setup.duration("stabilize");
+        if !self.setup.is_on("warm_up") {
+            return WarmUp { between_starts: round, after_starts: Duration::ZERO };
+        }
+        // Nodes that join in the order of their ids, one after another, need the fewest elections.
+        let between_starts = self.setup.duration("latency") * 6;
+        WarmUp { between_starts, after_starts: round * WARM_UP_ROUNDS }
+    }
+
+    fn create(&mut self, me: NodeId, _: Vec<Record>, seed: u64) -> Chord {
+        let setup = &self.setup;
+        let is_small = [0, me.0].contains(&setup.number("small_node"));
+        let config = Config {
+            replicas: setup.number("replicas") as usize,
+            stabilize_interval: setup.duration("stabilize"),
+            rpc_timeout: setup.duration("stabilize"),
+            max_timeouts: setup.number("timeouts") as u32,
+            create_after: Some(setup.duration("create_after")),
+            bytes_limit: if is_small { setup.number("memory") } else { MEMORY_BYTES },
+            tombstone_ttl: setup.duration("tombstone"),
+            max_lookups: setup.number("lookups") as usize,
+            ..Config::new(peer(me), self.id_space.bits())
+        };
+        // The first node has no contact, so it starts the ring.
+        let knows_all = setup.is_on("pool") && !self.started.is_empty();
+        let contacts = self.ids.iter().filter(|id| knows_all || self.started.contains(id));
+        let contacts = contacts.copied().map(peer).collect();
+        self.started.insert(me);
+        Chord::new(config, contacts, StdRng::seed_from_u64(seed))
+    }
+
+    /// A last word `recursively` or `iteratively` chooses the mode of the lookup.
+    fn request(&mut self, call: Call, words: &[&str]) -> Result<Request> {
+        let (words, mode) = match words {
+            ["forget", name] => {
+                let id = name.strip_prefix('n').and_then(|id| id.parse().ok());
+                let id = id.map(Id).context("write forget n8")?;
+                self.checker.crashes.is_exceeded = true;
+                self.checker.has_lost_state = true;
+                return Ok(Request::Forget(vec![id]));
+            }
+            [words @ .., "recursively"] => (words, Mode::Recursive),
+            [words @ .., "iteratively"] => (words, Mode::Iterative),
+            _ if self.setup.is_on("recursive") => (words, Mode::Recursive),
+            _ => (words, Mode::Iterative),
+        };
+        let deadline = self.setup.duration("stabilize") * self.setup.number("deadline") as u32;
+        Ok(Request::Execute(call.id, self.clients.begin(call, words)?, mode, deadline))
+    }
+
+    fn leave(&mut self, call: Call, cluster: &Simulator<Chord>) -> Option<(NodeId, Request)> {
+        self.checker.on_leave(call.node, cluster);
+        Some((call.node, Request::Leave))
+    }
+
+    fn exits_after(&self, notification: &Notification) -> bool {
+        matches!(notification, Notification::Left)
+    }
+
+    fn on_down(&mut self, node: NodeId, _: Duration) {
+        self.clients.abandon(node);
+        self.checker.on_down(node, &mut self.counts);
+    }
+
+    fn check(&mut self, step: &Observation<'_, Chord>) -> Result<(), Violation> {
+        self.checker.check(step, &mut self.counts)?;
+        for notification in step.notifications {
+            if let Some(event) = random_tests::event_name(notification) {
+                self.counts.count(event);
+            }
+            if let Notification::Completed(id, result) = notification {
+                let outcome = result.as_ref().map(|it| &it.outcome).map_err(|error| *error);
+                self.clients.end(*id, outcome, step.event);
+                if !self.checker.has_lost_state {
+                    self.clients.check(*id)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
+        invariants::recover(run)
+    }
+
+    fn counts(&self) -> EventCounts {
+        self.counts.clone()
+    }
+
+    fn act(run: &mut Run<Self>, words: &[&str]) -> Result<String, Stop> {
+        let nodes = run.cluster().nodes();
+        match words {
+            ["owners"] => {
+                let owner = |(node, chord)| format!("{node} {}", labels::describe_interval(chord));
+                Ok(nodes.map(owner).collect::<Vec<_>>().join(", "))
+            }
+            ["copies", word] => {
+                let (id, key) = run.model().clients.read_key(word)?;
+                let holders = nodes.filter(|(_, chord)| chord.value(id, &key).is_some());
+                Ok(format!("Key {word} is stored by {}", list(holders.map(|(node, _)| node))))
+            }
+            _ => Err(anyhow!("write owners, or copies KEY").into()),
+        }
+    }
+
+    fn state(chord: &Chord) -> State {
+        // The counters change in most steps, and nothing draws them.
+        let view = View { totals: Totals::default(), lookups: 0, ..chord.view() };
+        State { view, lookup: chord.newest_lookup().map(|(id, path)| labels::path(id, path)) }
+    }
+
+    fn explain(&self, step: &NarratedStep<'_, Self>) -> Sentence {
+        self.narrator.borrow_mut().explain(step)
+    }
+
+    fn describe_request(request: &Request) -> String {
+        labels::describe_request(request)
+    }
+
+    fn describe_node(chord: &Chord) -> String {
+        labels::describe_node(chord)
+    }
+
+    fn label(message: &Message) -> Label {
+        labels::label(message)
+    }
+
+    fn is_drawn(_: Timer) -> bool {
+        false
+    }
+}
+
+fn peer(node: NodeId) -> Peer {
+    Peer { id: node.into(), address: node.to_string().into() }
+}

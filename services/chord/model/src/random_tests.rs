@@ -1,0 +1,394 @@
+//! Nodes join, leave and crash while clients save, find and remove keys. The tests differ in their
+//! networks, and all end with a recovery.
+
+use std::time::Duration;
+
+use chord_protocol::{Event, Notification, OperationError, Outcome, VALUE_LIMIT};
+use protocol::{NodeId, RequestId};
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use simulator::{FaultRate, Generator, HARSH_NETWORK, Nemesis, RandomTest, Stop};
+
+use crate::{ChordModel, key_id};
+
+type Test = Generator<ChordModel>;
+
+/// Delays stay so short that no live node is suspected.
+const GOOD_NETWORK: &str = "jitter=1900 duplication=2 hints=50 drift=10000";
+const SHORT_PAUSES: Nemesis = pauses(FaultRate::ms(800, 30));
+/// The clients move on to other keys after this many operations, so that histories are short.
+const GENERATION: u64 = 40;
+/// The time between two decisions of a test.
+const TICK: Duration = Duration::from_millis(2);
+/// The shortest partition, and the longest time between two.
+const PARTITION_MS: u64 = 1_500;
+const OFTEN: u64 = 11;
+
+pub(crate) const ALL: &[RandomTest<ChordModel>] = &[
+    RandomTest {
+        name: "churn",
+        seeds: 60,
+        setup: |random| setup(random, "check_ring=1"),
+        generate: |test| Workload::draw(test).run(test),
+        covers: &[
+            ("saved", OFTEN),
+            ("removed", OFTEN),
+            ("exists", OFTEN),
+            ("found", OFTEN),
+            ("missing", OFTEN),
+            ("elected", OFTEN),
+            ("joined", OFTEN),
+            ("left", OFTEN),
+            ("crashed", OFTEN),
+        ],
+    },
+    // So many messages are lost that live nodes are often suspected.
+    RandomTest {
+        name: "lossy",
+        seeds: 40,
+        setup: |random| setup(random, "tombstone=2300"),
+        generate: |test| {
+            let network = "loss=12 spikes=2 spike_max=1500";
+            Workload { network, nemesis: Nemesis::default(), ..Workload::draw(test) }.run(test)
+        },
+        covers: &[("saved", OFTEN), ("unknown", OFTEN), ("crashed", OFTEN), ("cleared", OFTEN)],
+    },
+    RandomTest {
+        name: "partitioned",
+        seeds: 40,
+        setup: |random| {
+            let nodes = format!("nodes={}", random.random_range(3..=9));
+            setup(random, &nodes)
+        },
+        generate: |test| {
+            let usual = Workload::draw(test);
+            let duration_ms = usual.duration_ms.max(4_000);
+            Workload { has_partitions: true, duration_ms, ..usual }.run(test)
+        },
+        covers: &[
+            ("saved", OFTEN),
+            ("no quorum", OFTEN),
+            ("crashed", OFTEN),
+            ("not one ring", OFTEN),
+        ],
+    },
+    // Nodes are paused for longer than the timeout.
+    RandomTest {
+        name: "paused",
+        seeds: 90,
+        setup: |random| setup(random, "tombstone=5400"),
+        generate: |test| {
+            Workload { nemesis: pauses(FaultRate::ms(400, 600)), ..Workload::draw(test) }.run(test)
+        },
+        covers: &[
+            ("saved", OFTEN),
+            ("crashed", OFTEN),
+            ("cleared", OFTEN),
+            ("not one ring", OFTEN),
+        ],
+    },
+    // All faults at once. The workload chooses the crashes itself, to keep them fewer than r.
+    RandomTest {
+        name: "harsh",
+        seeds: 60,
+        setup: |random| setup(random, "tombstone=6600"),
+        generate: |test| {
+            let nemesis = Nemesis { kills: None, ..Nemesis::HARSH };
+            let has_partitions = test.random().random_bool(0.3);
+            Workload { network: HARSH_NETWORK, nemesis, has_partitions, ..Workload::draw(test) }
+                .run(test)
+        },
+        covers: &[
+            ("saved", OFTEN),
+            ("crashed", OFTEN),
+            ("suspected", OFTEN),
+            ("counted", OFTEN),
+            ("not one ring", OFTEN),
+        ],
+    },
+    RandomTest {
+        name: "low-memory",
+        seeds: 30,
+        setup: |random| {
+            let bytes = 100 * random.random_range(5..30);
+            let lookups = random.random_range(2..6);
+            setup(random, &format!("check_ring=1 memory={bytes} lookups={lookups}"))
+        },
+        generate: |test| {
+            let usual = Workload::draw(test);
+            let duration_ms = usual.duration_ms.min(2_500);
+            // The duplicate of a rejected save may find space.
+            let network = "duplication=0";
+            Workload { network, duration_ms, clients: 6, think_ms: 10, only_grows: true, ..usual }
+                .run(test)
+        },
+        covers: &[("saved", OFTEN), ("full", OFTEN), ("busy", OFTEN), ("joined", OFTEN)],
+    },
+    // One message holds at most two items.
+    RandomTest {
+        name: "large-values",
+        seeds: 20,
+        setup: |random| {
+            let nodes = random.random_range(1..=7).min(4);
+            let padding = VALUE_LIMIT * 2 / 5;
+            setup(random, &format!("check_ring=1 nodes={nodes} pool=6 padding={padding}"))
+        },
+        generate: |test| Workload { duration_ms: 2_500, ..Workload::draw(test) }.run(test),
+        covers: &[
+            ("saved", OFTEN),
+            ("joined", OFTEN),
+            ("repaired", OFTEN),
+            ("crashed", OFTEN),
+            ("left", OFTEN),
+        ],
+    },
+    // The ring of the paper and few requests, so that the run of a bug is easy to follow.
+    RandomTest {
+        name: "small-ring",
+        seeds: 20,
+        setup: |_| "nodes=5 pool=6 stabilize=100 timeouts=2 latency=1".to_owned(),
+        generate: |test| {
+            let partitions = Some(FaultRate::ms(1_200, 1_200));
+            let nemesis = Nemesis { partitions, ..Nemesis::default() };
+            let usual = Workload { duration_ms: 5_000, change_ms: 1_000, ..Workload::draw(test) };
+            Workload { network: "jitter=400", nemesis, clients: 4, think_ms: 200, ..usual }
+                .run(test)
+        },
+        covers: &[("saved", OFTEN), ("no quorum", OFTEN), ("not one ring", OFTEN)],
+    },
+];
+
+/// The name under which `covers` counts a notification.
+pub(crate) fn event_name(notification: &Notification) -> Option<&'static str> {
+    Some(match notification {
+        Notification::Completed(_, Ok(result)) => match result.outcome {
+            Outcome::Saved => "saved",
+            Outcome::Removed => "removed",
+            Outcome::Exists => "exists",
+            Outcome::Found(_) => "found",
+            Outcome::Missing => "missing",
+            Outcome::Located(_) | Outcome::Listed(_) | Outcome::Rejected(_) => return None,
+        },
+        Notification::Completed(_, Err(OperationError::Unknown)) => "unknown",
+        Notification::Completed(_, Err(OperationError::Busy)) => "busy",
+        Notification::Completed(_, Err(OperationError::Full)) => "full",
+        Notification::Completed(_, Err(OperationError::NoQuorum)) => "no quorum",
+        Notification::Joined(_) => "joined",
+        Notification::Left => "left",
+        Notification::Event(Event::Elected { .. }) => "elected",
+        Notification::Event(Event::Suspected(_)) => "suspected",
+        Notification::Event(Event::SuspicionCleared(_)) => "cleared",
+        Notification::Event(Event::Counted(_)) => "counted",
+        Notification::Completed(..) | Notification::Event(_) | Notification::Ready => return None,
+    })
+}
+
+/// Two timeouts instead of three, so that live nodes are suspected more often. Retries and delayed
+/// messages rely on tombstones, so these outlast a deadline, the longest delay and eight pauses.
+fn setup(random: &mut StdRng, changes: &str) -> String {
+    let bits = one_of(random, &[5, 8, 16, 64]);
+    let nodes = random.random_range(1..=7);
+    let replicas = one_of(random, &[2, 2, 2, 3, 3, 4]);
+    format!(
+        "nodes={nodes} pool=9 random_bits={bits} replicas={replicas} stabilize=100 deadline=6 \
+         timeouts=2 create_after=1000 tombstone=840 latency=1 jitter=0 warm_up=0 \
+         check_elections=1 {changes}"
+    )
+}
+
+const fn pauses(rate: FaultRate) -> Nemesis {
+    Nemesis { kills: None, partitions: None, pauses: Some(rate) }
+}
+
+fn one_of(random: &mut StdRng, choices: &[u64]) -> u64 {
+    *choices.choose(random).expect("the list is not empty")
+}
+
+/// A random time from now, within these milliseconds.
+fn later(test: &mut Test, min_ms: u64, max_ms: u64) -> Duration {
+    test.now() + Duration::from_millis(test.random().random_range(min_ms..=max_ms))
+}
+
+struct Workload {
+    /// The differences from [`GOOD_NETWORK`].
+    network: &'static str,
+    nemesis: Nemesis,
+    duration_ms: u64,
+    /// The average time between two changes of the ring.
+    change_ms: u64,
+    /// Whether nodes neither crash nor leave.
+    only_grows: bool,
+    has_partitions: bool,
+    clients: u64,
+    /// The longest pause of a client between two requests.
+    think_ms: u64,
+}
+
+enum Client {
+    ThinksUntil(Duration),
+    WaitsFor(RequestId),
+}
+
+impl Workload {
+    fn draw(test: &mut Test) -> Self {
+        let random = test.random();
+        Self {
+            network: "",
+            nemesis: SHORT_PAUSES,
+            duration_ms: one_of(random, &[1_500, 2_500, 2_500, 7_000]),
+            change_ms: one_of(random, &[100, 300, 600]),
+            only_grows: false,
+            has_partitions: false,
+            clients: random.random_range(1..=4),
+            think_ms: one_of(random, &[20, 100]),
+        }
+    }
+
+    fn run(&self, test: &mut Test) -> Result<(), Stop> {
+        test.execute(format!("network {GOOD_NETWORK} {}", self.network).trim_end())?;
+        test.set_nemesis(self.nemesis);
+        let end = test.now() + Duration::from_millis(self.duration_ms);
+        let mut clients: Vec<_> = (0..self.clients).map(|_| self.think(test)).collect();
+        let mut operations = 0;
+        let mut change_at = test.now();
+        let mut partition = Partition::default();
+        while test.now() < end {
+            if change_at <= test.now() {
+                change_at = later(test, 0, 2 * self.change_ms);
+                self.change_ring(test)?;
+            }
+            if self.has_partitions {
+                partition.update(test)?;
+            }
+            for client in &mut clients {
+                match *client {
+                    Client::WaitsFor(id) if !test.model().clients.pending.contains_key(&id) => {
+                        *client = self.think(test);
+                    }
+                    Client::ThinksUntil(at) if at <= test.now() => {
+                        operations += 1;
+                        if let Some(id) = request(test, operations)? {
+                            *client = Client::WaitsFor(id);
+                        }
+                    }
+                    Client::WaitsFor(_) | Client::ThinksUntil(_) => (),
+                }
+            }
+            test.run_for(TICK)?;
+            // An acknowledged write must survive a crash of the node that has executed it.
+            if let Some(owner) = test.notifications().iter().find_map(|(_, it)| writer(it))
+                && !self.only_grows
+                && test.random().random_bool(0.1)
+            {
+                kill(test, Some(owner))?;
+            }
+        }
+        assert!(!test.model().checker.crashes.is_exceeded, "the invariants are still checked");
+        test.recover()
+    }
+
+    fn think(&self, test: &mut Test) -> Client {
+        Client::ThinksUntil(later(test, 0, self.think_ms))
+    }
+
+    fn change_ring(&self, test: &mut Test) -> Result<(), Stop> {
+        let ids = test.model().ids.clone();
+        let (up, down): (Vec<_>, Vec<_>) = ids.iter().partition(|it| test.cluster().is_up(**it));
+        let (verb, nodes): (_, Vec<NodeId>) = match test.random().random_range(0..10) {
+            0..5 => ("start", down),
+            _ if self.only_grows => return Ok(()),
+            8.. => return kill(test, None),
+            _ if Some(1) < test.model().checker.stable_size(test.cluster()) => ("remove", up),
+            _ => return Ok(()),
+        };
+        nodes.choose(test.random()).map_or(Ok(()), |node| test.execute(&format!("{verb} {node}")))
+    }
+}
+
+/// Sends a random operation to a random node. Its number is also its value.
+fn request(test: &mut Test, number: u64) -> Result<Option<RequestId>, Stop> {
+    let nodes: Vec<_> = test.cluster().nodes().map(|(node, _)| node).collect();
+    let id_space = test.model().id_space;
+    let random = test.random();
+    let Some(node) = nodes.choose(random) else { return Ok(None) };
+    let newest = 4 + 2 * (number / GENERATION);
+    let oldest = if random.random_bool(0.8) { newest - 4 } else { 0 };
+    let name = format!("k{}", random.random_range(oldest..=newest));
+    let key = format!("{name}@{}", key_id(name.as_bytes(), id_space));
+    let mode = if random.random() { "" } else { " iteratively" };
+    let words = match random.random_range(0..10) {
+        0..2 => format!("save {key} {number}{mode}"),
+        2..4 => format!("insert {key} {number}{mode}"),
+        4 => format!("remove {key}{mode}"),
+        _ => format!("find {key}{mode}"),
+    };
+    test.request(*node, &words)
+}
+
+/// The node that has executed an acknowledged write.
+fn writer(notification: &Notification) -> Option<NodeId> {
+    let Notification::Completed(_, Ok(result)) = notification else { return None };
+    matches!(result.outcome, Outcome::Saved | Outcome::Removed).then(|| result.owner.node())
+}
+
+/// Kills some members at once, often consecutive ones, beginning with `first` if it is given.
+fn kill(test: &mut Test, first: Option<NodeId>) -> Result<(), Stop> {
+    let members = test.cluster().nodes().filter(|(_, chord)| chord.is_member());
+    let mut members: Vec<_> = members.map(|(node, _)| node).collect();
+    let limit = test.model().checker.crashes.remaining.min(members.len());
+    if limit == 0 {
+        return Ok(());
+    }
+    let random = test.random();
+    let first = first.or(members.choose(random).copied().filter(|_| random.random_bool(0.7)));
+    match members.iter().position(|member| Some(*member) == first) {
+        Some(at) => members.rotate_left(at),
+        None => members.shuffle(random),
+    }
+    members.truncate(random.random_range(1..=limit));
+    members.iter().try_for_each(|node| test.execute(&format!("kill {node}")))
+}
+
+/// Long partitions between two random groups. Some block only one direction, or leave a bridge.
+#[derive(Default)]
+struct Partition {
+    change_at: Duration,
+    is_active: bool,
+    /// The links that are blocked as soon as both their nodes have been started.
+    links: Vec<(NodeId, NodeId)>,
+}
+
+impl Partition {
+    fn update(&mut self, test: &mut Test) -> Result<(), Stop> {
+        if self.change_at <= test.now() {
+            self.is_active = !self.is_active;
+            self.links.clear();
+            if !self.is_active {
+                self.change_at = later(test, 0, PARTITION_MS);
+                return test.execute("heal");
+            }
+            self.change_at = later(test, PARTITION_MS, 2 * PARTITION_MS);
+            self.draw_links(test);
+        }
+        let known = test.cluster().members();
+        let is_known = |(from, to): &mut _| known.contains(from) && known.contains(to);
+        let mut links = self.links.extract_if(.., is_known);
+        links.try_for_each(|(from, to)| test.execute(&format!("partition {from} to {to}")))
+    }
+
+    fn draw_links(&mut self, test: &mut Test) {
+        let mut nodes = test.model().ids.clone();
+        let random = test.random();
+        nodes.shuffle(random);
+        let kind = random.random_range(0..4);
+        let has_bridge = kind == 0;
+        let is_one_way = kind == 1;
+        nodes.pop_if(|_| has_bridge);
+        let (left, right) = nodes.split_at(random.random_range(1..nodes.len()));
+        for (from, to) in left.iter().flat_map(|from| right.iter().map(|to| (*from, *to))) {
+            self.links.push((from, to));
+            self.links.extend((!is_one_way).then_some((to, from)));
+        }
+    }
+}

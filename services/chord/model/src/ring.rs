@@ -1,0 +1,97 @@
+//! The properties of a whole ring: Zave's invariant, and those of a stable ring. The rules for the
+//! pointers are in the protocol, because `ensemble chord check` uses them too.
+
+use std::collections::BTreeMap;
+
+use chord_protocol::{Chord, Id, IdSpace, Interval, Invariants, Key, Member, Voter};
+use protocol::Protocol as _;
+use simulator::{Invariant, Violation, require};
+
+use crate::invariants::{ONE_RING, RECOVERY};
+use crate::labels::describe_key;
+
+/// The members of a ring at one instant. Each check returns what is wrong as its error.
+#[derive(Debug)]
+pub struct Ring<'a> {
+    group_size: usize,
+    members: BTreeMap<Id, &'a Chord>,
+    invariants: Invariants<'a>,
+}
+
+impl<'a> Ring<'a> {
+    /// The ring of those nodes that are members.
+    pub fn new(id_space: IdSpace, replicas: usize, nodes: impl Iterator<Item = &'a Chord>) -> Self {
+        let members = nodes.filter(|node| node.is_member()).map(|node| (node.me().id, node));
+        let members: BTreeMap<Id, &Chord> = members.collect();
+        let group_size = 2 * replicas - 1;
+        let member = |chord: &&'a Chord| {
+            let node = chord.me();
+            let predecessor = chord.predecessor();
+            let own = Interval::new(predecessor.unwrap_or(node).id, node.id);
+            let successors = chord.successors();
+            let ready = chord.ready() == Some(own);
+            Member { node, predecessor, successors, replicas: group_size - 1, ready }
+        };
+        let invariants = Invariants::new(id_space, members.values().map(member));
+        Self { group_size, members, invariants }
+    }
+
+    /// The number of members.
+    pub fn size(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Checks Zave's invariant.
+    pub fn check_one_ring(&self) -> Result<(), Violation> {
+        require_none(ONE_RING, &self.invariants.one_ring())
+    }
+
+    /// Checks that every member has the right successors.
+    pub fn check_successors(&self) -> Result<(), Violation> {
+        require_none(RECOVERY, &self.invariants.successors())
+    }
+
+    /// Checks that every member knows its neighbours, and serves its interval with a full group.
+    pub fn check_links(&self) -> Result<(), Violation> {
+        self.check_successors()?;
+        require_none(RECOVERY, &self.invariants.owners())?;
+        let views: BTreeMap<_, _> = self.members.iter().map(|(id, it)| (*id, it.view())).collect();
+        let runs = |voter: &&Voter| {
+            views.get(&voter.peer.id).is_some_and(|view| view.incarnation == voter.incarnation)
+        };
+        for view in views.values() {
+            let is_full =
+                view.group.iter().filter(runs).count() == self.group_size.min(self.size());
+            require!(is_full, RECOVERY, "{:?} has the group {:?}", view.node, view.group);
+        }
+        Ok(())
+    }
+
+    /// Checks that every finger is right.
+    pub fn check_fingers(&self) -> Result<(), Violation> {
+        let finger = |id, index| self.members[&id].finger(index).map(|peer| peer.id);
+        require_none(RECOVERY, &self.invariants.fingers(finger))
+    }
+
+    /// Checks that exactly the responsible node and its successors store a key, with one value.
+    pub fn check_copies(&self, id: Id, key: &Key) -> Result<(), Violation> {
+        let clockwise = self.members.range(id..).chain(self.members.range(..id));
+        let value = clockwise.clone().find_map(|(_, node)| node.value(id, key));
+        for (at, (node, chord)) in clockwise.enumerate() {
+            let stored = chord.value(id, key);
+            require!(
+                stored == value.filter(|_| at < self.group_size),
+                RECOVERY,
+                "n{node} has {} copy of key {}",
+                if stored.is_some() { "a wrong" } else { "no" },
+                describe_key(id, key)
+            );
+        }
+        Ok(())
+    }
+}
+
+fn require_none(invariant: Invariant, problems: &[String]) -> Result<(), Violation> {
+    require!(problems.is_empty(), invariant, "{}", problems.join("; "));
+    Ok(())
+}

@@ -1,0 +1,355 @@
+//! Large rings and many keys on a network without random faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chord_model::{Ring, key_id};
+use chord_protocol::{
+    Action, Chord, Config, Id, IdSpace, Mode, Notification, OperationError, OperationResult,
+    Outcome, Request,
+};
+use protocol::{NodeId, RequestId};
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{Rng as _, SeedableRng as _};
+use simulator::{FaultProfile, Simulator};
+
+use crate::{ms, operation, peer};
+
+const TIMEOUT: Duration = ms(5_000);
+
+type Completion = Result<OperationResult, OperationError>;
+
+/// A ring whose only faults are those of the test.
+struct Cluster {
+    simulator: Simulator<Chord>,
+    id_space: IdSpace,
+    replicas: usize,
+    random: StdRng,
+    up: Vec<NodeId>,
+    next: u64,
+}
+
+impl Cluster {
+    fn new(seed: u64, bits: u32, replicas: usize) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let id_space = IdSpace::new(bits);
+        let first = NodeId(random.random::<u64>() & id_space.last().0);
+        let make = move |me: NodeId, _, seed| {
+            let contacts = if me == first { Vec::new() } else { vec![peer(first.0)] };
+            let config = Config { replicas, ..Config::new(peer(me.0), bits) };
+            Chord::new(config, contacts, StdRng::seed_from_u64(seed))
+        };
+        let mut simulator = Simulator::new(seed, [first], make);
+        simulator.set_fault_profile(FaultProfile {
+            latency: ms(1)..=ms(10),
+            ..FaultProfile::reliable()
+        });
+        Self { simulator, id_space, replicas, random, up: vec![first], next: 1 }
+    }
+
+    fn join(&mut self, count: usize) {
+        let size = self.up.len() + count;
+        while self.up.len() < size {
+            let node = NodeId(self.random.random::<u64>() & self.id_space.last().0);
+            if !self.up.contains(&node) {
+                self.up.push(node);
+                self.simulator.start(node);
+            }
+        }
+    }
+
+    fn ring(&self) -> Ring<'_> {
+        Ring::new(self.id_space, self.replicas, self.simulator.nodes().map(|(_, node)| node))
+    }
+
+    fn run(&mut self, duration: Duration) {
+        self.simulator.run_until(self.simulator.now() + duration, |_, _| ());
+    }
+
+    fn settle(&mut self, timeout: Duration) {
+        let until = self.simulator.now() + timeout;
+        loop {
+            let ring = self.ring();
+            let problem = if ring.size() == self.up.len() {
+                ring.check_one_ring().and_then(|()| ring.check_links()).err().map(|it| it.reason)
+            } else {
+                Some(format!("{} of {} are members", ring.size(), self.up.len()))
+            };
+            let Some(problem) = problem else { return };
+            assert!(self.simulator.now() < until, "after {timeout:?}: {problem}");
+            self.run(ms(500));
+        }
+    }
+
+    /// Starts all operations at once, and returns their results.
+    fn execute(&mut self, requests: Vec<(NodeId, &[u8], Action, Mode)>) -> Vec<Completion> {
+        let mut responses = BTreeMap::new();
+        let first = self.next;
+        for (node, key, action, mode) in requests {
+            let operation = operation(key_id(key, self.id_space), key.to_vec(), action);
+            let request = Request::Execute(RequestId(self.next), operation, mode, TIMEOUT);
+            self.simulator.request(node, request);
+            self.next += 1;
+        }
+        self.simulator.run_until(self.simulator.now() + TIMEOUT, |_, step| {
+            for notification in step.notifications {
+                if let Notification::Completed(request_id, response) = notification {
+                    assert!(
+                        responses.insert(request_id, response).is_none(),
+                        "one result per request"
+                    );
+                }
+            }
+        });
+        (first..self.next)
+            .map(|request_id| responses.remove(&RequestId(request_id)).expect("a result"))
+            .collect()
+    }
+
+    fn save(&mut self, keys: &[Vec<u8>]) {
+        for batch in keys.chunks(500) {
+            let requests = batch.iter().map(|key| {
+                let node = *self.up.choose(&mut self.random).expect("a node is up");
+                (node, key.as_slice(), Action::Save(key.clone().into()), Mode::Recursive)
+            });
+            let requests = requests.collect();
+            for response in self.execute(requests) {
+                assert_eq!(
+                    response.expect("a ring without faults responds").outcome,
+                    Outcome::Saved
+                );
+            }
+        }
+    }
+
+    /// Finds every key through a random node, and checks the responsible node and the number of
+    /// nodes on the path. Returns the mean number of hops.
+    fn find(&mut self, keys: &[Vec<u8>], max_path_nodes: usize) -> f64 {
+        let mut hops = 0;
+        for mode in [Mode::Iterative, Mode::Recursive] {
+            let requests = keys.iter().map(|key| {
+                let node = *self.up.choose(&mut self.random).expect("a node is up");
+                (node, key.as_slice(), Action::Find, mode)
+            });
+            let requests = requests.collect();
+            let ids = self.up.iter().map(|node| Id(node.0)).collect::<BTreeSet<_>>();
+            for (key, response) in keys.iter().zip(self.execute(requests)) {
+                let completed = response.expect("a ring without faults responds");
+                let id = key_id(key, self.id_space);
+                let owner = ids.range(id..).next().or(ids.first()).expect("the ring has a node");
+                assert_eq!(completed.outcome, Outcome::Found(key.clone().into()));
+                assert_eq!(completed.owner.id, *owner);
+                assert!(completed.path.len() <= max_path_nodes, "{} nodes", completed.path.len());
+                hops += completed.path.len() - 1;
+            }
+        }
+        hops as f64 / (2 * keys.len()) as f64
+    }
+
+    /// Crashes one node of every ten, so that never more than two consecutive ones die.
+    fn kill_a_tenth(&mut self) {
+        self.up.sort();
+        let dead = self.up.chunks(10).filter_map(|ten| ten.choose(&mut self.random).copied());
+        for node in dead.collect::<Vec<_>>() {
+            self.simulator.crash(node);
+            self.up.retain(|up| *up != node);
+        }
+    }
+
+    /// Makes these nodes leave within 50 ms of each other. Returns the time until the last one has
+    /// left.
+    fn leave(&mut self, leaving: &[NodeId]) -> Duration {
+        // The links to a process that has exited break.
+        let latency = ms(1)..=ms(10);
+        self.simulator.set_fault_profile(FaultProfile {
+            latency,
+            hint: 1.0,
+            ..FaultProfile::reliable()
+        });
+        let started = self.simulator.now();
+        for node in leaving {
+            let at = started + self.random.random_range(ms(0)..=ms(50));
+            self.simulator.request_at(at, *node, Request::Leave);
+        }
+        let mut last = started;
+        self.simulator.run_until(started + ms(20_000), |simulator, step| {
+            if step
+                .notifications
+                .iter()
+                .any(|notification| matches!(notification, Notification::Left))
+            {
+                simulator.crash(step.node);
+                last = simulator.now();
+            }
+        });
+        let up = |node: &&NodeId| self.simulator.is_up(**node);
+        assert_eq!(leaving.iter().find(up), None, "it has not left");
+        self.up.retain(|node| !leaving.contains(node));
+        last - started
+    }
+}
+
+fn keys(count: usize) -> Vec<Vec<u8>> {
+    (0..count).map(|number| format!("key {number}").into_bytes()).collect()
+}
+
+/// The ring doubles until it has a thousand nodes, and then loses a tenth of them at once.
+#[test]
+fn ring_of_a_thousand_survives_the_loss_of_a_tenth() {
+    let mut cluster = Cluster::new(7, 64, 3);
+    while cluster.up.len() < 1_000 {
+        let wave = cluster.up.len().max(7).min(1_000 - cluster.up.len());
+        cluster.join(wave);
+        cluster.settle(ms(30_000));
+    }
+    let keys = keys(500);
+    cluster.save(&keys);
+    let hops = cluster.find(&keys, 15);
+    // Section V-C of the paper: half of log₂ N.
+    let expected = 1_000_f64.log2() / 2.0;
+    assert!((0.9..1.1).contains(&(hops / expected)), "{hops} hops, not {expected}");
+    cluster.kill_a_tenth();
+    cluster.settle(ms(30_000));
+    cluster.run(ms(3_000));
+    cluster.find(&keys, 24);
+}
+
+/// A response takes 600 ms, and a request times out after 500 ms.
+#[test]
+fn node_joins_a_ring_whose_responses_are_late() {
+    let make = |me: NodeId, _, seed| {
+        let contacts = if me == NodeId(24) { Vec::new() } else { vec![peer(24)] };
+        let config = Config { create_after: None, ..Config::new(peer(me.0), 5) };
+        Chord::new(config, contacts, StdRng::seed_from_u64(seed))
+    };
+    let mut simulator = Simulator::new(0, [24, 8].map(NodeId), make);
+    simulator
+        .set_fault_profile(FaultProfile { latency: ms(300)..=ms(300), ..FaultProfile::reliable() });
+    simulator.run_until(ms(60_000), |_, _| ());
+    assert!(simulator.node(NodeId(8)).is_some_and(Chord::is_member));
+}
+
+/// The first `count` keys whose ids are in the first 1,024th of the circle.
+fn clustered_keys(count: usize, id_space: IdSpace) -> Vec<Vec<u8>> {
+    let near = |key: &Vec<u8>| key_id(key, id_space).0 >> (id_space.bits() - 10) == 0;
+    (0_u64..).map(|number| format!("key {number}").into_bytes()).filter(near).take(count).collect()
+}
+
+#[test]
+fn joining_node_receives_several_pages_of_keys() {
+    let mut cluster = Cluster::new(3, 64, 2);
+    cluster.join(3);
+    cluster.settle(ms(10_000));
+    let keys = clustered_keys(1_500, cluster.id_space);
+    cluster.save(&keys);
+    let middle = key_id(&keys[700], cluster.id_space);
+    cluster.up.push(middle.into());
+    cluster.simulator.start(middle.into());
+    cluster.settle(ms(10_000));
+    cluster.find(&keys, 8);
+    // Wait until misplaced keys have moved to their owners.
+    cluster.run(ms(30_000));
+    let ring = cluster.ring();
+    for key in &keys {
+        ring.check_copies(key_id(key, cluster.id_space), &key.clone().into())
+            .expect("the key is on the right nodes");
+    }
+}
+
+#[test]
+fn nodes_that_leave_together_lose_no_keys() {
+    for seed in 0..60 {
+        let mut cluster = Cluster::new(seed, 64, 3);
+        cluster.join(7);
+        cluster.settle(ms(30_000));
+        let keys = keys(20);
+        cluster.save(&keys);
+        let mut leaving = cluster.up.clone();
+        leaving.shuffle(&mut cluster.random);
+        leaving.truncate(cluster.random.random_range(2..=8));
+        let duration = cluster.leave(&leaving);
+        assert!(duration < ms(5_000), "seed {seed}: {} of 8 took {duration:?}", leaving.len());
+        if !cluster.up.is_empty() {
+            cluster.settle(ms(30_000));
+            cluster.find(&keys, 10);
+        }
+    }
+}
+
+/// Fewer than r nodes are cut off in one direction or both, and still reach each other.
+#[test]
+fn others_serve_all_keys_during_a_partition() {
+    for seed in 0..90 {
+        let mut cluster = Cluster::new(seed, 64, 3);
+        let others = cluster.random.random_range(4..10);
+        cluster.join(others);
+        cluster.settle(ms(30_000));
+        cluster.up.shuffle(&mut cluster.random);
+        let cut_off = cluster.up.split_off(cluster.up.len() - cluster.random.random_range(1..=2));
+        let can_send = seed % 3 == 0;
+        let can_receive = seed % 3 == 1;
+        for (node, other) in cut_off.iter().flat_map(|it| cluster.up.iter().map(move |to| (it, to)))
+        {
+            if !can_send {
+                cluster.simulator.partition_one_way(*node, *other);
+            }
+            if !can_receive {
+                cluster.simulator.partition_one_way(*other, *node);
+            }
+        }
+        cluster.run(ms(15_000));
+        let keys = keys(30);
+        cluster.save(&keys);
+        cluster.find(&keys, 10);
+    }
+}
+
+/// The second node has no predecessor then, because the first is alive for all others.
+#[test]
+fn others_serve_all_keys_while_two_neighbours_cannot_reach_each_other() {
+    for seed in 0..30 {
+        let mut cluster = Cluster::new(seed, 64, 3);
+        cluster.join(6);
+        cluster.settle(ms(30_000));
+        cluster.up.sort();
+        let at = cluster.random.random_range(0..6);
+        let first = cluster.up[at];
+        let second = cluster.up[at + 1];
+        cluster.simulator.partition_one_way(first, second);
+        cluster.run(ms(15_000));
+        let keys = keys(30);
+        let entry = cluster.up[(at + 2) % 7];
+        let save = |key| (entry, key, Action::Save(b"value".as_slice().into()), Mode::Iterative);
+        for result in cluster.execute(keys.iter().map(Vec::as_slice).map(save).collect()) {
+            assert_eq!(result.map(|it| it.outcome), Ok(Outcome::Saved), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn restart_of_one_ready_node_after_another_loses_no_keys() {
+    for seed in 0..20 {
+        let mut cluster = Cluster::new(seed, 64, 3);
+        cluster.join(5);
+        cluster.settle(ms(30_000));
+        let keys = keys(20);
+        cluster.save(&keys);
+        // The first node of the simulation would start a new ring.
+        let mut nodes = cluster.up[1..].to_vec();
+        nodes.sort();
+        for node in nodes {
+            cluster.simulator.crash(node);
+            cluster.simulator.start(node);
+            let until = cluster.simulator.now() + ms(20_000);
+            let is_ready = |it: &Notification| matches!(it, Notification::Ready);
+            let mut steps = std::iter::from_fn(|| cluster.simulator.step_until(until));
+            assert!(
+                steps.any(|step| step.node == node && step.notifications.iter().any(is_ready)),
+                "seed {seed}"
+            );
+        }
+        cluster.settle(ms(30_000));
+        cluster.find(&keys, 8);
+    }
+}
