@@ -1,0 +1,206 @@
+//! The file transfer in the simulator: `ensemble simulate transfer`. Every node is a client, and
+//! `n1` is also the server of one file.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `lib.rs` | the model, its parameters and its requests |
+//! | `node.rs` | a node: it drives the real protocol |
+//! | `disk.rs`, `path.rs` | files that a power loss damages; the MTU and a bottleneck |
+//! | `invariants.rs` | what is true of each outcome, and after the faults |
+//! | `bugs.rs` | the bugs that a setup can inject |
+//! | `random_tests.rs` | transfers under random faults |
+//! | `sentences.rs`, `labels.rs`, `state.rs` | how steps are told, and what the page draws |
+//! | `lessons/`, `scripts/` | runs with their sentences |
+
+mod bugs;
+mod disk;
+mod invariants;
+mod labels;
+mod node;
+mod path;
+mod random_tests;
+mod sentences;
+mod state;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use protocol::NodeId;
+use simulator::{
+    Bug, Call, EventCounts, Invariant, Label, Model, NarratedStep, Observation, Parameter,
+    RandomTest, Run, Sentence, Setup, Simulation, Stop, Transition, Violation,
+};
+
+use self::disk::{Content, Disk, JobId, Record};
+use self::invariants::Checker;
+use self::node::{Datagram, Job, Kind, Node, Request, Timer};
+use self::path::{Bottleneck, Path};
+use self::state::State;
+
+/// The file transfer in the simulator.
+pub static SIMULATION: Simulation = Simulation::of::<TransferModel>();
+
+const SERVER: NodeId = NodeId(1);
+/// The largest file that the page can draw, in kB, and the most transfers of a run.
+const SIZE_LIMIT: u64 = 300;
+const TRANSFERS_LIMIT: u64 = 50;
+/// Every path carries datagrams of this many bytes.
+const MIN_MTU: u64 = 512;
+
+/// One server and its clients.
+pub struct TransferModel {
+    setup: Setup,
+    /// How often each node has started.
+    starts: BTreeMap<NodeId, u64>,
+    /// The MTU of the path from each node, which outlasts a restart.
+    mtus: BTreeMap<NodeId, u64>,
+    last_job: u64,
+    checker: Checker,
+}
+
+impl Model for TransferModel {
+    type Protocol = Node;
+    type State = State;
+
+    const NAME: &str = "transfer";
+    const TITLE: &str = "File transfer";
+    const PARAMETERS: &[Parameter] = &[
+        Parameter::new("nodes", "Nodes: one server and its clients", [2, 3, 5]),
+        Parameter::new("size", "First upload of each client, kB; 0 for none", [0, 8, SIZE_LIMIT]),
+        // The sender repeats datagrams that others overtake, which would look like a loss.
+        Parameter::new("jitter", "Random extra time, % of the latency", [0, 0, 10_000]),
+        Parameter::advanced("file", "The server's first file, kB; 0 for none", [0, 0, 100_000]),
+        Parameter::advanced("size_limit", "Largest upload, kB", [1, SIZE_LIMIT, 100_000]),
+        Parameter::advanced("lost_writes", "Unsynced chunks that a kill loses, %", [0, 100, 100]),
+        // By default the window sends 1,000 bytes at once, like stop-and-wait.
+        Parameter::advanced("overhead", "Header of a packet, bytes", [0, 200, 200]),
+        Parameter::advanced("rate_limit", "Rate of a transfer, kB/s; 0 for any", [0, 0, 100_000]),
+        Parameter::advanced("bottleneck", "Link to the server, kB/s; 0 for any", [0, 0, 100_000]),
+    ];
+    const REQUESTS: &[&str] = &["put 8", "put 8 stop-and-wait", "get"];
+    const INVARIANTS: &[Invariant] = invariants::ALL;
+    const TESTS: &[RandomTest<Self>] = random_tests::ALL;
+    const BUGS: &[Bug<Node>] = bugs::ALL;
+    const LESSONS: &[(&str, &str)] =
+        simulator::lessons!["window", "lost-datagram", "lost-ack", "ignored-hash"];
+
+    fn new(setup: &Setup) -> Result<Self> {
+        Ok(Self {
+            setup: setup.clone(),
+            starts: BTreeMap::new(),
+            mtus: BTreeMap::new(),
+            last_job: 0,
+            checker: Checker::default(),
+        })
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        (1..=self.setup.number("nodes")).map(NodeId).collect()
+    }
+
+    fn create(&mut self, me: NodeId, records: Vec<Record>, seed: u64) -> Node {
+        let bytes = |name| Some(1_000 * self.setup.number(name)).filter(|bytes| 0 < *bytes);
+        let mut disk = Disk::recover(records, self.setup.number("lost_writes"), seed);
+        if me == SERVER && disk.file.is_none() {
+            disk.file = bytes("file").map(|size| Content::of_upload(JobId(0), size));
+            self.checker.on_first_file(disk.file.as_ref());
+        }
+        let rate = bytes("bottleneck").filter(|_| me == SERVER);
+        let overhead = self.setup.number("overhead");
+        let round_trip = 2 * self.setup.duration("latency");
+        let bottleneck = rate.map(|rate| Bottleneck::new(rate, overhead, round_trip));
+        let path = Path { overhead, mtu: self.mtus.get(&me).copied(), bottleneck };
+        let starts = self.starts.get(&me).copied().unwrap_or_default();
+        // The ids are short, and no two incarnations have the same.
+        let last_id = starts * 1_000_000_000 + me.0 * 100;
+        let mut node = Node::new(disk, path, bytes("rate_limit"), last_id);
+        if let Some(size) = bytes("size").filter(|_| starts == 0 && me != SERVER) {
+            let kind = if me.0.is_multiple_of(2) { Kind::Put } else { Kind::PutByStopAndWait };
+            node.first_job = self.begin(me, kind(size)).ok();
+        }
+        self.starts.insert(me, starts + 1);
+        node
+    }
+
+    /// Beside [`Self::REQUESTS`], `retry` resumes the oldest transfer of the node that has failed,
+    /// and after `mtu 1232` the path from the node drops longer packets of the window.
+    fn request(&mut self, call: Call, words: &[&str]) -> Result<Request> {
+        let limit = self.setup.number("size_limit");
+        let size = |word: &str| {
+            let size = word.parse::<u64>().ok().filter(|size| (1..=limit).contains(size));
+            size.map(|size| 1_000 * size)
+                .with_context(|| format!("the size must be 1 to {limit} kB, as in put 8"))
+        };
+        let job = match *words {
+            ["put", kilobytes] => self.begin(call.node, Kind::Put(size(kilobytes)?))?,
+            ["put", kilobytes, "stop-and-wait"] => {
+                self.begin(call.node, Kind::PutByStopAndWait(size(kilobytes)?))?
+            }
+            ["get"] => self.begin(call.node, Kind::Get)?,
+            ["retry"] => self.checker.retry(call.node).context("no transfer of it has failed")?,
+            ["mtu", bytes] => {
+                let mtu = bytes.parse().ok().filter(|mtu| MIN_MTU <= *mtu);
+                let mtu = mtu.with_context(|| format!("the MTU is at least {MIN_MTU}"))?;
+                self.mtus.insert(call.node, mtu);
+                return Ok(Request::SetMtu(mtu));
+            }
+            _ => bail!("write put KILOBYTES, put KILOBYTES stop-and-wait, get, or retry"),
+        };
+        Ok(Request::Begin(job))
+    }
+
+    fn state(node: &Node) -> State {
+        State::new(node)
+    }
+
+    fn check_transition(&mut self, step: &Transition<'_, Node>) -> Result<(), Violation> {
+        self.checker.on_transition(step);
+        Ok(())
+    }
+
+    fn check(&mut self, step: &Observation<'_, Node>) -> Result<(), Violation> {
+        step.notifications.iter().try_for_each(|report| self.checker.check(step.node, report))
+    }
+
+    fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
+        invariants::check_progress(run)
+    }
+
+    fn on_down(&mut self, node: NodeId, _: Duration) {
+        self.checker.on_down(node);
+    }
+
+    fn counts(&self) -> EventCounts {
+        self.checker.counts.clone()
+    }
+
+    fn explain(&self, step: &NarratedStep<'_, Self>) -> Sentence {
+        sentences::explain(step)
+    }
+
+    fn describe_request(request: &Request) -> String {
+        labels::request(request)
+    }
+
+    fn label(datagram: &Datagram) -> Label {
+        labels::label(datagram)
+    }
+
+    fn is_drawn(timer: Timer) -> bool {
+        matches!(timer, Timer::Transfer(_, transfer_protocol::Timer::Retransmit) | Timer::Store(_))
+    }
+}
+
+impl TransferModel {
+    fn begin(&mut self, client: NodeId, kind: Kind) -> Result<Job> {
+        ensure!(
+            self.last_job < TRANSFERS_LIMIT,
+            "a run has at most {TRANSFERS_LIMIT} transfers; begin a new one"
+        );
+        self.last_job += 1;
+        let job = Job { id: JobId(self.last_job), kind, is_retry: false };
+        self.checker.on_begin(client, job);
+        Ok(job)
+    }
+}

@@ -1,0 +1,292 @@
+//! One sentence for each step: what the node has noticed, and what it does.
+
+use protocol::{Effect, NodeId};
+use simulator::{NarratedStep, Sentence, Trigger, list};
+use transfer_protocol::{Chunk, Message, Timer, compat};
+
+use crate::TransferModel;
+use crate::labels::{label, packet_numbers};
+use crate::node::{self, Datagram, Outcome, Report};
+use crate::state::TransferState;
+
+type Step<'a> = NarratedStep<'a, TransferModel>;
+
+const HANDSHAKE: &str = "A handshake agrees on the file, the offset and a connection id";
+const WINDOW: &str =
+    "A sender sends what its window and its pacer allow, without waiting (RFC 9002, 7 and 7.7)";
+const ANY_ORDER: &str = "A receiver writes each chunk at its offset, in any order";
+const SELECTIVE: &str = "An acknowledgement names ranges of packet numbers (RFC 9000, 19.3)";
+const LOSS: &str = "A packet is lost if one that was sent 3 packets later is acknowledged, or any \
+                    later one after 9/8 of a round trip (RFC 9002, 6.1)";
+const TIMEOUT: &str = "A timer finds the losses that no acknowledgement has shown; the bytes get a \
+                       new packet number (RFC 9002, 6.1.2 and 6.2)";
+const HASH: &str = "A file gets its name only if its hash is that of the sender's file";
+const DURABLE: &str = "The last acknowledgement waits until the file is durable";
+const RESET: &str = "A server without the connection resets it (RFC 9000, 10.3)";
+const IDLE: &str = "A transfer ends after a time without a message (RFC 9000, 10.1)";
+const ONE_AT_A_TIME: &str = "Stop-and-wait: the next message waits for the acknowledgement";
+const REPEAT: &str = "Stop-and-wait: a message is repeated after 500 ms, at most five times";
+const DUPLICATE: &str = "Stop-and-wait: a duplicate is acknowledged again, but not written again";
+
+/// What a node has noticed.
+struct Cause {
+    text: String,
+    rule: &'static str,
+    is_routine: bool,
+}
+
+fn cause(text: impl Into<String>, rule: &'static str) -> Cause {
+    Cause { text: text.into(), rule, is_routine: false }
+}
+
+fn routine(text: impl Into<String>, rule: &'static str) -> Cause {
+    Cause { is_routine: true, ..cause(text, rule) }
+}
+
+pub(crate) fn explain(step: &Step<'_>) -> Sentence {
+    let is_own = |transfer: &&TransferState| match step.trigger {
+        Trigger::Message(from, datagram) => {
+            (transfer.peer, transfer.is_client) == (*from, !datagram.is_from_client)
+                && transfer.port == datagram.port.to_string()
+        }
+        Trigger::Timeout(node::Timer::Transfer(id, _) | node::Timer::Store(id)) => {
+            transfer.id == *id
+        }
+        Trigger::Timeout(node::Timer::Bottleneck)
+        | Trigger::Start
+        | Trigger::Restart
+        | Trigger::Unreachable(_)
+        | Trigger::Request(_) => false,
+    };
+    let [before, after] = [step.before, step.after].map(|it| it.transfers.iter().rfind(is_own));
+    let Cause { text, rule, is_routine } = match step.trigger {
+        Trigger::Start => routine("starts", ""),
+        Trigger::Restart => cause("restarts, and has forgotten its transfers", ""),
+        Trigger::Unreachable(peer) => routine(format!("cannot reach {peer}"), ""),
+        Trigger::Request(request) => cause(format!("begins to {request}"), ""),
+        Trigger::Timeout(node::Timer::Bottleneck) => {
+            routine("takes a datagram from its slow link", "")
+        }
+        Trigger::Message(from, _) if step.protocol.path.bottleneck.is_some() => {
+            routine(format!("has a datagram from {from} at its slow link"), "")
+        }
+        Trigger::Timeout(timer) => on_timeout(step, *timer, before, after),
+        Trigger::Message(from, datagram) => on_datagram(step, *from, datagram, before, after),
+    };
+    let actions = actions(step, before);
+    let is_routine = is_routine && actions.is_empty();
+    let mut clauses: Vec<_> = [text].into_iter().chain(actions).collect();
+    clauses.retain(|clause| !clause.is_empty());
+    let last = clauses.pop().unwrap_or("has nothing to send".to_owned());
+    let text = if clauses.is_empty() {
+        format!("{} {last}", step.node)
+    } else {
+        format!("{} {}, and {last}", step.node, clauses.join(", "))
+    };
+    Sentence { is_routine, ..Sentence::new(text, rule) }
+}
+
+fn on_timeout(
+    step: &Step<'_>,
+    timer: node::Timer,
+    before: Option<&TransferState>,
+    after: Option<&TransferState>,
+) -> Cause {
+    let Some(before) = before else { return routine("ignores the timer of an old transfer", "") };
+    let peer = before.peer;
+    let lost = after.map_or(0, |it| it.lost.saturating_sub(before.lost));
+    let node::Timer::Transfer(_, timer) = timer else {
+        return cause(format!("has synced and renamed the file of {peer}"), DURABLE);
+    };
+    match timer {
+        Timer::Ack => routine("", SELECTIVE),
+        Timer::Pacing => routine("", WINDOW),
+        Timer::Retransmit if before.is_stop_and_wait => {
+            cause("times out without an acknowledgement", REPEAT)
+        }
+        Timer::Retransmit if 0 < lost => {
+            cause(format!("declares {} lost after a timeout", packets(lost)), TIMEOUT)
+        }
+        Timer::Retransmit if 0 < step.sent().count() => cause("times out without a response", ""),
+        Timer::Retransmit => routine("has nothing to repeat", ""),
+        Timer::Idle if after.is_some() => routine(format!("keeps its transfer with {peer}"), IDLE),
+        Timer::Idle if before.is_stored => {
+            routine(format!("forgets the finished transfer of {peer}"), IDLE)
+        }
+        Timer::Idle => cause(format!("ends its transfer with {peer}, which is silent"), IDLE),
+    }
+}
+
+fn on_datagram(
+    step: &Step<'_>,
+    from: NodeId,
+    datagram: &Datagram,
+    before: Option<&TransferState>,
+    after: Option<&TransferState>,
+) -> Cause {
+    let message = &datagram.packet.message;
+    let kind = label(datagram).kind;
+    let is_ignored = step.effects.is_empty() && step.before == step.after;
+    let is_reset = step.sent().any(|(_, it)| it.packet.message == Message::StatelessReset);
+    let is_closed = step.after.transfers.len() < step.before.transfers.len();
+    let is_opened = after.is_some_and(|after| before.is_none_or(|before| before.id != after.id));
+    let lost =
+        before.zip(after).map_or(0, |(before, after)| after.lost.saturating_sub(before.lost));
+    match message {
+        Message::Progress(_) => routine(format!("receives the statistics of {from}"), ""),
+        _ if is_reset && !is_closed => {
+            cause(format!("does not know the connection of this {kind} from {from}"), RESET)
+        }
+        Message::Data { .. } | Message::Compat(compat::Message::Data { .. }) => {
+            match before.zip(after) {
+                Some((before, after)) => on_data(step, datagram, before, after),
+                None if is_closed => cause(format!("receives the last bytes from {from}"), HASH),
+                None => cause(format!("has no transfer for this Data from {from}"), ""),
+            }
+        }
+        _ if is_ignored => routine(format!("ignores a late or repeated {kind} from {from}"), ""),
+        Message::ClientHello(_) | Message::Compat(compat::Message::Start { .. }) => {
+            match (is_opened, before) {
+                (true, _) => cause(format!("accepts the transfer of {from}"), HANDSHAKE),
+                (false, Some(_)) => cause(format!("receives {kind} from {from} again"), HANDSHAKE),
+                (false, None) => cause(format!("has no file for {from}"), HANDSHAKE),
+            }
+        }
+        Message::ServerHello(_) => cause("completes the handshake", HANDSHAKE),
+        Message::SendFrom(offset) => {
+            cause(format!("learns that {from} wants the file from byte {offset}"), WINDOW)
+        }
+        Message::Ack { ranges } if ranges.is_empty() => {
+            routine(format!("learns that {from} has received Fin"), DURABLE)
+        }
+        Message::Ack { ranges } if 0 < lost => {
+            let numbers = packet_numbers(ranges);
+            let lost = packets(lost);
+            cause(format!("declares {lost} lost after the Ack of {numbers}"), LOSS)
+        }
+        Message::Ack { ranges } => {
+            cause(format!("receives the Ack of {}", packet_numbers(ranges)), SELECTIVE)
+        }
+        Message::Compat(compat::Message::Ack { next, .. }) => {
+            cause(format!("receives a|{next}"), ONE_AT_A_TIME)
+        }
+        Message::Fin { .. } if is_reset => cause(
+            format!("finds that its hash differs from that of {from}, discards the bytes"),
+            HASH,
+        ),
+        Message::Fin { .. } => cause(format!("receives Fin from {from}"), HASH),
+        Message::Stored => cause(format!("learns that {from} has stored the file"), DURABLE),
+        Message::StatelessReset => cause(format!("learns that {from} has no connection"), RESET),
+        Message::ConnectionClose(_) | Message::Interrupted => {
+            cause(format!("receives {kind} from {from}"), "")
+        }
+    }
+}
+
+fn on_data(
+    step: &Step<'_>,
+    datagram: &Datagram,
+    before: &TransferState,
+    after: &TransferState,
+) -> Cause {
+    let Chunk { start, length } = datagram.chunk().expect("it has data");
+    let end = start + length;
+    let number = label(datagram).text;
+    let bytes = format!("bytes {start}–{}", end - 1);
+    let is_written = before.writes < after.writes;
+    if before.is_stop_and_wait {
+        return match (is_written, end <= before.done) {
+            (true, _) => cause(format!("writes {bytes} from {number}"), ONE_AT_A_TIME),
+            (false, true) => cause(format!("has written {number} already"), DUPLICATE),
+            (false, false) => cause(format!("does not expect {number}"), ONE_AT_A_TIME),
+        };
+    }
+    let written = format!("writes {bytes} from packet {number}");
+    if is_written && after.done < start {
+        cause(format!("{written} behind a gap"), ANY_ORDER)
+    } else if is_written && end < after.done {
+        cause(format!("{written}, which fill a gap"), ANY_ORDER)
+    } else if is_written {
+        routine(written, ANY_ORDER)
+    } else if end <= before.done || !step.effects.is_empty() {
+        cause(format!("has the bytes of packet {number} already"), ANY_ORDER)
+    } else {
+        cause(format!("does not write packet {number}, which is late or repeated"), "")
+    }
+}
+
+/// What the node does, one clause for each action.
+fn actions(step: &Step<'_>, before: Option<&TransferState>) -> Vec<String> {
+    let mut actions = Vec::new();
+    if step.effects.iter().any(|it| matches!(it, Effect::Arm(node::Timer::Store(_), _))) {
+        actions.push("begins to sync the file".to_owned());
+    }
+    actions.extend(describe_data(step, before.map_or(0, |it| it.done + it.in_flight)));
+    let is_repeated = matches!(step.trigger, Trigger::Timeout(node::Timer::Transfer(..)));
+    let again = if is_repeated { " again" } else { "" };
+    actions.extend(step.sent().filter_map(|(to, datagram)| {
+        Some(match &datagram.packet.message {
+            Message::Data { .. } | Message::Progress(_) => return None,
+            Message::Ack { ranges } if ranges.is_empty() => return None,
+            Message::Ack { ranges } => {
+                let noun =
+                    if matches!(ranges[..], [(start, end)] if start + 1 == end) { "" } else { "s" };
+                format!("acknowledges packet{noun} {} to {to}", packet_numbers(ranges))
+            }
+            Message::ServerHello(hello) if 0 < hello.from => {
+                format!("asks for the rest from byte {}", hello.from)
+            }
+            Message::SendFrom(from) => format!("asks for the file from byte {from}"),
+            Message::Fin { .. } => format!("sends Fin with the hash of the file{again}"),
+            Message::Compat(_) => format!("sends {}{again}", label(datagram).text),
+            Message::ClientHello(_)
+            | Message::ServerHello(_)
+            | Message::Stored
+            | Message::ConnectionClose(_)
+            | Message::Interrupted
+            | Message::StatelessReset => format!("sends {}{again}", label(datagram).kind),
+        })
+    }));
+    actions.extend(step.notifications().filter_map(|report| {
+        let Report::Ended(_, outcome) = report else { return None };
+        Some(match outcome {
+            Outcome::Uploaded | Outcome::Downloaded(_) => "reports success".to_owned(),
+            Outcome::Missing => "reports a missing file".to_owned(),
+            Outcome::Failed(reason) => format!("fails: {reason}"),
+        })
+    }));
+    actions
+}
+
+/// Describes the data packets of a step. The bytes before `sent_end` were sent before.
+fn describe_data(step: &Step<'_>, sent_end: u64) -> Vec<String> {
+    let data = step.sent().filter_map(|(_, datagram)| {
+        let Message::Data { packet_number, offset, chunk, .. } = datagram.packet.message else {
+            return None;
+        };
+        Some((packet_number, offset..offset + chunk.length))
+    });
+    let (repeated, new): (Vec<_>, Vec<_>) = data.partition(|(_, bytes)| bytes.start < sent_end);
+    let clause = |packets: &[(u64, std::ops::Range<u64>)], again: &str| {
+        let first = packets.first()?.0;
+        let last = packets.last()?.0;
+        let mut ranges: Vec<_> = packets.iter().map(|(_, bytes)| bytes.clone()).collect();
+        // Adjacent ranges are merged.
+        ranges.dedup_by(|next, range| {
+            let is_adjacent = range.end == next.start;
+            range.end = if is_adjacent { next.end } else { range.end };
+            is_adjacent
+        });
+        let bytes = list(ranges.iter().map(|it| format!("{}–{}", it.start, it.end - 1)));
+        Some(if first == last {
+            format!("sends bytes {bytes}{again} in packet {first}")
+        } else {
+            format!("sends bytes {bytes}{again} in packets {first}–{last}")
+        })
+    };
+    clause(&repeated, " again").into_iter().chain(clause(&new, "")).collect()
+}
+
+fn packets(count: u64) -> String {
+    if count == 1 { "one packet".to_owned() } else { format!("{count} packets") }
+}
