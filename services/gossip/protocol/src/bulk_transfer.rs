@@ -25,7 +25,8 @@ pub(crate) struct Pull {
 }
 
 impl Gossip {
-    pub(crate) fn is_pulling(&self, now: Duration) -> bool {
+    /// Whether this node pulls in bulk, and therefore takes part in no other exchange.
+    pub fn is_pulling(&self, now: Duration) -> bool {
         self.pull.as_ref().is_some_and(|pull| now < pull.deadline)
     }
 

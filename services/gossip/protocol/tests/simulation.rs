@@ -1,17 +1,13 @@
-//! Simulated groups: their guarantees under faults, and how fast rumors spread.
+//! Fixed scenarios that a script cannot express: wrong wall clocks, slow links, runs of an hour,
+//! and the measurement of a spread. The random tests are in `../model`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
-use std::error::Error;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use goldenscript::ArgumentConsumer;
 use gossip_protocol::{
-    Config, Gossip, MAP_LIMIT, MemberId, Message, Notification, Rejection, Request, Rumor, Spread,
-    State,
+    Config, Gossip, MAP_LIMIT, MemberId, Message, Notification, Rejection, Request, Spread, State,
 };
 use protocol::{NodeId, Protocol as _, RequestId};
-use simulator::golden::Scenario;
 use simulator::{FaultProfile, Simulator};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -61,64 +57,6 @@ fn assert_complete(group: &Simulator<Gossip>, nodes: u64) {
     }
 }
 
-/// Returns the union of all stores and `before`: all texts, and the latest value of each key.
-fn union_of_stores(group: &Simulator<Gossip>, before: &[Rumor]) -> Vec<Rumor> {
-    let all = group.nodes().flat_map(|(_, gossip)| gossip.rumors()).chain(before);
-    let all = all.map(|rumor| (rumor.version, rumor)).collect::<BTreeMap<_, _>>();
-    let keys = all.values().filter_map(|rumor| Some((rumor.key.clone()?, rumor.version)));
-    let latest = keys.collect::<BTreeMap<_, _>>();
-    let is_latest = |rumor: &&&Rumor| {
-        rumor.key.as_ref().is_none_or(|key| latest.get(key) == Some(&rumor.version))
-    };
-    all.values().filter(is_latest).copied().cloned().collect()
-}
-
-/// The seeds in `GOSSIP_SEEDS=from..to`.
-#[expect(clippy::disallowed_methods, reason = "scripts/soak selects the seeds")]
-fn selected_seeds() -> Option<std::ops::Range<u64>> {
-    let range = std::env::var("GOSSIP_SEEDS").ok()?;
-    let (from, to) = range.split_once("..").expect("GOSSIP_SEEDS is from..to");
-    Some(from.parse().expect("a number")..to.parse().expect("a number"))
-}
-
-/// Every rumor reaches every member, and all members see each other.
-#[test]
-fn guarantees_hold_in_simulation() {
-    let mut delivered = 0;
-    let mut partitions = 0;
-    let mut crashes = 0;
-    // With seed 1881, a node takes a new identity while all others restart.
-    for seed in selected_seeds().unwrap_or(0..60).chain([1881]) {
-        let nodes = 3 + seed % 5;
-        let mut group = group(seed, nodes, ordinary_clock());
-        group.set_fault_profile(FaultProfile::harsh());
-        for round in 1..=100 {
-            let node = 1 + round % nodes;
-            let key = (round % 3 == 0).then(|| format!("key-{}", round % 5));
-            publish(&mut group, node, key.as_deref(), &format!("text {round}"));
-            group.run_until(SECOND / 10 * round as u32, |_, _| ());
-        }
-        group.heal();
-        let known = union_of_stores(&group, &[]);
-        group.run_until(SECOND * 20, |_, _| ());
-        // A healed network still delays messages, which can raise a suspicion at any moment.
-        group.set_fault_profile(FaultProfile::reliable());
-        group.run_until(SECOND * 30, |_, _| ());
-        assert_complete(&group, nodes);
-        let expected = union_of_stores(&group, &known);
-        for (node, gossip) in group.nodes() {
-            let mut all = gossip.rumors().cloned().collect::<Vec<_>>();
-            all.sort_by_key(|rumor| rumor.version);
-            assert_eq!(all, expected, "{node}");
-        }
-        delivered += known.len();
-        partitions += group.counts().partitions;
-        crashes += group.counts().crashes;
-    }
-    let is_severe = delivered > 3_000 && partitions > 300 && crashes > 300;
-    assert!(is_severe || selected_seeds().is_some(), "{delivered} {partitions} {crashes}");
-}
-
 #[test]
 fn no_member_is_declared_down_in_an_hour_of_loss() {
     let mut group = joined_group(1, 5);
@@ -138,83 +76,6 @@ fn no_member_is_declared_down_in_an_hour_of_loss() {
     assert!(group.counts().lost > 10_000);
     // A node that learns that it was declared down would rejoin with a new identity.
     assert_eq!(identities(&group), before);
-}
-
-/// Returns the time until the last member has declared node 2 down.
-fn time_to_detect(group: &mut Simulator<Gossip>, nodes: usize) -> Duration {
-    let start = group.now();
-    let mut detectors = BTreeSet::new();
-    let mut detected = None;
-    group.run_until(start + SECOND * 10, |_, step| {
-        if step.notifications.contains(&Notification::Down(NodeId(2)))
-            && detectors.insert(step.node)
-        {
-            detected = Some(step.now - start);
-        }
-    });
-    assert_eq!(detectors.len(), nodes - 1);
-    detected.expect("it was detected")
-}
-
-#[test]
-fn all_members_detect_a_crash_in_two_seconds() {
-    for seed in 0..50 {
-        // The connections of a killed process break.
-        let mut group = joined_group(seed, 5);
-        group.set_fault_profile(FaultProfile { hint: 1.0, ..FaultProfile::reliable() });
-        group.crash(NodeId(2));
-        let time = time_to_detect(&mut group, 5);
-        assert!(time < SECOND * 2, "{time:?}");
-        // A machine that loses power does not close its connections.
-        let mut group = joined_group(seed, 5);
-        group.crash(NodeId(2));
-        let time = time_to_detect(&mut group, 5);
-        assert!(time < SECOND * 5, "{time:?}");
-    }
-}
-
-#[test]
-fn group_merges_after_a_partition_heals() {
-    let mut group = group(1, 6, || 1);
-    group.run_until(SECOND, |_, _| ());
-    group.partition([4, 5, 6].map(NodeId));
-    group.run_until(SECOND * 30, |_, _| ());
-    publish(&mut group, 6, Some("leader"), "six");
-    publish(&mut group, 6, None, "hello");
-    group.run_until(SECOND * 31, |_, _| ());
-    publish(&mut group, 1, Some("leader"), "last");
-    group.run_until(SECOND * 40, |_, _| ());
-    assert!(group.nodes().all(|(_, gossip)| gossip.view().members.len() == 6));
-    assert_eq!(union_of_stores(&group, &[]).len(), 2);
-    group.heal_all_links();
-    group.run_until(SECOND * 50, |_, step| {
-        // Neither side may disseminate its false failures to the other.
-        let false_positive = step
-            .notifications
-            .iter()
-            .find(|notification| matches!(notification, Notification::Down(_)));
-        assert_eq!(false_positive, None, "{} at {:?}", step.node, step.now);
-    });
-    assert_complete(&group, 6);
-    for (_, gossip) in group.nodes() {
-        assert!(gossip.rumors().map(|rumor| &*rumor.text).eq(["hello", "last"]));
-    }
-}
-
-#[test]
-fn member_that_was_paused_for_a_minute_catches_up() {
-    let mut group = joined_group(1, 5);
-    group.pause(NodeId(2));
-    group.run_until(SECOND * 10, |_, _| ());
-    publish(&mut group, 1, None, "update");
-    group.run_until(SECOND * 61, |_, _| ());
-    assert!(
-        group.nodes().any(|(_, gossip)| gossip.view().members[&NodeId(2)].state == State::Down)
-    );
-    group.resume(NodeId(2));
-    group.run_until(SECOND * 65, |_, _| ());
-    assert_complete(&group, 5);
-    assert_eq!(group.node(NodeId(2)).unwrap().view().rumors, 1);
 }
 
 #[test]
@@ -300,38 +161,6 @@ fn deleted_key_stays_deleted_when_a_removed_member_rejoins() {
 }
 
 #[test]
-fn no_key_is_lost_if_both_sides_of_a_partition_fill_the_map() {
-    let mut group = joined_group(1, 2);
-    group.partition([NodeId(2)]);
-    for (node, number) in (0..=MAP_LIMIT).flat_map(|number| [(1, number), (2, number)]) {
-        publish(&mut group, node, Some(&format!("{node}/{number}")), "");
-    }
-    assert_eq!(run(&mut group, 10), [Rejection::MapFull; 2]);
-    group.heal_all_links();
-    run(&mut group, 20);
-    publish(&mut group, 1, Some("more"), "");
-    assert_eq!(run(&mut group, 1), [Rejection::MapFull]);
-    assert_maps(&group, 2 * MAP_LIMIT, 0);
-}
-
-#[test]
-fn anti_entropy_converges_with_more_than_a_batch_of_tombstones() {
-    let mut group = joined_group(1, 2);
-    for number in 0..600 {
-        publish(&mut group, 1, Some(&number.to_string()), "");
-    }
-    run(&mut group, 5);
-    group.partition([NodeId(2)]);
-    for number in 0..600 {
-        delete(&mut group, 1 + number % 2, &number.to_string());
-    }
-    run(&mut group, 10);
-    group.heal_all_links();
-    run(&mut group, 20);
-    assert_maps(&group, 0, 600);
-}
-
-#[test]
 fn write_wins_against_a_member_whose_clock_is_a_century_ahead() {
     let mut clocks = [1, 1, 100 * 365 * 86_400_000].into_iter();
     let mut group = group(1, 3, move || clocks.next().expect("three starts"));
@@ -397,80 +226,6 @@ fn rumor_reaches_all_members_in_logarithmic_time_and_is_measured() {
     let expected = f64::from(nodes as u32).log2() + f64::from(nodes as u32).ln();
     let mean = f64::from(rounds) / runs as f64;
     assert!((mean / expected - 1.0).abs() < 0.2, "{mean} rounds, {expected} expected");
-}
-
-#[test]
-fn new_member_receives_a_thousand_rumors_in_a_second() {
-    let mut group = joined_group(1, 3);
-    for number in 0..1_100 {
-        publish(&mut group, 1 + number % 3, None, &number.to_string());
-        group.run_until(SECOND + Duration::from_millis(number), |_, _| ());
-    }
-    let start = SECOND * 5;
-    group.run_until(start, |_, _| ());
-    group.start(NodeId(4));
-    group.run_until(start + SECOND, |_, _| ());
-    let known = group.node(NodeId(1)).unwrap().rumors().collect::<Vec<_>>();
-    assert_eq!(known.len(), 1_000);
-    assert!(group.node(NodeId(4)).unwrap().rumors().eq(known));
-}
-
-#[test]
-fn same_seed_gives_the_same_run() {
-    let run = || {
-        let mut group = group(7, 5, ordinary_clock());
-        group.start_trace();
-        group.set_fault_profile(FaultProfile::harsh());
-        publish(&mut group, 3, None, "text");
-        group.run_until(SECOND * 5, |_, _| ());
-        group.take_trace()
-    };
-    let trace = run();
-    assert!(trace.len() > 10_000);
-    assert!(trace == run(), "the traces differ");
-}
-
-/// `request n1 hello` publishes a text, and `request n1 key=value` sets a key.
-#[derive(Default)]
-struct Publishing;
-
-impl Scenario for Publishing {
-    type Protocol = Gossip;
-
-    fn create(node: NodeId, _: Vec<Infallible>, seed: u64) -> Gossip {
-        let seeds = BTreeMap::from([(NodeId(1), "node-n1".into())]);
-        Gossip::new(Config::default(), member(node, 0), seeds, seed)
-    }
-
-    fn request(&mut self, arguments: &mut ArgumentConsumer<'_>) -> Result<Request, Box<dyn Error>> {
-        let (key, text) = match arguments.next_key() {
-            Some((key, value)) => (Some(key.into()), value),
-            None => (None, arguments.next_pos().ok_or("which text?")?),
-        };
-        Ok(Request::Publish(RequestId(0), key, text.into()))
-    }
-
-    /// Hides SWIM, timers, and received messages, which the trace shows when they are sent.
-    fn format_trace(&mut self, trace: String) -> String {
-        let hidden = [
-            "Membership",
-            "Timeout",
-            "arm",
-            "disarm",
-            " < ",
-            "Address",
-            "Published",
-            "Checksum",
-            "!",
-        ];
-        let lines = trace.lines().filter(|line| !hidden.iter().any(|word| line.contains(word)));
-        lines.flat_map(|line| [line, "\n"]).collect()
-    }
-}
-
-#[test]
-fn scripts_produce_expected_traces() {
-    simulator::golden::run_scripts::<Publishing>("tests/scripts");
 }
 
 #[test]

@@ -69,6 +69,12 @@ pub struct BatchStatus {
 }
 
 impl Multicast {
+    /// The timestamps of recent batches in the order of their arrival, each with the count of this
+    /// node's clock after that event.
+    pub fn receipts(&self) -> impl DoubleEndedIterator<Item = (Timestamp, u32)> {
+        self.receipts.iter().map(|receipt| (receipt.timestamp, receipt.clock))
+    }
+
     pub(crate) fn record_receipt(&mut self, timestamp: Timestamp) {
         if self.receipts.len() >= MAX_RECEIPTS {
             self.receipts.pop_front();

@@ -8,7 +8,7 @@ use multicast_protocol::{
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol as _};
 
-use crate::simulation::config;
+use crate::config;
 
 const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 

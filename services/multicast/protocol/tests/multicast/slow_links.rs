@@ -4,8 +4,7 @@ use multicast_protocol::{Message, Multicast, Notification, Post, Request};
 use protocol::NodeId;
 use simulator::{FaultProfile, Simulator};
 
-use crate::ms;
-use crate::simulation::config;
+use crate::{config, ms};
 
 #[test]
 fn history_is_sent_once() {

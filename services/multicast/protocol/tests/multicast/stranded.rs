@@ -4,8 +4,7 @@ use multicast_protocol::{Message, Multicast, Notification, Post, Request};
 use protocol::NodeId;
 use simulator::Simulator;
 
-use crate::ms;
-use crate::simulation::config;
+use crate::{config, ms};
 
 /// Node 2 misses the heartbeats of node 1 for a moment, which node 1 never learns. It proposes a
 /// view, but hears from node 1 again before a promise arrives, and so no longer leads.

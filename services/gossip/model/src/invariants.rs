@@ -1,0 +1,215 @@
+//! The invariants. Convergence has no deadline while a user can drop any message, so only the
+//! command `recover` checks it. Each step is checked against the conditions from which it follows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gossip_protocol::{
+    Gossip, Message, Notification, Request, Rumor, STORE_LIMIT, State, Timer, Version,
+};
+use protocol::{Effect, NodeId};
+use simulator::{
+    EventCounts, Invariant, Run, Simulator, Stop, Transition, Trigger, Violation, list, require,
+};
+
+use crate::GossipModel;
+use crate::labels::{self, rumors_in};
+
+const LAST_WRITER: Invariant = Invariant::new(
+    "Last Writer Wins",
+    "A node that receives a write of a key then has this write or a later one. A new write is \
+     later than all that its node has.",
+);
+const COMPARISON: Invariant = Invariant::new(
+    "Stores Are Compared",
+    "While stores differ, a node that knows a live member compares its store with one at least \
+     every three protocol periods, unless it pulls in bulk.",
+);
+const DETECTION: Invariant = Invariant::new(
+    "Differences Are Found",
+    "A comparison of two different stores begins an exchange, unless the receiver pulls in bulk.",
+);
+const INTEGRITY: Invariant = Invariant::new(
+    "Integrity",
+    "Every text and every value comes from a client, and no two have the same version.",
+);
+const CONVERGENCE: Invariant = Invariant::new(
+    "Convergence",
+    "When the faults end, all nodes see each other alive. They get every text that a node still \
+     has, and the last such write of each key.",
+);
+
+pub(crate) const ALL: &[Invariant] = &[LAST_WRITER, COMPARISON, DETECTION, INTEGRITY, CONVERGENCE];
+
+const PERIODS_LIMIT: u32 = 3;
+/// The time of each of the two phases of a recovery.
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
+
+type Step<'a> = Transition<'a, Gossip>;
+/// A key, if there is one, and a text. A deletion has no text.
+type Write = (Option<Arc<str>>, Option<Arc<str>>);
+
+#[derive(Default)]
+pub(crate) struct Invariants {
+    /// The writes of the clients.
+    writes: BTreeSet<Write>,
+    rumors: BTreeMap<Version, Rumor>,
+    /// The checksum of each running node.
+    checksums: BTreeMap<NodeId, u64>,
+    /// All checksums that each node has had. A message on its way has one of them.
+    past_checksums: BTreeSet<(NodeId, u64)>,
+    /// For how many periods in a row each node has not compared, while stores differed.
+    idle_periods: BTreeMap<NodeId, u32>,
+    pub(crate) counts: EventCounts,
+}
+
+/// The rumors that are new to the node in this step.
+pub(crate) fn learned<'a>(step: &Step<'a>) -> impl Iterator<Item = &'a Rumor> {
+    step.effects.iter().filter_map(|effect| {
+        let Effect::Notify(Notification::Learned(rumor)) = effect else { return None };
+        Some(rumor)
+    })
+}
+
+impl Invariants {
+    pub(crate) fn on_request(&mut self, request: &Request) {
+        self.writes.insert(match request {
+            Request::Publish(_, key, text) => (key.clone(), Some(text.clone())),
+            Request::Delete(_, key) => (Some(key.clone()), None),
+            Request::Read(..) | Request::Cancel(_) => return,
+        });
+    }
+
+    pub(crate) fn on_down(&mut self, node: NodeId) {
+        self.checksums.remove(&node);
+        self.idle_periods.remove(&node);
+    }
+
+    pub(crate) fn check(&mut self, step: &Step) -> Result<(), Violation> {
+        if learned(step).next().is_some() || !self.checksums.contains_key(&step.node) {
+            let checksum = step.protocol.checksum();
+            self.checksums.insert(step.node, checksum);
+            self.past_checksums.insert((step.node, checksum));
+        }
+        if let Trigger::Message(_, Message::PushPull { .. }) = step.trigger {
+            self.counts.add("repairs", learned(step).count() as u64);
+        }
+        self.check_integrity(step)?;
+        check_last_writer(step)?;
+        self.check_comparison(step)?;
+        self.check_detection(step)
+    }
+
+    fn check_integrity(&mut self, step: &Step) -> Result<(), Violation> {
+        for rumor in learned(step) {
+            let write = (rumor.key.clone(), (!rumor.deleted).then(|| rumor.text.clone()));
+            require!(self.writes.contains(&write), INTEGRITY, "No client has written {rumor:?}");
+            let first = self.rumors.entry(rumor.version).or_insert_with(|| rumor.clone());
+            require!(first == rumor, INTEGRITY, "{first:?} and {rumor:?} have the same version");
+        }
+        Ok(())
+    }
+
+    fn check_comparison(&mut self, step: &Step) -> Result<(), Violation> {
+        let node = step.node;
+        if step.effects.iter().any(|it| matches!(it, Effect::Send(_, Message::Checksum { .. }))) {
+            self.idle_periods.remove(&node);
+        } else if matches!(step.trigger, Trigger::Timeout(Timer::Period))
+            && !step.protocol.is_pulling(step.clock)
+            && !step.protocol.members_in(State::Alive).is_empty()
+        {
+            let own = self.checksums[&node];
+            let Some((other, _)) = self.checksums.iter().find(|(_, other)| **other != own) else {
+                self.idle_periods.remove(&node);
+                return Ok(());
+            };
+            let periods = self.idle_periods.entry(node).or_default();
+            *periods += 1;
+            require!(
+                *periods < PERIODS_LIMIT,
+                COMPARISON,
+                "{node} has not compared its store for {periods} periods, and {other} has another \
+                 one"
+            );
+        }
+        Ok(())
+    }
+
+    fn check_detection(&self, step: &Step) -> Result<(), Violation> {
+        let node = step.node;
+        let Trigger::Message(from, Message::Checksum { .. }) = step.trigger else { return Ok(()) };
+        let may_be_equal = self.past_checksums.contains(&(*from, self.checksums[&node]));
+        let responds = step.effects.iter().any(|effect| matches!(effect, Effect::Send(..)));
+        require!(
+            may_be_equal || responds || step.protocol.is_pulling(step.clock),
+            DETECTION,
+            "{from} and {node} have different stores, but exchange nothing"
+        );
+        Ok(())
+    }
+}
+
+fn check_last_writer(step: &Step) -> Result<(), Violation> {
+    let node = step.node;
+    if let Trigger::Message(_, message) = step.trigger {
+        for write in rumors_in(message).into_iter().filter(|rumor| rumor.key.is_some()) {
+            require!(
+                step.protocol.rumors().any(|it| write.version <= it.version && it.key == write.key),
+                LAST_WRITER,
+                "{node} receives {}, but keeps an older value",
+                labels::rumor(write)
+            );
+        }
+    } else if let Trigger::Request(_) = step.trigger {
+        let writes_nothing = step.effects.iter().any(|effect| {
+            matches!(effect, Effect::Notify(Notification::Read(..) | Notification::Rejected(..)))
+        });
+        let latest = step.protocol.rumors().max_by_key(|rumor| rumor.version);
+        require!(
+            writes_nothing || learned(step).next() == latest,
+            LAST_WRITER,
+            "A new write at {node} is not later than {}",
+            labels::rumors(latest)
+        );
+    }
+    Ok(())
+}
+
+/// Starts all nodes, waits, and checks that they have converged.
+pub(crate) fn check_recovery(run: &mut Run<GossipModel>) -> Result<(), Stop> {
+    let survivors = merge(run.cluster(), Vec::new());
+    run.model_mut().invariants.counts.add("surviving rumors", survivors.len() as u64);
+    run.start_all();
+    run.run_for(RECOVERY_TIME)?;
+    // A network that delays messages can raise a suspicion at any moment.
+    let delays = ["latency", "jitter", "spikes"];
+    let delays = delays.map(|name| format!("{name}={}", run.setup().number(name)));
+    run.execute("network latency=1 jitter=0 spikes=0")?;
+    run.run_for(RECOVERY_TIME)?;
+    run.execute(&format!("network {}", delays.join(" ")))?;
+
+    let expected = merge(run.cluster(), survivors);
+    for (node, gossip) in run.cluster().nodes() {
+        let alive = gossip.members_in(State::Alive);
+        let mut missing = run.cluster().members();
+        missing.retain(|other| *other != node && !alive.contains(other));
+        require!(missing.is_empty(), CONVERGENCE, "{node} does not see {} alive", list(missing));
+        let stored: BTreeSet<_> = gossip.rumors().map(|rumor| rumor.version).collect();
+        let missing: Vec<_> = expected.iter().filter(|it| !stored.contains(&it.version)).collect();
+        require!(missing.is_empty(), CONVERGENCE, "{node} lacks {}", labels::rumors(missing));
+        require!(stored.len() == expected.len(), CONVERGENCE, "{node} keeps a replaced rumor");
+    }
+    Ok(())
+}
+
+/// The newest texts and the last write of each key, among these rumors and all stores.
+fn merge(cluster: &Simulator<Gossip>, rumors: Vec<Rumor>) -> Vec<Rumor> {
+    let all = cluster.nodes().flat_map(|(_, gossip)| gossip.rumors()).chain(&rumors);
+    let by_version: BTreeMap<_, _> = all.map(|rumor| (rumor.version, rumor)).collect();
+    let newest_first = by_version.into_values().rev();
+    let (texts, mut writes): (Vec<_>, Vec<_>) = newest_first.partition(|it| it.key.is_none());
+    let mut keys = BTreeSet::new();
+    writes.retain(|write| keys.insert(&write.key));
+    texts.into_iter().take(STORE_LIMIT).chain(writes).cloned().collect()
+}

@@ -1,0 +1,112 @@
+//! How messages are drawn, and how rumors are named in sentences.
+
+use gossip_protocol::{Message, Rumor, State, SwimMessage, SwimPacket, Version};
+use simulator::{Label, list};
+
+/// The maximum length of a key or a text in a sentence, in characters.
+const TEXT_LIMIT: usize = 16;
+
+/// Such as `"hello"`, `x=1` or `x=(deleted)`.
+pub(crate) fn rumor(rumor: &Rumor) -> String {
+    let shorten = |text: &str| {
+        let start: String = text.chars().take(TEXT_LIMIT).collect();
+        if start.len() < text.len() { start + "…" } else { start }
+    };
+    match &rumor.key {
+        None => format!("\"{}\"", shorten(&rumor.text)),
+        Some(key) if rumor.deleted => format!("{}=(deleted)", shorten(key)),
+        Some(key) => format!("{}={}", shorten(key), shorten(&rumor.text)),
+    }
+}
+
+pub(crate) fn rumors<'a>(rumors: impl IntoIterator<Item = &'a Rumor>) -> String {
+    list(rumors.into_iter().map(rumor))
+}
+
+pub(crate) fn rumors_in(message: &Message) -> Vec<&Rumor> {
+    if let Message::Rumors { rumors } = message {
+        return rumors.iter().map(|forwarded| &forwarded.rumor).collect();
+    }
+    let Message::PushPull { rumors, .. } = message else { return Vec::new() };
+    rumors.iter().collect()
+}
+
+fn versions(versions: &[Version]) -> String {
+    list(versions.iter().map(|version| format!("{} ms at {}", version.time, version.author)))
+}
+
+pub(crate) fn label(message: &Message) -> Label {
+    let label = |kind: &str, colour, text: &str, fields| Label {
+        kind: kind.to_owned(),
+        colour,
+        text: text.to_owned(),
+        fields,
+        ..Label::default()
+    };
+    let content = rumors_in(message);
+    // A long label would cover the labels of the nodes, so a text without a key has none.
+    let text = content.first().filter(|first| first.key.is_some());
+    let text = text.map(|first| rumor(first)).unwrap_or_default();
+    match message {
+        Message::Membership { packet } => SwimPacket::decode(packet).map(swim).unwrap_or_default(),
+        Message::Suspect { incarnation, .. } => {
+            label("Suspect", 5, "suspect", vec![("incarnation", incarnation.to_string())])
+        }
+        Message::Rumors { rumors: forwarded } => {
+            let rounds = list(forwarded.iter().map(|it| it.round));
+            label("Rumor", 3, &text, vec![("rumors", rumors(content)), ("round", rounds)])
+        }
+        Message::Checksum { checksum } => {
+            let fields = vec![("checksum", format!("{checksum:016x}"))];
+            Label { is_routine: true, ..label("Checksum", 1, "", fields) }
+        }
+        Message::Versions { versions: all } => {
+            let fields = vec![("versions", versions(all))];
+            Label { is_response: true, ..label("Versions", 1, "versions", fields) }
+        }
+        Message::Offer { versions: all } => {
+            label("Offer", 1, "offer", vec![("versions", versions(all))])
+        }
+        Message::PushPull { wanted, .. } => {
+            let text = if content.is_empty() { "pull" } else { &text };
+            label("PushPull", 4, text, vec![("push", rumors(content)), ("pull", versions(wanted))])
+        }
+        Message::Report(report) => {
+            let fields = vec![
+                ("received from", report.receipt.from.to_string()),
+                ("round", report.receipt.round.to_string()),
+                ("copies sent", report.receipt.sent.to_string()),
+            ];
+            Label { is_routine: true, is_response: true, ..label("Report", 7, "", fields) }
+        }
+    }
+}
+
+fn swim(SwimPacket { header, updates }: SwimPacket) -> Label {
+    let (kind, colour, is_response, about) = match &header.message {
+        SwimMessage::Ping(_) => ("Ping", 6, false, None),
+        SwimMessage::Ack(_) => ("Ack", 6, true, None),
+        SwimMessage::PingReq { target, .. } => ("Ping-req", 2, false, Some(("target", target))),
+        SwimMessage::IndirectPing { origin, .. } => ("Ping", 6, false, Some(("for", origin))),
+        SwimMessage::IndirectAck { target, .. } => ("Ack", 6, true, Some(("for", target))),
+        SwimMessage::ForwardedAck { origin, .. } => ("Ack", 6, true, Some(("of", origin))),
+        SwimMessage::Announce => ("Join", 0, false, None),
+        SwimMessage::Feed => ("Members", 0, true, None),
+        SwimMessage::Gossip | SwimMessage::Broadcast => ("Updates", 0, false, None),
+        SwimMessage::TurnUndead => ("Confirm", 5, false, None),
+    };
+    let updates = updates.iter().map(|member| {
+        let state = match member.state() {
+            State::Alive => "Alive",
+            State::Suspect => "Suspect",
+            State::Down => "Confirm",
+        };
+        format!("{state} {} (incarnation {})", member.id().node, member.incarnation())
+    });
+    let mut fields = Vec::from_iter(about.map(|(name, id)| (name, id.node.to_string())));
+    let is_routine = fields.is_empty() && kind != "Confirm";
+    fields
+        .extend([("incarnation", header.src_incarnation.to_string()), ("updates", list(updates))]);
+    let text = kind.to_lowercase();
+    Label { kind: kind.to_owned(), text, colour, is_response, is_routine, fields }
+}

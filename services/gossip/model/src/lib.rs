@@ -1,0 +1,228 @@
+//! Gossip in the simulator: `ensemble simulate gossip`.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `lib.rs` | the parameters, the nodes and the requests |
+//! | `invariants.rs` | what must hold after each step, and after the faults |
+//! | `bugs.rs` | the bugs that a setup can inject |
+//! | `random_tests.rs` | runs with random writes and faults |
+//! | `sentences.rs`, `swim.rs`, `labels.rs` | how steps are told, and how messages are drawn |
+//! | `../lessons`, `../scripts` | scripts with the sentences of their runs |
+
+mod bugs;
+mod invariants;
+mod labels;
+mod random_tests;
+mod sentences;
+mod swim;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use gossip_protocol::{Arrival, Config, Gossip, MemberId, Message, Request, State, Timer};
+use protocol::NodeId;
+use serde::Serialize;
+use simulator::{
+    Bug, Call, EventCounts, Invariant, Label, Model, NarratedStep, Observation, Parameter,
+    RandomTest, Run, Sentence, Setup, Simulation, Stop, Transition, Violation, WarmUp,
+};
+
+use self::invariants::Invariants;
+
+const NODES_LIMIT: u64 = 200;
+/// The first nodes are the seeds, through which a node joins when it is added or restarted.
+const SEEDS: usize = 3;
+/// The nodes start within one protocol period, so that their timers are spread over it.
+const WARM_UP_MS: u64 = 1_000;
+/// The maximum number of rumors in the state of a node.
+const SHOWN_RUMORS_LIMIT: usize = 4;
+
+/// Gossip in the simulator.
+pub static SIMULATION: Simulation = Simulation::of::<GossipModel>();
+
+/// A small part of the view of a node: in particular, it omits the members that are alive.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct NodeState {
+    /// The first rumors in its store, and the number of all.
+    store: Vec<String>,
+    rumors: usize,
+    hot_rumors: usize,
+    newest: Option<Arrival>,
+    suspects: Vec<NodeId>,
+    down: Vec<NodeId>,
+    rejoins: u32,
+}
+
+/// A group whose clients send texts, and write keys.
+pub struct GossipModel {
+    config: Config,
+    /// The nodes that the setup starts.
+    members: Vec<MemberId>,
+    /// Whether they must find each other, instead of knowing each other from the start.
+    must_join: bool,
+    skew_ms: u64,
+    starts: usize,
+    /// The wall clock for the next start: later than all steps and all versions so far.
+    clock_ms: u64,
+    /// The incarnation number in the last SWIM packet of each node.
+    incarnations: BTreeMap<NodeId, u16>,
+    invariants: Invariants,
+}
+
+fn member(node: NodeId, started_ms: u64) -> MemberId {
+    MemberId { node, address: node.to_string().into(), started_ms, rejoins: 0 }
+}
+
+fn between_starts_ms(nodes: u64) -> u64 {
+    (WARM_UP_MS - 1) / nodes
+}
+
+impl Model for GossipModel {
+    type Protocol = Gossip;
+    type State = NodeState;
+
+    const NAME: &str = "gossip";
+    const TITLE: &str = "Gossip";
+    const PARAMETERS: &[Parameter] = &[
+        Parameter::new("nodes", "Nodes", [1, 8, NODES_LIMIT]),
+        Parameter::new("k", "A duplicate ends the interest with probability 1/k", [1, 5, 100]),
+        Parameter::new("round", "Time between two forwards of a rumor, ms", [1, 10, 10_000]),
+        Parameter::advanced("join", "The nodes begin knowing only n1, 0 or 1", [0, 0, 1]),
+        Parameter::advanced("skew", "Lead of a joining node's wall clock, ms", [0, 0, 1 << 32]),
+    ];
+    const LATENCY_MS: u64 = 10;
+    const REQUESTS: &[&str] = &["send hello", "set x 1", "delete x", "list"];
+    const INVARIANTS: &[Invariant] = invariants::ALL;
+    const BUGS: &[Bug<Gossip>] = bugs::ALL;
+    const TESTS: &[RandomTest<Self>] = random_tests::ALL;
+    const LESSONS: &[(&str, &str)] =
+        simulator::lessons!["rumor", "two-hundred", "anti-entropy", "suspicion", "compare-counts"];
+
+    fn new(setup: &Setup) -> Result<Self> {
+        let k = NonZeroU32::try_from(setup.number("k") as u32)?;
+        let nodes = setup.number("nodes");
+        let members = (0..nodes).map(|at| member(NodeId(at + 1), at * between_starts_ms(nodes)));
+        Ok(Self {
+            config: Config { k, round: setup.duration("round") },
+            members: members.collect(),
+            must_join: setup.is_on("join"),
+            skew_ms: setup.number("skew"),
+            starts: 0,
+            clock_ms: WARM_UP_MS,
+            incarnations: BTreeMap::new(),
+            invariants: Invariants::default(),
+        })
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.members.iter().map(|member| member.node).collect()
+    }
+
+    fn spare_nodes(&self) -> Vec<NodeId> {
+        (self.members.len() as u64 + 1..=NODES_LIMIT).map(NodeId).collect()
+    }
+
+    fn warm_up(&self) -> WarmUp {
+        if self.must_join {
+            return WarmUp::default();
+        }
+        let nodes = self.members.len() as u64;
+        let between_ms = between_starts_ms(nodes);
+        WarmUp {
+            between_starts: Duration::from_millis(between_ms),
+            after_starts: Duration::from_millis(WARM_UP_MS - nodes * between_ms),
+        }
+    }
+
+    fn create(&mut self, me: NodeId, _: Vec<Infallible>, seed: u64) -> Gossip {
+        let seeds = self.members.iter().take(if self.must_join { 1 } else { SEEDS });
+        let seeds = seeds.map(|member| (member.node, member.address.clone())).collect();
+        self.starts += 1;
+        if let Some(initial) = self.members.get(self.starts - 1).filter(|_| !self.must_join) {
+            let gossip = Gossip::new(self.config, initial.clone(), seeds, seed);
+            return gossip.with_members(&self.members);
+        }
+        self.clock_ms += 1 + self.skew_ms;
+        Gossip::new(self.config, member(me, self.clock_ms), seeds, seed)
+    }
+
+    fn request(&mut self, Call { id, .. }: Call, words: &[&str]) -> Result<Request> {
+        let request = match *words {
+            ["send", _, ..] => Request::Publish(id, None, words[1..].join(" ").into()),
+            ["set", key, value] => Request::Publish(id, Some(key.into()), value.into()),
+            ["delete", key] => Request::Delete(id, key.into()),
+            ["list"] => Request::Read(id, "".into()),
+            _ => bail!("write send TEXT, set KEY VALUE, delete KEY, or list"),
+        };
+        self.invariants.on_request(&request);
+        Ok(request)
+    }
+
+    fn state(gossip: &Gossip) -> NodeState {
+        NodeState {
+            store: gossip.rumors().take(SHOWN_RUMORS_LIMIT).map(labels::rumor).collect(),
+            rumors: gossip.rumors().count(),
+            hot_rumors: gossip.hot_rumors().len(),
+            newest: gossip.newest(),
+            suspects: gossip.members_in(State::Suspect),
+            down: gossip.members_in(State::Down),
+            rejoins: gossip.id().rejoins,
+        }
+    }
+
+    fn check_transition(&mut self, step: &Transition<'_, Gossip>) -> Result<(), Violation> {
+        let times = invariants::learned(step).map(|rumor| rumor.version.time);
+        self.clock_ms = times.fold(self.clock_ms.max(step.now.as_millis() as u64), u64::max);
+        self.incarnations.extend(swim::incarnation(step.effects).map(|it| (step.node, it)));
+        self.invariants.check(step)
+    }
+
+    /// Each invariant needs the input of a step, so [`Self::check_transition`] checks them all.
+    fn check(&mut self, _: &Observation<'_, Gossip>) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
+        invariants::check_recovery(run)
+    }
+
+    fn on_down(&mut self, node: NodeId, _: Duration) {
+        self.invariants.on_down(node);
+    }
+
+    fn counts(&self) -> EventCounts {
+        self.invariants.counts.clone()
+    }
+
+    fn explain(&self, step: &NarratedStep<'_, Self>) -> Sentence {
+        let known = self.incarnations.get(&step.node).copied().unwrap_or(0);
+        let refutation = swim::incarnation(step.effects).filter(|number| known < *number);
+        sentences::explain(step, refutation, self.members.len())
+    }
+
+    fn describe_request(request: &Request) -> String {
+        match request {
+            Request::Publish(_, None, text) => format!("send \"{text}\""),
+            Request::Publish(_, Some(key), value) => format!("set {key}={value}"),
+            Request::Delete(_, key) => format!("delete {key}"),
+            Request::Read(..) => "list".to_owned(),
+            Request::Cancel(_) => "cancel".to_owned(),
+        }
+    }
+
+    fn describe_node(gossip: &Gossip) -> String {
+        let alive = simulator::list(gossip.members_in(State::Alive));
+        format!("rumors: {}; live members: {alive}", labels::rumors(gossip.rumors()))
+    }
+
+    fn label(message: &Message) -> Label {
+        labels::label(message)
+    }
+
+    fn is_drawn(timer: Timer) -> bool {
+        timer == Timer::Round
+    }
+}

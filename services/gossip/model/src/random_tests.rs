@@ -1,0 +1,83 @@
+//! Runs with random writes and faults. Each ends with a recovery.
+
+use std::time::Duration;
+
+use protocol::NodeId;
+use rand::Rng as _;
+use simulator::{Generator, HARSH_NETWORK, Nemesis, RandomTest, Stop};
+
+use crate::GossipModel;
+
+pub(crate) const ALL: &[RandomTest<GossipModel>] = &[
+    RandomTest {
+        name: "harsh",
+        seeds: 60,
+        setup: |random| {
+            let nodes = random.random_range(3..=7);
+            format!("nodes={nodes} round=2 join=1 skew=1000000 {HARSH_NETWORK}")
+        },
+        generate: harsh,
+        covers: &[("surviving rumors", 3_000), ("partitions", 300), ("kills", 300)],
+    },
+    RandomTest {
+        name: "long-faults",
+        seeds: 30,
+        setup: |random| {
+            let nodes = random.random_range(1..=6);
+            format!("nodes={nodes} loss={} jitter=300", random.random_range(0..12))
+        },
+        generate: long_faults,
+        covers: &[("repairs", 30)],
+    },
+];
+
+/// A hundred texts and writes in ten seconds, while the nodes join under frequent faults.
+fn harsh(test: &mut Generator<GossipModel>) -> Result<(), Stop> {
+    test.set_nemesis(Nemesis::HARSH);
+    for round in 1..=100 {
+        let node = NodeId(1 + round % test.setup().number("nodes"));
+        let words = match round % 3 {
+            0 => write(test, &format!("k{}", round % 5), round),
+            _ => format!("send {round}"),
+        };
+        test.request(node, &words)?;
+        test.run_for(Duration::from_millis(100))?;
+    }
+    test.recover()
+}
+
+/// Writes of one key, each followed by a new node or a fault. Most faults outlast a suspicion.
+fn long_faults(test: &mut Generator<GossipModel>) -> Result<(), Stop> {
+    let nodes = test.setup().number("nodes");
+    for round in 1..=16 {
+        let one = NodeId(test.random().random_range(1..=nodes));
+        let other = NodeId(test.random().random_range(1..=nodes));
+        let words = write(test, "x", round);
+        test.request(one, &words)?;
+        test.run_for(Duration::from_millis(15))?;
+        match test.random().random_range(0..7) {
+            0 => test.execute(&format!("restart {other}"))?,
+            1 => test.execute(&format!("partition {other}"))?,
+            2 => test.execute(&format!("partition {other} to {one}"))?,
+            3 => {
+                test.execute(&format!("pause {other}"))?;
+                test.run_for(Duration::from_secs(3))?;
+                test.execute(&format!("resume {other}"))?;
+            }
+            4 => test.execute("add")?,
+            _ => test.execute("heal")?,
+        }
+        let wait = Duration::from_millis(test.random().random_range(1..900));
+        test.run_for(wait)?;
+    }
+    test.recover()
+}
+
+/// Sets a key, or sometimes deletes it.
+fn write(test: &mut Generator<GossipModel>, key: &str, value: u64) -> String {
+    if test.random().random_ratio(1, 5) {
+        format!("delete {key}")
+    } else {
+        format!("set {key} {value}")
+    }
+}

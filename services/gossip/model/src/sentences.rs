@@ -1,0 +1,208 @@
+//! One sentence for each step: what the node does with its input, and what follows from that.
+
+use gossip_protocol::{ForwardedRumor, Message, Notification, Rejection, Rumor, Timer};
+use protocol::NodeId;
+use simulator::{Sentence, Trigger, list};
+
+use crate::labels::{rumors, rumors_in};
+use crate::{GossipModel, swim};
+
+type Step<'a> = simulator::NarratedStep<'a, GossipModel>;
+
+/// In a larger group, only the steps in which a node learns a rumor or a failure are not routine.
+const SMALL_GROUP: usize = 16;
+
+const MONGERING: &str =
+    "A node forwards a hot rumor to a random member in each round (Demers, §1.4)";
+const INTEREST: &str = "On a duplicate, a node loses interest with probability 1/k (Demers, §1.4)";
+const EXPIRY: &str = "A rumor stays hot for at most 3 + 2 log₂ n rounds";
+const COMPARE: &str =
+    "Once per period, a node compares checksums with a random member (Demers, §1.3)";
+const PUSH_PULL: &str = "Anti-entropy resolves a difference in both directions (Demers, §1.3)";
+const REPORT: &str = "A node that loses interest reports to the author, which measures the spread";
+const LOCAL: &str = "A node reads and checks only its own store";
+const JOIN: &str = "Nothing is on disk, so a node that starts joins through a seed";
+
+/// `refutation` is the new incarnation number, if the node has raised it in this step.
+pub(crate) fn explain(step: &Step, refutation: Option<u16>, nodes: usize) -> Sentence {
+    let mut sentence = describe_input(step);
+    let is_news = !learned(step).is_empty() || matches!(step.trigger, Trigger::Request(_));
+    sentence.is_routine |= SMALL_GROUP < nodes && !is_news;
+    for Sentence { text, rule, .. } in swim::changes(step, refutation).chain(response(step)) {
+        sentence.text = format!("{}; it {text}", sentence.text);
+        if sentence.is_routine {
+            sentence.rule = rule;
+            sentence.is_routine = false;
+        }
+    }
+    Sentence { text: format!("{} {}", step.node, sentence.text), ..sentence }
+}
+
+fn describe_input(step: &Step) -> Sentence {
+    match step.trigger {
+        Trigger::Start => Sentence::new("starts, and looks for the group", JOIN),
+        Trigger::Restart => Sentence::new("restarts with an empty store and a new identity", JOIN),
+        Trigger::Request(request) => match learned(step)[..] {
+            [] => Sentence::new(format!("takes the request {request}"), LOCAL),
+            ref new => {
+                let text = format!("stores {}{}", rumors(new.iter().copied()), forwards(step));
+                Sentence::new(text, MONGERING).with_tag(0)
+            }
+        },
+        Trigger::Unreachable(peer) => {
+            Sentence::routine(format!("notices that its connection to {peer} broke"), "")
+        }
+        Trigger::Timeout(Timer::Round) => round(step),
+        Trigger::Timeout(Timer::Period | Timer::AntiEntropy) => period(step),
+        Trigger::Timeout(Timer::ReportTimeout(_)) => {
+            Sentence::routine("stops waiting for reports", REPORT)
+        }
+        Trigger::Timeout(Timer::Membership(_) | Timer::Disseminate) => swim::timer(step),
+        Trigger::Message(from, message) => receive(step, *from, message),
+    }
+}
+
+fn receive(step: &Step, from: NodeId, message: &Message) -> Sentence {
+    match message {
+        Message::Membership { packet } => swim::receive(step, from, packet),
+        Message::Suspect { .. } => Sentence::routine(format!("hears that {from} suspects it"), ""),
+        Message::Rumors { rumors } => receive_rumors(step, from, rumors),
+        Message::Checksum { .. } if step.sent().next().is_none() => {
+            Sentence::routine(format!("finds no difference from the store of {from}"), COMPARE)
+        }
+        Message::Checksum { .. } => {
+            let text = format!("has another checksum than {from}, and sends it its versions");
+            Sentence::new(text, COMPARE)
+        }
+        Message::Offer { versions } => {
+            let offered = count(versions.len(), "rumor");
+            Sentence::new(format!("learns that it can pull {offered} from {from}"), PUSH_PULL)
+        }
+        Message::Versions { .. } => {
+            let (pushed, wanted) = match step.sent().next() {
+                Some((_, Message::PushPull { rumors, wanted })) => (&rumors[..], wanted.len()),
+                Some((_, Message::Offer { versions })) => {
+                    let offered = count(versions.len(), "rumor");
+                    return Sentence::new(format!("offers {offered} to {from}"), PUSH_PULL);
+                }
+                _ => (&[][..], 0),
+            };
+            let pushed = if pushed.is_empty() { "nothing".to_owned() } else { rumors(pushed) };
+            let wanted = count(wanted, "version");
+            Sentence::new(format!("pushes {pushed} to {from}, and pulls {wanted}"), PUSH_PULL)
+        }
+        Message::PushPull { .. } => {
+            let new = learned(step);
+            let new = if new.is_empty() { "nothing".to_owned() } else { rumors(new) };
+            let mut text = format!("learns {new} from {from} by anti-entropy");
+            let pulled: Vec<_> = step.sent().flat_map(|(_, message)| rumors_in(message)).collect();
+            if !pulled.is_empty() {
+                text = format!("{text}, and sends it {}", rumors(pulled));
+            }
+            Sentence::new(text, PUSH_PULL)
+        }
+        Message::Report(_) => Sentence::routine(format!("receives the report of {from}"), REPORT),
+    }
+}
+
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+fn learned<'a>(step: &Step<'a>) -> Vec<&'a Rumor> {
+    let learned = step.notifications().filter_map(|notification| {
+        let Notification::Learned(rumor) = notification else { return None };
+        Some(rumor)
+    });
+    learned.collect()
+}
+
+/// The messages of a step that contain hot rumors, with their receivers.
+fn copies<'a>(step: &Step<'a>) -> impl Iterator<Item = (NodeId, &'a [ForwardedRumor])> {
+    step.sent().filter_map(|(to, message)| {
+        let Message::Rumors { rumors } = message else { return None };
+        (!rumors.is_empty()).then_some((to, &rumors[..]))
+    })
+}
+
+fn forwards(step: &Step) -> String {
+    let Some((to, rumors)) = copies(step).next() else { return String::new() };
+    format!(", and forwards {} to {to}", if rumors.len() == 1 { "it" } else { "them" })
+}
+
+fn receive_rumors(step: &Step, from: NodeId, received: &[ForwardedRumor]) -> Sentence {
+    let new = learned(step);
+    if let Some(ForwardedRumor { round, .. }) = received.iter().find(|it| new.contains(&&it.rumor))
+    {
+        let text = format!("learns {} from {from} in round {round}{}", rumors(new), forwards(step));
+        return Sentence::new(text, MONGERING).with_tag(round);
+    }
+    if received.is_empty() {
+        return Sentence::routine(format!("receives a message without rumors from {from}"), "");
+    }
+    let is_hot = |version| received.iter().any(|it| it.rumor.version == version);
+    let outcome = if step.after.hot_rumors < step.before.hot_rumors {
+        "learns nothing new, and loses interest"
+    } else if step.protocol.hot_rumors().any(is_hot) {
+        "learns nothing new, but stays interested"
+    } else {
+        "and learns nothing new"
+    };
+    let content = rumors(received.iter().map(|it| &it.rumor));
+    Sentence::new(format!("receives {content} from {from}, {outcome}"), INTEREST)
+}
+
+fn round(step: &Step) -> Sentence {
+    let has_expired = step.after.hot_rumors < step.before.hot_rumors;
+    let Some((_, first)) = copies(step).next() else {
+        return Sentence::routine("ends a round without forwarding a rumor", MONGERING);
+    };
+    let content = rumors(first.iter().map(|it| &it.rumor));
+    let receivers = copies(step).map(|it| it.0);
+    let text = format!("forwards {content} to {}", list(receivers));
+    if has_expired {
+        Sentence::new(format!("{text}, and loses interest after its last round"), EXPIRY)
+    } else {
+        Sentence::new(text, MONGERING)
+    }
+}
+
+fn period(step: &Step) -> Sentence {
+    let partner = step.sent().find(|(_, message)| matches!(message, Message::Checksum { .. }));
+    let text = match partner {
+        Some((to, _)) => format!("sends the checksum of its store to {to}"),
+        None => "compares its store with no member".to_owned(),
+    };
+    let suspects = step.sent().filter(|(_, message)| matches!(message, Message::Suspect { .. }));
+    let suspects: Vec<_> = suspects.map(|(to, _)| to).collect();
+    if suspects.is_empty() {
+        Sentence::routine(text, COMPARE)
+    } else {
+        Sentence::routine(format!("{text}, and its suspicion to {}", list(suspects)), COMPARE)
+    }
+}
+
+/// What the node tells its client.
+fn response(step: &Step) -> Option<Sentence> {
+    let (text, rule) = step.notifications().find_map(|notification| match notification {
+        Notification::Published(_, spread) => {
+            let reached = spread.reached.len();
+            let members = spread.members;
+            Some((format!("responds that {reached} of {members} members have reported"), REPORT))
+        }
+        Notification::Read(_, values) => Some((format!("responds {}", rumors(values)), LOCAL)),
+        Notification::Rejected(_, rejection) => {
+            let reason = match rejection {
+                Rejection::MapFull => "its map is full",
+                Rejection::UnknownKey => "it does not know the key",
+                Rejection::ClockExhausted => "its clock is exhausted",
+            };
+            Some((format!("rejects it, because {reason}"), LOCAL))
+        }
+        Notification::Address(..)
+        | Notification::Up(_)
+        | Notification::Down(_)
+        | Notification::Learned(_) => None,
+    })?;
+    Some(Sentence::new(text, rule))
+}

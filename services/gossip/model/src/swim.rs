@@ -1,0 +1,125 @@
+//! The sentences of SWIM. The sections are those of its paper.
+
+use gossip_protocol::{Gossip, Message, Notification, SwimMessage, SwimPacket};
+use protocol::{Effect, NodeId};
+use simulator::{Sentence, Trigger, list};
+
+use crate::GossipModel;
+
+type Step<'a> = simulator::NarratedStep<'a, GossipModel>;
+
+const PING: &str = "In each protocol period a node pings one member (SWIM, §3.1)";
+const PING_REQ: &str = "Without an ack, a node asks other members to ping for it (SWIM, §3.1)";
+const DISSEMINATE: &str = "Membership updates spread from member to member (SWIM, §4.1)";
+const SUSPECT: &str = "A member that sends no ack in a period is suspected at first (SWIM, §4.2)";
+const REFUTE: &str = "Alive with a higher incarnation number overrides Suspect (SWIM, §4.2)";
+const CONFIRM: &str = "A suspicion that is not refuted in time becomes final (SWIM, §4.2)";
+const JOIN: &str = "A node joins through any member; after Confirm it needs a new identity";
+
+/// The SWIM packets of a step, with their receivers.
+fn packets(step: &Step) -> impl Iterator<Item = (NodeId, SwimPacket)> {
+    step.sent().filter_map(|(to, message)| {
+        let Message::Membership { packet } = message else { return None };
+        Some((to, SwimPacket::decode(packet)?))
+    })
+}
+
+/// The incarnation number of a node, if it sends it in a step with these effects.
+pub(crate) fn incarnation(effects: &[Effect<Gossip>]) -> Option<u16> {
+    effects.iter().rev().find_map(|effect| {
+        let Effect::Send(_, Message::Membership { packet }) = effect else { return None };
+        Some(SwimPacket::decode(packet)?.header.src_incarnation)
+    })
+}
+
+pub(crate) fn timer(step: &Step) -> Sentence {
+    let receivers = list(step.sent().map(|(to, _)| to));
+    let is_suspicious = step.before.suspects.len() < step.after.suspects.len();
+    match packets(step).next().map(|(_, packet)| packet.header.message) {
+        Some(SwimMessage::Ping(_)) if is_suspicious => {
+            let text = format!("ends a period without an ack, and pings {receivers} next");
+            Sentence::new(text, SUSPECT)
+        }
+        Some(SwimMessage::Ping(_)) => Sentence::routine(format!("pings {receivers}"), PING),
+        Some(SwimMessage::PingReq { target, .. }) => {
+            let text = format!("has no ack of {}, and asks {receivers} to ping it", target.node);
+            Sentence::new(text, PING_REQ)
+        }
+        Some(SwimMessage::TurnUndead) => {
+            Sentence::new(format!("has waited in vain for a refutation of {receivers}"), CONFIRM)
+        }
+        Some(_) => {
+            Sentence::routine(format!("sends membership updates to {receivers}"), DISSEMINATE)
+        }
+        None => Sentence::routine("has nothing to do when a timer of SWIM expires", ""),
+    }
+}
+
+pub(crate) fn receive(step: &Step, from: NodeId, packet: &[u8]) -> Sentence {
+    let Some(SwimPacket { header, .. }) = SwimPacket::decode(packet) else {
+        return Sentence::routine(format!("ignores a malformed packet of {from}"), "");
+    };
+    let routine = |kind, rule| Sentence::routine(format!("receives {kind} from {from}"), rule);
+    let replies: Vec<_> = packets(step).map(|(_, packet)| packet.header.message).collect();
+    // A node does not reply to a member that it regards as down, nor for an earlier identity.
+    let reply =
+        replies.last().filter(|it| !matches!(it, SwimMessage::Gossip | SwimMessage::TurnUndead));
+    match (header.message, reply.is_some()) {
+        (SwimMessage::Ping(_), true) => Sentence::routine(format!("acks the ping of {from}"), PING),
+        (SwimMessage::PingReq { target, .. }, true) => {
+            Sentence::new(format!("pings {} for {from}", target.node), PING_REQ)
+        }
+        (SwimMessage::IndirectPing { origin, .. }, true) => {
+            Sentence::new(format!("acks the ping that {from} sent for {}", origin.node), PING_REQ)
+        }
+        (SwimMessage::IndirectAck { target, .. }, true) => {
+            Sentence::new(format!("forwards the ack of {from} to {}", target.node), PING_REQ)
+        }
+        (SwimMessage::ForwardedAck { origin, .. }, _) => {
+            Sentence::new(format!("receives an ack of {} through {from}", origin.node), PING_REQ)
+        }
+        (SwimMessage::Announce, true) => {
+            Sentence::routine(format!("sends its members to {from}, which wants to join"), JOIN)
+        }
+        (SwimMessage::Ping(_) | SwimMessage::IndirectPing { .. }, _) => routine("a ping", PING),
+        (SwimMessage::Ack(_) | SwimMessage::IndirectAck { .. }, _) => routine("an ack", PING),
+        (SwimMessage::PingReq { .. }, _) => routine("a ping-req", PING_REQ),
+        (SwimMessage::Announce, _) => routine("a request to join", JOIN),
+        (SwimMessage::Feed, _) => routine("a list of members", JOIN),
+        (SwimMessage::Gossip | SwimMessage::Broadcast, _) => routine("updates", DISSEMINATE),
+        (SwimMessage::TurnUndead, _) => routine("Confirm", CONFIRM),
+    }
+}
+
+/// How the step has changed the node's opinion of the members, and of itself.
+pub(crate) fn changes(step: &Step, refutation: Option<u16>) -> impl Iterator<Item = Sentence> {
+    let before = step.before;
+    let after = step.after;
+    let added = |old: &[NodeId], new: &[NodeId]| -> Vec<_> {
+        new.iter().copied().filter(|node| old.binary_search(node).is_err()).collect()
+    };
+    let mut cleared = added(&after.suspects, &before.suspects);
+    cleared.retain(|node| after.down.binary_search(node).is_err());
+    let up = step.notifications().filter_map(|notification| {
+        let Notification::Up(node) = notification else { return None };
+        Some(*node)
+    });
+    let is_hearsay = matches!(step.trigger, Trigger::Message(..));
+    let down = if is_hearsay { ["marks", "as down"] } else { ["declares", "down"] };
+    let members = [
+        (["suspects", "now"], added(&before.suspects, &after.suspects), SUSPECT),
+        (["suspects", "no longer"], cleared, REFUTE),
+        (down, added(&before.down, &after.down), CONFIRM),
+        (["marks", "as alive"], up.collect(), JOIN),
+    ];
+    let members = members.into_iter().filter(|(_, nodes, _)| !nodes.is_empty());
+    let members = members.map(|([verb, rest], nodes, rule)| {
+        Sentence::new(format!("{verb} {} {rest}", list(nodes)), rule)
+    });
+    let refutation = refutation.map(|number| {
+        Sentence::new(format!("refutes a suspicion with incarnation number {number}"), REFUTE)
+    });
+    let rejoin = (before.rejoins < after.rejoins)
+        .then(|| Sentence::new("learns that it was declared down, and takes a new identity", JOIN));
+    members.chain(refutation).chain(rejoin)
+}

@@ -1,0 +1,111 @@
+//! The bugs that `setup bug=NAME` and `ensemble test multicast --bug NAME` inject.
+
+use multicast_protocol::{Batch, Clock, Message, Multicast, Notification, Packet};
+use protocol::{Effect, Input, NodeId};
+use simulator::{Bug, Mutation};
+
+use crate::labels;
+
+pub(crate) const ALL: &[Bug<Multicast>] = &[
+    Bug {
+        name: "deliver-early",
+        about: "A node delivers a text before it knows that all members have it",
+        test: "partitions",
+        mutation: || Box::new(DeliverEarly),
+    },
+    Bug {
+        name: "forget-pending",
+        about: "A node begins a view without the texts that others have and that it has to deliver",
+        test: "partitions",
+        mutation: || Box::new(ForgetPending::default()),
+    },
+    Bug {
+        name: "ignore-latest-state",
+        about: "A node that was partitioned leads the next view, although others have newer texts",
+        test: "partitions",
+        mutation: || Box::new(IgnoreLatestState::default()),
+    },
+];
+
+type Effects = Vec<Effect<Multicast>>;
+
+/// Makes each node appear to acknowledge all batches of the others, received or not.
+struct DeliverEarly;
+
+impl Mutation<Multicast> for DeliverEarly {
+    fn input(&mut self, _: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
+        if let Input::Message(from, message) = &mut input
+            && let Some(packet) = packet(message)
+        {
+            let others = packet.acks.iter_mut().filter(|(node, _)| *node != from);
+            others.for_each(|(_, clock)| *clock = Clock(u64::MAX));
+        }
+        Some(input)
+    }
+
+    fn effects(&mut self, node: NodeId, _: &Multicast, effects: &mut Effects) -> Option<String> {
+        let batches = effects.iter().filter_map(|effect| {
+            let Effect::Notify(Notification::Delivered(batch)) = effect else { return None };
+            Some(batch)
+        });
+        let texts = batches.flat_map(|batch| batch.posts.iter()).flat_map(|post| &post.texts);
+        let texts: Vec<_> = texts.map(|text| format!("text {text}")).collect();
+        (!texts.is_empty())
+            .then(|| format!("{node} does not wait until all members have {}", texts.join(", ")))
+    }
+}
+
+fn packet(message: &mut Message) -> Option<&mut Packet> {
+    match message {
+        Message::Packet(packet) => Some(packet),
+        Message::Heartbeat(heartbeat) => heartbeat.packet.as_mut(),
+        Message::StartViewChange(_) | Message::DoViewChange(_) | Message::StartView(_) => None,
+    }
+}
+
+#[derive(Default)]
+struct ForgetPending {
+    /// The batches that were removed from this step's input.
+    forgotten: Vec<Batch>,
+}
+
+impl Mutation<Multicast> for ForgetPending {
+    fn input(&mut self, _: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
+        if let Input::Message(_, Message::StartView(start)) = &mut input {
+            self.forgotten.extend(start.pending.extract_if(.., |batch| !batch.posts.is_empty()));
+        }
+        Some(input)
+    }
+
+    fn effects(&mut self, node: NodeId, _: &Multicast, _: &mut Effects) -> Option<String> {
+        let batches = std::mem::take(&mut self.forgotten);
+        (!batches.is_empty())
+            .then(|| format!("{node} begins a view without {}", labels::texts(&batches)))
+    }
+}
+
+/// Makes the other nodes appear to have no later view than this one.
+#[derive(Default)]
+struct IgnoreLatestState {
+    /// The sender of this step's input, if it promises with a later view.
+    ignored: Option<NodeId>,
+}
+
+impl Mutation<Multicast> for IgnoreLatestState {
+    fn input(&mut self, node: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
+        if let Input::Message(_, Message::Heartbeat(heartbeat)) = &mut input {
+            heartbeat.view = heartbeat.view.min(node.view_id());
+        } else if let Input::Message(from, Message::DoViewChange(state)) = &mut input
+            && node.view_id() < state.last_normal
+        {
+            self.ignored = Some(*from);
+            state.last_normal = node.view_id();
+        }
+        Some(input)
+    }
+
+    fn effects(&mut self, node: NodeId, _: &Multicast, _: &mut Effects) -> Option<String> {
+        let other = self.ignored.take()?;
+        Some(format!("{node} leads with its own state, although {other} has a later one"))
+    }
+}

@@ -1,0 +1,85 @@
+//! The clients. Each is an author that sends its next post only when the last one is confirmed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use multicast_protocol::{Notification, Post, PostId, ViewId};
+use protocol::NodeId;
+use simulator::Call;
+
+/// A node detects the retries of this many authors.
+const CLIENTS_LIMIT: u64 = 1_000;
+
+/// The last post of a client, while it is not confirmed.
+pub(crate) struct Unconfirmed {
+    post: Post,
+    /// The latest view that had confirmed any post when this one was first sent.
+    pub(crate) primary: ViewId,
+    /// The node that has the post, and since when. `None` if that node has rejected it.
+    pub(crate) attempt: Option<(NodeId, Duration)>,
+}
+
+#[derive(Default)]
+pub(crate) struct Clients {
+    /// All posts of each client.
+    posts: BTreeMap<u64, Vec<Post>>,
+    pub(crate) unconfirmed: BTreeMap<u64, Unconfirmed>,
+    pub(crate) retries: u64,
+}
+
+impl Clients {
+    /// The number of a client that has sent nothing.
+    pub(crate) fn unused(&self) -> u64 {
+        self.posts.last_key_value().map_or(1, |(last, _)| last + 1)
+    }
+
+    /// Returns the next post of a client.
+    pub(crate) fn send(
+        &mut self,
+        call: Call,
+        author: u64,
+        words: &[&str],
+        primary: ViewId,
+    ) -> Result<Post> {
+        ensure!(author <= CLIENTS_LIMIT, "a run has at most {CLIENTS_LIMIT} clients");
+        ensure!(!self.unconfirmed.contains_key(&author), "client {author} can only retry");
+        let posts = self.posts.entry(author).or_default();
+        let sequence = posts.len() as u64 + 1;
+        let post = Post { author, sequence, name: String::new(), texts: vec![words.join(" ")] };
+        posts.push(post.clone());
+        let attempt = Some((call.node, call.now));
+        self.unconfirmed.insert(author, Unconfirmed { post: post.clone(), primary, attempt });
+        Ok(post)
+    }
+
+    /// Returns the unconfirmed post of a client.
+    pub(crate) fn retry(&mut self, call: Call, author: u64) -> Result<Post> {
+        let last = self.unconfirmed.get_mut(&author).context("this client has nothing to retry")?;
+        last.attempt = Some((call.node, call.now));
+        self.retries += 1;
+        Ok(last.post.clone())
+    }
+
+    pub(crate) fn has_sent(&self, post: &Post) -> bool {
+        let posts = self.posts.get(&post.author);
+        posts.and_then(|posts| posts.get((post.sequence as usize).checked_sub(1)?)) == Some(post)
+    }
+
+    /// The post with this id, if its client still waits for it.
+    pub(crate) fn waiting_for(&self, id: PostId) -> Option<&Unconfirmed> {
+        self.unconfirmed.get(&id.author).filter(|last| last.post.id() == id)
+    }
+
+    pub(crate) fn on_notification(&mut self, node: NodeId, notification: &Notification) {
+        if let Notification::Confirmed(id) = notification
+            && self.waiting_for(*id).is_some()
+        {
+            self.unconfirmed.remove(&id.author);
+        } else if let Notification::Rejected(id) = notification
+            && let Some(last) = self.unconfirmed.get_mut(&id.author)
+        {
+            last.attempt.take_if(|(at, _)| *at == node && last.post.id() == *id);
+        }
+    }
+}

@@ -1,0 +1,355 @@
+//! The invariants. Nothing is on disk, so some of them notice when too many nodes have crashed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
+use std::time::Duration;
+
+use multicast_protocol::{
+    Batch, Configuration, Multicast, Notification, Phase, PostId, Status, Timestamp, ViewId,
+};
+use protocol::{NodeId, Protocol as _};
+use simulator::{EventCounts, Invariant, Observation, Run, Stop, Violation, list, require};
+
+use crate::clients::Clients;
+use crate::{MulticastModel, is_fast_enough, labels, slowest};
+
+const CLOCK_CONDITION: Invariant = Invariant::new(
+    "Clock Condition",
+    "A node receives a text at a later clock than the one at which it was sent.",
+);
+const TOTAL_ORDER: Invariant = Invariant::new(
+    "Total Order",
+    "All nodes deliver the same texts and views in the same order, without gaps. Nothing is on \
+     disk: once half of the nodes have lost their state, this holds only among the running nodes, \
+     and only if no node was added.",
+);
+const INTEGRITY: Invariant = Invariant::new(
+    "Integrity",
+    "A node delivers only texts that a client has sent, each once, and in that client's order. A \
+     confirmed text has been delivered.",
+);
+const MAJORITY: Invariant = Invariant::new(
+    "Majority Views",
+    "The members of a view are a majority of the nodes. After a view has confirmed a text, no \
+     earlier view confirms a new one.",
+);
+const PROGRESS: Invariant = Invariant::new(
+    "Progress",
+    "When the faults end, the nodes form one view, confirm every text, and deliver up to the same \
+     one. A node that wants to leave has left.",
+);
+
+pub(crate) const ALL: &[Invariant] = &[CLOCK_CONDITION, TOTAL_ORDER, INTEGRITY, MAJORITY, PROGRESS];
+
+/// A packet has at most this many batches.
+const RECEIPTS_PER_STEP: usize = 8;
+
+type Step<'a> = Observation<'a, Multicast>;
+
+/// One incarnation of a node.
+struct Process {
+    incarnation: u64,
+    view: ViewId,
+    configuration: Configuration,
+    is_leaving: bool,
+    /// The last batch that it has delivered or skipped.
+    last: Timestamp,
+    /// The last post of each author that it has delivered.
+    sequences: BTreeMap<u64, u64>,
+}
+
+/// One position of the total order.
+struct Delivery {
+    batch: Batch,
+    /// The node, the incarnation and the event of each delivery.
+    witnesses: Vec<(NodeId, u64, usize)>,
+}
+
+pub(crate) struct Invariants {
+    initial_members: BTreeSet<NodeId>,
+    /// Whether any other node has started.
+    has_grown: bool,
+    /// Whether a crash has left no majority with state.
+    pub(crate) is_state_lost: bool,
+    running: BTreeMap<NodeId, Process>,
+    /// The nodes that have left, and were not started again.
+    left: BTreeSet<NodeId>,
+    /// Each batch, by the timestamp of its predecessor.
+    order: BTreeMap<Timestamp, Delivery>,
+    /// The timestamp of each batch that was ever delivered.
+    delivered: BTreeSet<Timestamp>,
+    /// The last post of each author that was ever delivered.
+    sequences: BTreeMap<u64, u64>,
+    /// The latest view that has confirmed a post.
+    pub(crate) primary: ViewId,
+    pub(crate) counts: EventCounts,
+}
+
+impl Invariants {
+    pub(crate) fn new(initial_members: u64) -> Self {
+        Self {
+            initial_members: (1..=initial_members).map(NodeId).collect(),
+            has_grown: false,
+            is_state_lost: false,
+            running: BTreeMap::new(),
+            left: BTreeSet::new(),
+            order: BTreeMap::new(),
+            delivered: BTreeSet::new(),
+            sequences: BTreeMap::new(),
+            primary: ViewId::NONE,
+            counts: EventCounts::default(),
+        }
+    }
+
+    pub(crate) fn on_start(&mut self, node: NodeId, multicast: &Multicast) {
+        self.has_grown |= !self.initial_members.contains(&node);
+        self.left.remove(&node);
+        let process = Process {
+            incarnation: multicast.incarnation(),
+            view: ViewId::NONE,
+            configuration: multicast.configuration().clone(),
+            is_leaving: false,
+            last: Timestamp::ZERO,
+            sequences: BTreeMap::new(),
+        };
+        self.running.insert(node, process);
+    }
+
+    pub(crate) fn on_leave(&mut self, node: NodeId) {
+        self.running.entry(node).and_modify(|process| process.is_leaving = true);
+    }
+
+    pub(crate) fn on_down(&mut self, node: NodeId) {
+        let has_state = self.running.get(&node).is_some_and(|it| it.view != ViewId::NONE);
+        let counts = self.initial_members.contains(&node) || !self.left.contains(&node);
+        if has_state && counts && !self.order.is_empty() && !self.survives_without(&[node]) {
+            self.is_state_lost = true;
+        }
+        self.running.remove(&node);
+    }
+
+    /// Whether the other nodes with state are a majority. In a group that has grown, one of them
+    /// must be an initial member with the latest view.
+    pub(crate) fn survives_without(&self, crashed: &[NodeId]) -> bool {
+        let Some(latest) = self.running.values().max_by_key(|it| it.view) else { return false };
+        let survivor = |node: &NodeId| {
+            let view = self.running.get(node)?.view;
+            (view != ViewId::NONE && !crashed.contains(node)).then_some(view)
+        };
+        let is_latest = |node| survivor(node) == Some(latest.view);
+        latest.configuration.has_majority(|node| survivor(node).is_some())
+            && (!self.has_grown || self.initial_members.iter().any(is_latest))
+    }
+
+    pub(crate) fn check(&mut self, step: &Step, clients: &Clients) -> Result<(), Violation> {
+        let node = step.node;
+        if let Some(multicast) = step.protocol {
+            check_clock_condition(node, multicast)?;
+            self.check_view(node, multicast)?;
+        }
+        for notification in step.notifications {
+            match notification {
+                Notification::Delivered(batch) => {
+                    self.check_order(step, batch)?;
+                    self.check_integrity(node, batch, clients)?;
+                }
+                Notification::Skipped(last) => {
+                    self.counts.count("skips");
+                    let is_known = self.is_state_lost || self.delivered.contains(last);
+                    require!(is_known, TOTAL_ORDER, "{node} skips a batch that none has delivered");
+                    self.process(node).last = *last;
+                }
+                Notification::Confirmed(post) => self.check_confirmation(step, *post, clients)?,
+                Notification::PhaseChanged(Phase::NoQuorum) => self.counts.count("lost quorums"),
+                Notification::MayStop => {
+                    self.counts.count("departures");
+                    self.left.insert(node);
+                }
+                Notification::Replaced => {
+                    return Err(MAJORITY.violated(format!("{node} believes that it runs twice")));
+                }
+                Notification::Rejected(_)
+                | Notification::PhaseChanged(_)
+                | Notification::Discovered(..) => (),
+            }
+        }
+        Ok(())
+    }
+
+    fn process(&mut self, node: NodeId) -> &mut Process {
+        self.running.get_mut(&node).expect("a node that takes a step has started")
+    }
+
+    fn check_view(&mut self, node: NodeId, multicast: &Multicast) -> Result<(), Violation> {
+        let process = self.process(node);
+        if process.view == multicast.view_id()
+            && process.configuration.old == multicast.configuration().old
+        {
+            return Ok(());
+        }
+        process.view = multicast.view_id();
+        process.configuration = multicast.configuration().clone();
+        let Status { view, members, .. } = multicast.view();
+        let is_majority = process.configuration.has_majority(|node| members.contains(node));
+        require!(is_majority, MAJORITY, "View {view} has only {}", list(members));
+        Ok(())
+    }
+
+    /// Checks that a batch has the same predecessor at all nodes.
+    fn check_order(&mut self, step: &Step, batch: &Batch) -> Result<(), Violation> {
+        self.counts.count(if batch.members.is_empty() { "deliveries" } else { "views" });
+        let process = self.process(step.node);
+        let previous = std::mem::replace(&mut process.last, batch.timestamp);
+        let witness = (step.node, process.incarnation, step.event);
+        if let Some(known) = self.order.get(&previous).filter(|known| known.batch != *batch) {
+            let is_binding = |(node, incarnation, _): &&(NodeId, u64, usize)| {
+                let runs = self.running.get(node).is_some_and(|it| it.incarnation == *incarnation);
+                // Initial members that have all crashed continue without the other nodes' state.
+                !self.is_state_lost || runs && !self.has_grown
+            };
+            if let Some((other, _, event)) = known.witnesses.iter().find(is_binding) {
+                let reason = self.describe_conflict(previous, (step.node, batch), *other);
+                return Err(TOTAL_ORDER.violated(reason).contradicts(*event));
+            }
+            self.counts.count("lost batches");
+            self.order.remove(&previous);
+        }
+        let first = || Delivery { batch: batch.clone(), witnesses: Vec::new() };
+        self.order.entry(previous).or_insert_with(first).witnesses.push(witness);
+        self.delivered.insert(batch.timestamp);
+        Ok(())
+    }
+
+    /// Says what two nodes deliver after the same batch.
+    fn describe_conflict(
+        &self,
+        previous: Timestamp,
+        (node, batch): (NodeId, &Batch),
+        other: NodeId,
+    ) -> String {
+        let next = |timestamp| self.order.get(&timestamp).map(|it| &it.batch);
+        let earlier = successors(next(Timestamp::ZERO), |batch| next(batch.timestamp));
+        let earlier = earlier.take_while(|batch| batch.timestamp <= previous);
+        let number = 1 + earlier.map(|batch| batch.posts.len()).sum::<usize>();
+        let known = &self.order[&previous].batch;
+        let [own, others] = [batch, known].map(labels::batch);
+        if batch.posts.is_empty() || known.posts.is_empty() {
+            format!("{node} delivers {own} where {other} has delivered {others}")
+        } else {
+            format!("Text {number} is {own} at {node}, but {others} at {other}")
+        }
+    }
+
+    fn check_integrity(
+        &mut self,
+        node: NodeId,
+        batch: &Batch,
+        clients: &Clients,
+    ) -> Result<(), Violation> {
+        for post in batch.posts.iter() {
+            let text = || labels::post(post);
+            require!(clients.has_sent(post), INTEGRITY, "No client has sent {}", text());
+            let before = self.process(node).sequences.insert(post.author, post.sequence);
+            let is_next = before < Some(post.sequence);
+            require!(is_next, INTEGRITY, "{node} delivers {} twice, or after a later text", text());
+            let latest = self.sequences.entry(post.author).or_default();
+            *latest = post.sequence.max(*latest);
+        }
+        Ok(())
+    }
+
+    fn check_confirmation(
+        &mut self,
+        step: &Step,
+        post: PostId,
+        clients: &Clients,
+    ) -> Result<(), Violation> {
+        let node = step.node;
+        let is_delivered = Some(&post.sequence) <= self.sequences.get(&post.author);
+        require!(is_delivered, INTEGRITY, "{node} confirms a text that no node has delivered");
+        if let Some((waiting, multicast)) = clients.waiting_for(post).zip(step.protocol) {
+            self.counts.count("confirmations");
+            let view = multicast.view_id();
+            let primary = waiting.primary;
+            require!(
+                primary <= view,
+                MAJORITY,
+                "{node} confirms a new text in {view:?}, after {primary:?} has confirmed one"
+            );
+            self.primary = self.primary.max(view);
+        }
+        Ok(())
+    }
+
+    fn check_progress(&self, node: NodeId, multicast: &Multicast) -> Result<(), Violation> {
+        let Status { phase, members, pending, .. } = multicast.view();
+        require!(phase == Phase::Member, PROGRESS, "{node} is no member");
+        require!(!self.running[&node].is_leaving, PROGRESS, "{node} has not left");
+        let has_all = members.iter().eq(self.running.keys());
+        require!(has_all, PROGRESS, "The view of {node} has {}", list(members));
+        let counting = &multicast.configuration().nodes;
+        let is_current = *counting == &members | &self.initial_members;
+        require!(is_current, PROGRESS, "{node} counts {} for a majority", list(counting));
+        // This holds even if the latest batch was lost, because a client that has seen it resumes
+        // after its timestamp.
+        let has_latest = self.delivered.last() == Some(&multicast.history().last());
+        require!(pending == 0 && has_latest, PROGRESS, "{node} has not delivered the latest batch");
+        Ok(())
+    }
+}
+
+fn check_clock_condition(node: NodeId, multicast: &Multicast) -> Result<(), Violation> {
+    for (sent, received) in multicast.receipts().rev().take(RECEIPTS_PER_STEP) {
+        require!(
+            sent.sender == node || sent.clock.count() < received,
+            CLOCK_CONDITION,
+            "{node} receives the text {}, and its clock is then {received}",
+            labels::timestamp(sent)
+        );
+    }
+    Ok(())
+}
+
+/// Starts the nodes, lets the clients retry, and checks that all work together again.
+pub(crate) fn check_recovery(run: &mut Run<MulticastModel>) -> Result<(), Stop> {
+    // The nodes that have left stay down, unless the others need them.
+    let needs_all = !run.model().invariants.survives_without(&[]);
+    for node in run.cluster().members() {
+        if needs_all || !run.model().invariants.left.contains(&node) {
+            run.start_node(node);
+        }
+    }
+    let setup = run.setup();
+    let time =
+        4 * setup.duration("suspect") + 2 * setup.duration("spike_max") + 10 * slowest(setup);
+    retry_for(run, time / 2)?;
+    for node in running(run) {
+        run.request(node, "send again")?;
+    }
+    retry_for(run, time / 2)?;
+    if !is_fast_enough(run.setup()) {
+        return Ok(());
+    }
+    let model = run.model();
+    run.cluster().nodes().try_for_each(|(node, it)| model.invariants.check_progress(node, it))?;
+    let waiting = model.clients.unconfirmed.keys();
+    require!(waiting.len() == 0, PROGRESS, "The text of client {} is not confirmed", list(waiting));
+    Ok(())
+}
+
+/// Lets the nodes run, while each client retries through one of them.
+fn retry_for(run: &mut Run<MulticastModel>, time: Duration) -> Result<(), Stop> {
+    const RETRIES: u32 = 4;
+    for _ in 0..RETRIES {
+        let clients: Vec<_> = run.model().clients.unconfirmed.keys().copied().collect();
+        for (client, node) in clients.into_iter().zip(running(run).into_iter().cycle()) {
+            run.request(node, &format!("client {client} retry"))?;
+        }
+        run.run_for(time / RETRIES)?;
+    }
+    Ok(())
+}
+
+fn running(run: &Run<MulticastModel>) -> Vec<NodeId> {
+    run.cluster().nodes().map(|(node, _)| node).collect()
+}

@@ -1,0 +1,198 @@
+//! Multicast in the simulator: `ensemble simulate multicast`.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `lib.rs` | the parameters, the nodes and the requests |
+//! | `clients.rs` | the authors, which retry a post until it is confirmed |
+//! | `invariants.rs` | what must hold after each step, and after the faults |
+//! | `bugs.rs` | the bugs that a setup can inject |
+//! | `random_tests.rs` | runs with random posts and faults, and with nodes that join and leave |
+//! | `sentences.rs`, `labels.rs` | how steps are told, and how messages are drawn |
+//! | `../lessons`, `../scripts` | scripts with the sentences of their runs |
+
+mod bugs;
+mod clients;
+mod invariants;
+mod labels;
+mod random_tests;
+mod sentences;
+
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use multicast_protocol::{Config, Message, Multicast, Notification, Request, Status, Timer};
+use protocol::{NodeId, Protocol as _};
+use simulator::{
+    Bug, Call, EventCounts, Invariant, Label, Model, NarratedStep, Observation, Parameter,
+    RandomTest, Run, Sentence, Setup, Simulation, Simulator, Stop, Violation, WarmUp, list,
+};
+
+use self::clients::Clients;
+use self::invariants::Invariants;
+
+/// Multicast in the simulator.
+pub static SIMULATION: Simulation = Simulation::of::<MulticastModel>();
+
+/// A group, and the clients that send posts through it.
+pub struct MulticastModel {
+    setup: Setup,
+    /// The number of starts so far, which stands for the wall clock in seconds.
+    starts: u64,
+    clients: Clients,
+    invariants: Invariants,
+}
+
+/// The longest time of a message, except for spikes.
+fn slowest(setup: &Setup) -> Duration {
+    Duration::from_millis(setup.number("latency") * (100 + setup.number("jitter")) / 100)
+}
+
+/// Whether a view change ends before its timeout of three heartbeats.
+fn is_fast_enough(setup: &Setup) -> bool {
+    2 * slowest(setup) <= setup.duration("heartbeat")
+}
+
+impl Model for MulticastModel {
+    type Protocol = Multicast;
+    type State = Status;
+
+    const NAME: &str = "multicast";
+    const TITLE: &str = "Multicast";
+    const PARAMETERS: &[Parameter] = &[
+        Parameter::new("nodes", "Nodes", [1, 3, 9]),
+        Parameter::new("heartbeat", "Time between heartbeats, ms", [10, 100, 60_000]),
+        Parameter::new("suspect", "Silence until a node is suspected, ms", [20, 500, 600_000]),
+        Parameter::advanced("spare", "Further nodes that can join", [0, 0, 6]),
+        Parameter::advanced(
+            "forget",
+            "Silence until those stop counting, ms",
+            [1, 30_000, 1 << 30],
+        ),
+        Parameter::advanced(
+            "history",
+            "History for a node that joins, bytes",
+            [0, 1 << 30, 1 << 30],
+        ),
+    ];
+    const LATENCY_MS: u64 = 10;
+    const REQUESTS: &[&str] = &["send hello"];
+    const INVARIANTS: &[Invariant] = invariants::ALL;
+    const BUGS: &[Bug<Multicast>] = bugs::ALL;
+    const TESTS: &[RandomTest<Self>] = random_tests::ALL;
+    const LESSONS: &[(&str, &str)] =
+        simulator::lessons!["clock-rule", "total-order", "crash", "partition", "early-delivery"];
+
+    fn new(setup: &Setup) -> Result<Self> {
+        let is_patient = 2 * setup.number("heartbeat") <= setup.number("suspect");
+        ensure!(is_patient, "suspect must be at least twice heartbeat");
+        let invariants = Invariants::new(setup.number("nodes"));
+        Ok(Self { setup: setup.clone(), starts: 0, clients: Clients::default(), invariants })
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        (1..=self.setup.number("nodes")).map(NodeId).collect()
+    }
+
+    fn spare_nodes(&self) -> Vec<NodeId> {
+        let nodes = self.setup.number("nodes");
+        (nodes + 1..=nodes + self.setup.number("spare")).map(NodeId).collect()
+    }
+
+    /// On a slow or lossy network the first view may never form, so such a run has no warm-up.
+    fn warm_up(&self) -> WarmUp {
+        if self.setup.is_on("loss") || !is_fast_enough(&self.setup) {
+            return WarmUp::default();
+        }
+        let time = self.setup.duration("heartbeat") + 10 * slowest(&self.setup);
+        let after_ms = (time.as_millis() as u64).next_multiple_of(100);
+        WarmUp { after_starts: Duration::from_millis(after_ms), ..WarmUp::default() }
+    }
+
+    fn create(&mut self, me: NodeId, _: Vec<()>, _: u64) -> Multicast {
+        self.starts += 1;
+        let multicast = Multicast::new(Config {
+            me,
+            initial_members: self.nodes().into_iter().collect(),
+            contact: format!("host-{}", me.0),
+            incarnation: self.starts * 1_000,
+            heartbeat: self.setup.duration("heartbeat"),
+            suspect_after: self.setup.duration("suspect"),
+            forget_after: self.setup.duration("forget"),
+            history_limit: self.setup.number("history") as usize,
+        });
+        self.invariants.on_start(me, &multicast);
+        multicast
+    }
+
+    fn request(&mut self, call: Call, words: &[&str]) -> Result<Request> {
+        let primary = self.invariants.primary;
+        let post = match *words {
+            ["send", _, ..] => {
+                self.clients.send(call, self.clients.unused(), &words[1..], primary)?
+            }
+            ["client", client, "send", _, ..] => {
+                self.clients.send(call, client.parse()?, &words[3..], primary)?
+            }
+            ["client", client, "retry"] => self.clients.retry(call, client.parse()?)?,
+            _ => bail!("write send TEXT, client NUMBER send TEXT, or client NUMBER retry"),
+        };
+        Ok(Request::Send(post))
+    }
+
+    fn leave(&mut self, call: Call, _: &Simulator<Multicast>) -> Option<(NodeId, Request)> {
+        self.invariants.on_leave(call.node);
+        Some((call.node, Request::Leave))
+    }
+
+    fn exits_after(&self, notification: &Notification) -> bool {
+        *notification == Notification::MayStop
+    }
+
+    fn state(multicast: &Multicast) -> Status {
+        multicast.view()
+    }
+
+    fn check(&mut self, step: &Observation<'_, Multicast>) -> Result<(), Violation> {
+        self.invariants.check(step, &self.clients)?;
+        step.notifications.iter().for_each(|it| self.clients.on_notification(step.node, it));
+        Ok(())
+    }
+
+    fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
+        invariants::check_recovery(run)
+    }
+
+    fn on_down(&mut self, node: NodeId, _: Duration) {
+        self.invariants.on_down(node);
+    }
+
+    fn counts(&self) -> EventCounts {
+        let mut counts = self.invariants.counts.clone();
+        counts.add("retries", self.clients.retries);
+        counts.add("runs that keep their state", u64::from(!self.invariants.is_state_lost));
+        counts
+    }
+
+    fn explain(&self, step: &NarratedStep<'_, Self>) -> Sentence {
+        sentences::explain(step)
+    }
+
+    fn describe_request(request: &Request) -> String {
+        let Request::Send(post) = request else { return "leave".to_owned() };
+        format!("send {}", labels::post(post))
+    }
+
+    fn describe_node(multicast: &Multicast) -> String {
+        let Status { view, members, .. } = multicast.view();
+        let counting = list(&multicast.configuration().nodes);
+        format!("view {view} has {}, and {counting} count for a majority", list(members))
+    }
+
+    fn label(message: &Message) -> Label {
+        labels::label(message)
+    }
+
+    fn is_drawn(timer: Timer) -> bool {
+        timer == Timer::Heartbeat
+    }
+}

@@ -1,0 +1,106 @@
+//! The tests of every model, and scenarios of a group that has grown.
+
+use multicast_model::{MulticastModel, SIMULATION};
+use multicast_protocol::Phase;
+use protocol::Protocol as _;
+use simulator::{Run, Stop};
+
+simulator::model_tests!(SIMULATION);
+
+type Group = Run<MulticastModel>;
+
+/// Three initial members and four nodes that have joined. Silent nodes are forgotten after a
+/// second.
+fn grown() -> Result<Group, Stop> {
+    let mut group = Group::start("nodes=3 spare=4 forget=1000 history=3200 latency=1 jitter=0")?;
+    group.execute("start n4 n5 n6 n7; recover")?;
+    Ok(group)
+}
+
+/// Sends a text through each running node, twice per second.
+fn chat(group: &mut Group, seconds: u32) -> Result<(), Stop> {
+    for _ in 0..2 * seconds {
+        let nodes: Vec<_> = group.cluster().nodes().map(|(node, _)| node).collect();
+        nodes.into_iter().try_for_each(|node| group.request(node, "send hi").map(drop))?;
+        group.execute("run 500ms")?;
+    }
+    Ok(())
+}
+
+fn members(group: &Group) -> Vec<u64> {
+    let members = group.cluster().nodes().filter(|(_, node)| node.view().phase == Phase::Member);
+    members.map(|(id, _)| id.0).collect()
+}
+
+#[test]
+fn each_bug_violates_an_invariant_that_the_correct_algorithm_keeps() -> Result<(), Stop> {
+    let one_way = "partition n1 to n2; partition n1 to n3; request n1 send a; request n2 send b; \
+                   run 2s";
+    let crash = "kill n3; request n1 send a; run 1s; request n1 send b; run 1s";
+    let stale = "partition n1; run 1s; request n2 send a; run 1s; kill n2; heal; run 2s; \
+                 request n1 send b; run 1s";
+    for (bug, commands) in
+        [("deliver-early", one_way), ("forget-pending", crash), ("ignore-latest-state", stale)]
+    {
+        let Err(Stop::Violated(violation)) =
+            Group::start(&format!("jitter=300 bug={bug}"))?.execute(commands)
+        else {
+            panic!("{bug} violates nothing");
+        };
+        assert_eq!(violation.invariant.name, "Total Order", "{bug}");
+        Group::start("jitter=300")?.execute(commands)?;
+    }
+    Ok(())
+}
+
+/// A message takes a millisecond, so the partition hits each phase of the view change.
+#[test]
+fn shrinking_survives_a_one_way_partition_at_any_moment() -> Result<(), Stop> {
+    for (senders, receivers) in [(1..=2, 3..=7), (4..=7, 1..=3)] {
+        for delay in 0..8 {
+            let mut group = grown()?;
+            group.execute(&format!("remove n4; remove n5; remove n6; remove n7; run {delay}ms"))?;
+            for from in senders.clone() {
+                for to in receivers.clone() {
+                    group.execute(&format!("partition n{from} to n{to}"))?;
+                }
+            }
+            chat(&mut group, 2)?;
+            group.execute("recover")?;
+            assert_eq!(members(&group), [1, 2, 3]);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn nodes_that_crash_for_good_stop_counting() -> Result<(), Stop> {
+    let mut group = grown()?;
+    for (killed, running, counting) in [("n5 n6 n7", 4, 4), ("n4", 3, 3), ("n1", 2, 3)] {
+        group.execute(&format!("kill {killed}"))?;
+        chat(&mut group, 3)?;
+        assert_eq!(members(&group).len(), running);
+        for status in group.cluster().nodes().map(|(_, node)| node.view()) {
+            assert_eq!((status.members.len(), status.nodes), (running, counting), "{status:?}");
+            assert!(status.active && status.pending == 0, "{status:?}");
+        }
+    }
+    group.execute("recover")
+}
+
+#[test]
+fn initial_members_that_restart_behind_a_partition_are_the_only_group() -> Result<(), Stop> {
+    let mut group = grown()?;
+    group.execute("partition n1 n2 n3; restart n1 n2 n3")?;
+    chat(&mut group, 2)?;
+    assert_eq!(members(&group), [1, 2, 3]);
+
+    // An initial member of the new group does not revive the old one, with its state or without.
+    group.execute("heal; partition n1 n2")?;
+    for _ in 0..2 {
+        chat(&mut group, 2)?;
+        assert_eq!(members(&group), [1, 2]);
+        group.execute("restart n3")?;
+    }
+    group.execute("recover")
+}
