@@ -1,6 +1,6 @@
 // The two or three main actions of a system: each is one row of fields and a button.
 
-import { Keyed, element, field, set, setText } from "./dom.js";
+import { Keyed, element, field, set, setText } from "/page/dom.js";
 
 /**
  * @typedef {object} Field

@@ -1,7 +1,7 @@
 // The top bar: the connection, the guarantees, the tabs of the systems and the history controls.
 
-import { Keyed, byId, element, icon, setText, set } from "./dom.js";
-import { age, clock, some, title } from "./format.js";
+import { Keyed, byId, element, icon, setText, set } from "/page/dom.js";
+import { age, clock, some, title } from "/page/format.js";
 
 export class Bar {
   constructor(app) {

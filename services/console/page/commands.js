@@ -1,9 +1,9 @@
 // A form for every command of a system, from the same definitions as in a terminal, and examples.
 // Both fill the command line; neither runs it.
 
-import { element, field } from "./dom.js";
-import { joined, split } from "./run.js";
-import { list, record, text } from "./values.js";
+import { element, field } from "/page/dom.js";
+import { joined, split } from "/page/run.js";
+import { list, record, text } from "/page/values.js";
 
 export class Commands {
   /** @param {import("./terminal.js").Terminal} terminal */

@@ -1,10 +1,10 @@
 // The fault menu of a node: suspend, partition, delay, drop, heal. Active faults are listed
 // above it. Nodes accept faults only if they were started with faults enabled.
 
-import { faultsUnavailable, injectFault } from "./control.js";
-import { byId, element, icon, setText } from "./dom.js";
-import { activeFaults, nodesOf } from "./state.js";
-import { list, record, text } from "./values.js";
+import { faultsUnavailable, injectFault } from "/page/control.js";
+import { byId, element, icon, setText } from "/page/dom.js";
+import { activeFaults, nodesOf } from "/page/state.js";
+import { list, record, text } from "/page/values.js";
 
 const part = (name) => byId(`fault-${name}`);
 const value = (name) => Number(part(name).value);

@@ -1,8 +1,8 @@
 // Lists the events of nodes, their causes, and the commands of all users. A click on an event moves
 // the replay there.
 
-import { Keyed, element, icon, set, setText } from "./dom.js";
-import { clock } from "./format.js";
+import { Keyed, element, icon, set, setText } from "/page/dom.js";
+import { clock } from "/page/format.js";
 
 const isCommand = (item) => item.node === undefined || item.node === item.system;
 const identity = (command) => `${command.started} ${command.text}`;

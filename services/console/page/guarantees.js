@@ -1,8 +1,8 @@
 // The guarantees of the systems: whether the observations agree with them, and the evidence.
 
-import { Keyed, element, icon, lead, page, setText, set } from "./dom.js";
-import { age, clock, some, title } from "./format.js";
-import { systems } from "./state.js";
+import { Keyed, element, icon, lead, page, setText, set } from "/page/dom.js";
+import { age, clock, some, title } from "/page/format.js";
+import { systems } from "/page/state.js";
 
 const STATES = {
   passed: ["check", "Passed"],

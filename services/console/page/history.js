@@ -1,11 +1,11 @@
 // Selects the state that the page shows: live, or a moment of a recording. Handles pause,
 // scrubbing, playback, saving and opening. The top bar draws the controls.
 
-import { fetchJson } from "./http.js";
+import { fetchJson } from "/page/http.js";
 import { Stream } from "./stream.js";
-import { ACTIONS_LIMIT, EVENTS_LIMIT, applyFrame, emptyState, applySnapshot } from "./state.js";
+import { ACTIONS_LIMIT, EVENTS_LIMIT, applyFrame, emptyState, applySnapshot } from "/page/state.js";
 import { Recording, asFrame, parseRecording } from "./recording.js";
-import { clamp, number, record } from "./values.js";
+import { clamp, number, record } from "/page/values.js";
 
 const BACKFILL_MS = 5 * 60_000;
 

@@ -1,27 +1,9 @@
-// Computes the positions of nodes in the overview and in the overlay graph. Pure. Runs only when
-// nodes are added, removed or moved, or when the width changes.
+// Computes the positions of nodes in the overview. Pure. Runs only when nodes are added, removed or
+// moved, or when the width changes.
 
-import { byName } from "./values.js";
-import { roleOf, systems } from "./state.js";
-
-/** The layer of an overlay node, from the top. */
-export function layerOf(node) {
-  const role = roleOf(node);
-  return role === "leader" ? 0 : role.replace("-", "_") === "team_leader" ? 1 : 2;
-}
-
-/** Positions in rows of at most `max`, each centred in `width`. */
-export function rows(total, max, width, stepX, stepY, top) {
-  const places = [];
-  const lines = Math.ceil(total / max);
-  for (let line = 0; line < lines; line += 1) {
-    const count = Math.min(max, Math.ceil((total - places.length) / (lines - line)));
-    for (let at = 0; at < count; at += 1) {
-      places.push({ x: width / 2 + (at - (count - 1) / 2) * stepX, y: top + line * stepY });
-    }
-  }
-  return places;
-}
+import { layerOf, rows } from "/page/layout.js";
+import { byName } from "/page/values.js";
+import { systems } from "/page/state.js";
 
 /** The layout of one group: its size and the positions of its nodes. */
 function groupOf(system, nodes, unit, widest) {

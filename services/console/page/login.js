@@ -1,7 +1,7 @@
 // Prompts for the token when the console requires one.
 
-import { fetchJson, postJson } from "./http.js";
-import { byId, setText } from "./dom.js";
+import { fetchJson, postJson } from "/page/http.js";
+import { byId, setText } from "/page/dom.js";
 
 /** The login dialog; `done` is called after a successful login. */
 export function login(done) {

@@ -1,10 +1,10 @@
 // The log of the selected node, newest line at the bottom. Frames announce new lines, and this view
 // fetches them. For a moment in the past it shows the lines up to then.
 
-import { fetchJson } from "./http.js";
-import { Keyed, element, setText } from "./dom.js";
-import { clock } from "./format.js";
-import { list, number, record, text } from "./values.js";
+import { fetchJson } from "/page/http.js";
+import { Keyed, element, setText } from "/page/dom.js";
+import { clock } from "/page/format.js";
+import { list, number, record, text } from "/page/values.js";
 
 const LINES_LIMIT = 500;
 const LEVELS = ["error", "warn", "info", "debug", "trace"];

@@ -1,18 +1,18 @@
 // Starts the page: history, top bar, views by hash routes, and panel. Draws only the open view, at
 // most once per screen frame.
 
-import { onLocked } from "./http.js";
+import { onLocked } from "/page/http.js";
 import { Bar } from "./bar.js";
-import { byId, setText } from "./dom.js";
+import { byId, setText } from "/page/dom.js";
 import { History } from "./history.js";
 import { login } from "./login.js";
 import { Panel } from "./panel.js";
 import { GuaranteesView } from "./guarantees.js";
 import { OverviewView } from "./overview.js";
-import { fetchDefinitions } from "./run.js";
+import { fetchDefinitions } from "/page/run.js";
 import { SystemView } from "./system.js";
 import { TracesView } from "./traces.js";
-import { systems } from "./state.js";
+import { systems } from "/page/state.js";
 
 /** Time between two attempts to load the definitions of the systems. */
 const RETRY_MS = 2000;

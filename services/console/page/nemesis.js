@@ -1,10 +1,10 @@
 // The fault buttons beside a drawing: one click selects a node, and one kills, stops, starts or
 // partitions it. The panel of a node has the faults that need parameters.
 
-import { control, faultsUnavailable, injectFault } from "./control.js";
-import { Keyed, element, icon, patch, set, setText } from "./dom.js";
-import { truncate, words } from "./format.js";
-import { activeFaults, conditionOf, leads, roleOf } from "./state.js";
+import { control, faultsUnavailable, injectFault } from "/page/control.js";
+import { Keyed, element, icon, patch, set, setText } from "/page/dom.js";
+import { truncate, words } from "/page/format.js";
+import { activeFaults, conditionOf, leads, roleOf } from "/page/state.js";
 
 const isDown = (node) =>
   node.process ? !["running", "frozen"].includes(node.process) : node.health === "unreachable";

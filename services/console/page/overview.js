@@ -1,15 +1,15 @@
 // The overview: hosts with their systems and nodes, the links between peers, recent events, and
 // the systems that can be started.
 
-import { Keyed, element, screen, setText, set, svg, unit, widthOf } from "./dom.js";
+import { Keyed, element, screen, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Feed } from "./feed.js";
-import { truncate, some, title } from "./format.js";
+import { truncate, some, title } from "/page/format.js";
 import { overview } from "./layout.js";
-import { Links } from "./links.js";
+import { Links } from "/page/links.js";
 import { Nemesis } from "./nemesis.js";
 import { Starter } from "./starter.js";
-import { HEALTH, links, roleOf } from "./state.js";
-import { NodeGlyph, enter, leave, walk } from "./glyph.js";
+import { HEALTH, links, roleOf } from "/page/state.js";
+import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
 
 /** The drawing alone, which the traces view also uses. */
 export class OverviewPicture {

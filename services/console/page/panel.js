@@ -1,13 +1,13 @@
 // The panel of the selected node: health, address, traffic, state, events, log, traces and faults.
 
 import { FaultMenu } from "./faults.js";
-import { byId, icon, setText, set } from "./dom.js";
+import { byId, icon, setText, set } from "/page/dom.js";
 import { Feed } from "./feed.js";
-import { age, count, truncate, title, words } from "./format.js";
+import { age, count, truncate, title, words } from "/page/format.js";
 import { LogView } from "./logs.js";
-import { conditionOf, roleOf } from "./state.js";
-import { Tree } from "./tree.js";
-import { byName, number } from "./values.js";
+import { conditionOf, roleOf } from "/page/state.js";
+import { Tree } from "/page/tree.js";
+import { byName, number } from "/page/values.js";
 
 const PEERS_LIMIT = 12;
 

@@ -1,8 +1,8 @@
 // A recording: an initial state and the frames after it. It grows while the stream runs, and can be
 // replayed, saved and opened. Pure.
 
-import { applyFrame, emptyState, applySnapshot } from "./state.js";
-import { list, number, record } from "./values.js";
+import { applyFrame, emptyState, applySnapshot } from "/page/state.js";
+import { list, number, record } from "/page/values.js";
 
 /** The version of saved files. */
 const VERSION = 3;

@@ -1,7 +1,7 @@
 // The buttons that add a node to a system and remove one, as `ensemble scale` does.
 
-import { control } from "./control.js";
-import { element, set, setText } from "./dom.js";
+import { control } from "/page/control.js";
+import { element, set, setText } from "/page/dom.js";
 
 export class SizeButtons {
   /**

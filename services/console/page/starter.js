@@ -1,11 +1,11 @@
 // Offers the systems that are not running. Under `ensemble up` a button starts one; elsewhere the
 // page shows the command.
 
-import { control } from "./control.js";
-import { Keyed, element, set, setText } from "./dom.js";
-import { title } from "./format.js";
-import { systems } from "./state.js";
-import { text } from "./values.js";
+import { control } from "/page/control.js";
+import { Keyed, element, set, setText } from "/page/dom.js";
+import { title } from "/page/format.js";
+import { systems } from "/page/state.js";
+import { text } from "/page/values.js";
 
 export class Starter {
   /** `wanted` selects systems by name. */

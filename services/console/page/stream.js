@@ -1,7 +1,7 @@
 // Reads the live stream `/events`, reconnects with backoff, and tracks the time since the last
 // event. An idle console sends `alive` events, so silence means a dead connection.
 
-import { fetchJson } from "./http.js";
+import { fetchJson } from "/page/http.js";
 
 const STALE_MS = 12_000;
 const BACKOFF_MS = [300, 700, 1500, 3000, 6000, 10_000];

@@ -14,18 +14,18 @@
 import { ActionForm } from "./actions.js";
 import { Commands } from "./commands.js";
 // Only panels use it. It is loaded here, because `loadPanel` renews only the URLs of a panel.
-import "./diagram.js";
-import { element, heightOf, screen, set, setText, unit } from "./dom.js";
+import "/page/diagram.js";
+import { element, heightOf, loadStyle, screen, set, setText, unit } from "/page/dom.js";
 import { Feed } from "./feed.js";
-import { truncate, title } from "./format.js";
+import { truncate, title } from "/page/format.js";
 import { Guarantees } from "./guarantees.js";
 import { Nemesis } from "./nemesis.js";
 import { SizeButtons } from "./size.js";
 import { Starter } from "./starter.js";
-import { nodesOf } from "./state.js";
+import { nodesOf } from "/page/state.js";
 import { Table } from "./table.js";
 import { Terminal } from "./terminal.js";
-import { list, text } from "./values.js";
+import { list, text } from "/page/values.js";
 
 /** Matches while the parts of the screen stand side by side, as in style.css. */
 const WIDE = window.matchMedia("(min-width: 62rem)");
@@ -168,17 +168,4 @@ async function loadPanel(system, definition) {
     failures.set(system, attempt + 1);
     throw error;
   }
-}
-
-/** Adds a style sheet to the page once, and waits until it applies. */
-function loadStyle(href) {
-  if ([...document.styleSheets].some((sheet) => sheet.href?.endsWith(href))) return null;
-  return new Promise((onload, reject) => {
-    const onerror = ({ target }) => {
-      // A sheet that has failed would count as loaded.
-      target.remove();
-      reject(new Error(`${href} is missing`));
-    };
-    document.head.append(element("link", { rel: "stylesheet", href, onload, onerror }));
-  });
 }

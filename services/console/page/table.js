@@ -1,9 +1,9 @@
 // The nodes of a system with the scalar fields of their views.
 
-import { Keyed, element, set, setText } from "./dom.js";
-import { truncate, words } from "./format.js";
-import { fieldLabel, formatField } from "./tree.js";
-import { record } from "./values.js";
+import { Keyed, element, set, setText } from "/page/dom.js";
+import { truncate, words } from "/page/format.js";
+import { fieldLabel, formatField } from "/page/tree.js";
+import { record } from "/page/values.js";
 
 /** The most columns of the table; the panel of a node shows everything. */
 const COLUMNS_LIMIT = 10;

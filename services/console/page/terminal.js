@@ -1,9 +1,9 @@
 // The command line under a drawing, and the output of all commands that the page runs.
 
-import { element, setText } from "./dom.js";
-import { span } from "./format.js";
-import { joined, run, split } from "./run.js";
-import { record, text } from "./values.js";
+import { element, setText } from "/page/dom.js";
+import { span } from "/page/format.js";
+import { joined, run, split } from "/page/run.js";
+import { record, text } from "/page/values.js";
 
 /** The most lines of output that are kept. */
 const LINES_LIMIT = 500;

@@ -1,9 +1,9 @@
 // The list of received traces with filters, newest first, or the trace whose id is in the address.
 
-import { fetchJson } from "./http.js";
-import { Keyed, element, field, lead, page, setText, set } from "./dom.js";
-import { bytes, clock, count, truncate, some, span } from "./format.js";
-import { byName, list, number, record, text } from "./values.js";
+import { fetchJson } from "/page/http.js";
+import { Keyed, element, field, lead, page, setText, set } from "/page/dom.js";
+import { bytes, clock, count, truncate, some, span } from "/page/format.js";
+import { byName, list, number, record, text } from "/page/values.js";
 import { Waterfall, colour } from "./waterfall.js";
 
 const REFRESH_MS = 2000;

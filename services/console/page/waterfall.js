@@ -1,14 +1,14 @@
 // Shows one trace as a waterfall: the tree of its spans over time, their details, and the path over
 // the nodes.
 
-import { fetchJson } from "./http.js";
-import { element, set, setText, svg } from "./dom.js";
-import { Flights } from "./flights.js";
-import { clock, count, truncate, some, span as duration, words } from "./format.js";
+import { fetchJson } from "/page/http.js";
+import { element, set, setText, svg } from "/page/dom.js";
+import { Flights } from "/page/flights.js";
+import { clock, count, truncate, some, span as duration, words } from "/page/format.js";
 import { OverviewPicture } from "./overview.js";
-import { extent, nodeOf, path, tree } from "./spans.js";
+import { extent, nodeOf, path, tree } from "/page/spans.js";
 import { sleep } from "./stream.js";
-import { list, record, text } from "./values.js";
+import { list, record, text } from "/page/values.js";
 
 const COLOURS = 8;
 const ROWS = 400;

@@ -10,7 +10,7 @@
 //! | `messages` | the JSON that the page receives |
 //! | `logs` | the last log lines of each process |
 //! | `traces` | receives, stores, searches and forwards spans |
-//! | `web` | the HTTP interface, also of the simulator |
+//! | `web` | the HTTP interface, which includes that of the simulator |
 //! | `limits` | bounds for strings and numbers |
 //!
 //! All input from other processes is untrusted: sizes are bounded, strings are shown as text, and
@@ -27,5 +27,4 @@ mod traces;
 mod web;
 
 pub use self::role::{CONSOLE, ROLES, warnings};
-pub use self::web::local::serve_page;
-pub use self::web::simulator::{link as simulator_link, serve as serve_simulator};
+pub use self::web::simulations;

@@ -1,12 +1,10 @@
 //! The HTTP interface of the page: its files, the event stream, the history, commands and faults.
 
 mod control;
+mod files;
 mod idempotency;
-pub(crate) mod local;
-mod page;
 mod run;
 mod session;
-pub(crate) mod simulator;
 mod stream;
 mod traces;
 
@@ -16,8 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, Bytes};
-use axum::extract::{DefaultBodyLimit, FromRequest, Query, Request, State};
+use axum::body::Body;
+use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::http::{StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
@@ -27,10 +25,9 @@ use chassis::telemetry::Telemetry;
 use chassis::{Chassis, Environment, Shutdown};
 use command::Cache;
 use command::watch::now;
+use page::{Hosts, json_response, reject};
 use proto::ensemble::observe::v1::LogLevel;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde::Deserialize;
 use tokio::sync::{Semaphore, watch};
 
 pub(crate) use self::session::{Login, Session};
@@ -148,9 +145,22 @@ impl Console {
     }
 }
 
+/// The simulations of the catalog, each with the scripts of its system's panel.
+pub fn simulations() -> Vec<simulate::Entry> {
+    let entries = catalog::simulations().map(|simulation| {
+        let panel = catalog::PANELS.iter().find(|panel| panel.system == simulation.system);
+        simulate::Entry { simulation, drawing: panel.map_or(&[], |panel| panel.scripts) }
+    });
+    entries.collect()
+}
+
 /// All routes. Those of the page itself and of the login work without a token.
 pub(crate) fn pages(console: &Console) -> Router {
+    let reason =
+        "without CONSOLE_TOKEN the console accepts only requests to localhost or 127.0.0.1";
     let has_token = console.0.session.login == Login::Everybody;
+    let hosts = if has_token { Hosts::Any } else { Hosts::Loopback { reason } };
+    let simulations = simulations();
     let guarded = Router::new()
         .route("/events", get(stream::events))
         .route("/history", get(history))
@@ -162,18 +172,17 @@ pub(crate) fn pages(console: &Console) -> Router {
         .route("/traces", get(traces::list))
         .route("/traces/{id}", get(traces::get))
         .route("/traces.otlp", get(traces::download))
-        .merge(simulator::routes())
+        .merge(simulate::api(&simulations))
         .route_layer(middleware::from_fn_with_state(<_>::default(), idempotency::reject_repeated))
         .route_layer(middleware::from_fn_with_state(console.clone(), session::require_session));
-    Router::new()
-        .merge(page::files())
+    let routes = Router::new()
+        .merge(files::routes())
+        .merge(simulate::page_files(&simulations))
         .route("/session", get(session::session))
         .route("/login", post(session::login).layer(DefaultBodyLimit::max(LOGIN_LIMIT)))
         .merge(guarded)
-        .layer(DefaultBodyLimit::max(BODY_LIMIT))
-        .layer(middleware::from_fn_with_state(has_token, session::reject_cross_site))
-        .layer(middleware::map_response(page::add_security_headers))
-        .with_state(console.clone())
+        .layer(DefaultBodyLimit::max(BODY_LIMIT));
+    page::protect(routes, hosts).with_state(console.clone())
 }
 
 #[derive(Debug, Deserialize)]
@@ -218,32 +227,4 @@ async fn logs(State(console): State<Console>, Query(query): Query<LogQuery>) -> 
         Some(lines) => json_response(&lines),
         None => reject(StatusCode::NOT_FOUND, &format!("there is no {node}")),
     }
-}
-
-/// A JSON body. The content type is required because the forms of other sites cannot send it.
-struct Json<T>(T);
-
-impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
-    type Rejection = Response;
-
-    async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
-        let content_type = request.headers().get(header::CONTENT_TYPE).cloned();
-        let body = Bytes::from_request(request, state).await.map_err(|it| it.into_response())?;
-        if !content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/json")) {
-            let reason = "use content-type: application/json";
-            return Err(reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
-        }
-        let malformed =
-            |error| reject(StatusCode::BAD_REQUEST, &format!("malformed request: {error}"));
-        serde_json::from_slice(&body).map(Self).map_err(malformed)
-    }
-}
-
-fn json_response(value: &impl Serialize) -> Response {
-    let text = serde_json::to_string(value).expect("all keys are strings");
-    ([(header::CONTENT_TYPE, "application/json")], text).into_response()
-}
-
-fn reject(status: StatusCode, reason: &str) -> Response {
-    (status, json_response(&json!({ "error": reason }))).into_response()
 }

@@ -143,6 +143,7 @@ enum Command {
     /// was checked, and every chosen kind of fault took effect.
     #[command(after_help = TEST_EXAMPLES)]
     Test(fault_test::Arguments),
+    #[command(mut_arg("system", simulate::offer_systems), after_help = simulate::help())]
     Simulate(simulate::Arguments),
     Maelstrom(maelstrom::Arguments),
     Certs(certs::Arguments),

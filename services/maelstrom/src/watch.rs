@@ -1,22 +1,24 @@
 //! The HTTP interface of `--watch`: a page that shows a running test and injects faults.
 //!
-//! The page uses the style and the scripts of the console, which serves these routes. The console
-//! also rejects requests from other sites.
+//! [`page::serve`] serves these routes beside the shared files, and rejects requests from other
+//! sites.
 
 use std::collections::BTreeSet;
 
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse as _, Response};
-use axum::routing::{MethodRouter, get, post};
-use serde_json::{Value, json};
+use axum::routing::{get, post};
+use page::{Files, Json, json_response, reject};
+use serde_json::json;
 use tokio::sync::mpsc::error::TrySendError;
 
 use crate::live::{Command, Live, View};
 use crate::options::LATENCY_LIMIT_MS;
 
+const FILES: Files = page::files!["page": "index.html", "main.js", "stage.js", "style.css"];
 /// The most messages in one response. The page animates only a sample of them.
 const MESSAGES_LIMIT: usize = 300;
 /// A report is one file: it runs its inline script, and loads and sends nothing.
@@ -27,10 +29,8 @@ const REPORT_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; \
 /// The page of a running test at `/`, and its report at `/report` when the test is over.
 pub fn routes(live: Live) -> Router {
     Router::new()
-        .route("/", file("text/html", include_str!("../page/index.html")))
-        .route("/watch/style.css", file("text/css", include_str!("../page/style.css")))
-        .route("/watch/main.js", file("text/javascript", include_str!("../page/main.js")))
-        .route("/watch/stage.js", file("text/javascript", include_str!("../page/stage.js")))
+        .route("/", get(async || page::file(FILES, "index.html")))
+        .merge(page::directory("/watch", FILES))
         .route("/state/{after}", get(state))
         .route("/logs/{node}", get(log))
         .route("/commands", post(command))
@@ -42,10 +42,6 @@ pub fn routes(live: Live) -> Router {
 pub fn report_routes(html: String) -> Router {
     let html = Bytes::from(html);
     Router::new().route("/", get(async move || report_response(html)))
-}
-
-fn file(media_type: &'static str, text: &'static str) -> MethodRouter<Live> {
-    get(async move || ([(header::CONTENT_TYPE, format!("{media_type}; charset=utf-8"))], text))
 }
 
 /// `GET /state/NUMBER`: the view, the verdict, and the last messages after that number.
@@ -71,18 +67,7 @@ async fn log(State(live): State<Live>, Path(node): Path<String>) -> Response {
 }
 
 /// `POST /commands`: passes a [`Command`] to the test.
-async fn command(State(live): State<Live>, headers: HeaderMap, body: Bytes) -> Response {
-    // The forms of other sites cannot send this content type.
-    let content_type = headers.get(header::CONTENT_TYPE);
-    if !content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/json")) {
-        return reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, "use content-type: application/json");
-    }
-    let command = match serde_json::from_slice(&body) {
-        Ok(command) => command,
-        Err(error) => {
-            return reject(StatusCode::BAD_REQUEST, &format!("malformed command: {error}"));
-        }
-    };
+async fn command(State(live): State<Live>, Json(command): Json<Command>) -> Response {
     if let Err(reason) = validate(&command, &live.state().view) {
         return reject(StatusCode::UNPROCESSABLE_ENTITY, &reason);
     }
@@ -127,24 +112,19 @@ fn report_response(html: Bytes) -> Response {
     ([(header::CONTENT_SECURITY_POLICY, REPORT_POLICY)], Html(html)).into_response()
 }
 
-fn json_response(value: &Value) -> Response {
-    ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
-}
-
-fn reject(status: StatusCode, reason: &str) -> Response {
-    (status, json_response(&json!({ "error": reason }))).into_response()
-}
-
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderValue;
+    use axum::body::Body;
+    use axum::http::Request;
+    use serde_json::Value;
+    use tower::ServiceExt as _;
 
     use super::*;
 
     async fn send(live: &Live, body: &Value) -> u16 {
-        let content_type = (header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let headers = HeaderMap::from_iter([content_type]);
-        command(State(live.clone()), headers, body.to_string().into()).await.status().as_u16()
+        let request = Request::post("/commands").header(header::CONTENT_TYPE, "application/json");
+        let request = request.body(Body::from(body.to_string())).unwrap();
+        routes(live.clone()).oneshot(request).await.unwrap().status().as_u16()
     }
 
     #[tokio::test]

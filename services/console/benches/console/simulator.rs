@@ -51,8 +51,9 @@ const PLAY: &str = "
 pub(super) async fn measure() -> anyhow::Result<Section> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
-    let first = catalog::simulations().next().expect("a simulation");
-    let server = tokio::spawn(console::serve_simulator(listener, first.system));
+    let first = catalog::simulations().next().expect("a simulation").system;
+    let server =
+        tokio::spawn(page::serve(listener, simulate::routes(&console::simulations(), first)));
     let section = spawn_blocking(move || {
         let browser = Browser::start();
         let about = format!("each algorithm with its most nodes, at event {EVENTS} or its last");
@@ -60,7 +61,7 @@ pub(super) async fn measure() -> anyhow::Result<Section> {
         for simulation in catalog::simulations() {
             let nodes = simulation.parameters.iter().find(|it| it.name == "nodes");
             let script = nodes.map_or("setup".to_owned(), |it| format!("setup nodes={}", it.max));
-            let link = console::simulator_link(address, simulation.system, Some(("run", &script)));
+            let link = simulate::link(address, simulation.system, Some(("run", &script)));
             browser.go_to(&format!("{link}&at={EVENTS}"));
             let name = |what| format!("{} ({script}): {what}", simulation.system);
             section.add(Figure::new(name("open"), "ms", browser.run_async(OPEN, &[]).as_f64()));

@@ -6,10 +6,11 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use chassis::client::inject::Injection;
 use command::watch::now;
+use page::{Json, json_response, reject};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Console, Json, json_response, reject};
+use super::Console;
 use crate::messages::Node;
 use crate::supervisor::{self, Control, Request, Verb};
 

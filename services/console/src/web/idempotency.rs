@@ -9,8 +9,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
-
-use super::reject;
+use page::reject;
 
 /// A browser repeats a request at once, so the newest keys are enough.
 const KEYS_LIMIT: usize = 1_024;

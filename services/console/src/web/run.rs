@@ -21,13 +21,14 @@ use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use command::watch::now;
 use command::{Cache, Commands, Execution, File, Frontend, Node, Output, Secret, has_role, strip};
+use page::{Json, json_response, reject};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Console, Json, QUEUE_TIMEOUT, json_response, reject};
+use super::{Console, QUEUE_TIMEOUT};
 use crate::limits::{quote_large_integers, truncate_text};
 use crate::messages::{Action, Health, Nodes};
 use crate::traces::ConsoleSpan;

@@ -1,18 +1,18 @@
 //! Authentication. A login with the token sets a session cookie. Where some need no login, the
-//! console is reachable only on loopback. Requests from other sites are rejected, because the
-//! browser adds the cookie to them.
+//! console is reachable only on loopback. [`page::protect`] rejects requests from other sites,
+//! because the browser adds the cookie to them.
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use chassis::OtherUser;
-use chassis::client::channel::is_loopback;
+use page::{Json, json_response, reject};
 use serde::Deserialize;
 use serde_json::json;
 use subtle::ConstantTimeEq as _;
 
-use super::{Console, Json, json_response, reject};
+use super::Console;
 
 const COOKIE: &str = "ensemble_session";
 
@@ -77,29 +77,6 @@ pub(super) async fn require_session(
     next.run(request).await
 }
 
-/// Rejects requests from other sites. Without a token it also rejects unknown host names, because
-/// an attacker's host name may resolve to loopback (DNS rebinding).
-pub(super) async fn reject_cross_site(
-    State(has_token): State<bool>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let headers = request.headers();
-    let site = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
-    // Other sites may link to the pages.
-    let is_page = request.uri().path() == "/" || request.uri().path().starts_with("/simulate/");
-    if site.is_some_and(|site| ![&b"same-origin"[..], b"none"].contains(&site)) && !is_page {
-        return reject(StatusCode::FORBIDDEN, "the request comes from another site");
-    }
-    let host = request.uri().host().or_else(|| headers.get(header::HOST)?.to_str().ok());
-    if !has_token && !host.is_some_and(is_loopback) {
-        let reason =
-            "without CONSOLE_TOKEN the console accepts only requests to localhost or 127.0.0.1";
-        return reject(StatusCode::FORBIDDEN, reason);
-    }
-    next.run(request).await
-}
-
 pub(super) async fn session(State(console): State<Console>, request: Request) -> Response {
     let session = &console.0.session;
     json_response(&json!({
@@ -136,6 +113,8 @@ pub(super) async fn login(
 
 #[cfg(test)]
 mod tests {
+    use axum::http::HeaderValue;
+
     use super::*;
 
     fn cookies(cookies: &str) -> HeaderMap {

@@ -8,10 +8,11 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use command::watch::now;
+use page::reject;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Console, VIEWERS_LIMIT, reject};
+use super::{Console, VIEWERS_LIMIT};
 use crate::state::NextMessage;
 
 /// Time between two `alive` events while nothing changes.

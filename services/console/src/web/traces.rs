@@ -7,9 +7,10 @@ use axum::body::Body;
 use axum::extract::{Path, Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use page::{json_response, reject};
 use serde_json::{Value, json};
 
-use super::{Console, json_response, reject};
+use super::Console;
 use crate::traces::{self, Filter, Trace};
 
 async fn summaries(console: &Console, filter: Filter) -> Vec<Value> {

@@ -18,7 +18,6 @@ use super::Context;
 use super::fault_test::output::Output;
 use super::fault_test::short_seed;
 use super::fault_test::show::{self, ProgressDisplay};
-use super::simulate::listen;
 use crate::supervisor::stop_signals;
 
 const NAME: &str = "maelstrom";
@@ -103,11 +102,11 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
             let path = Output::new(NAME, output.as_deref(), context)?.report();
             let missing = || format!("cannot read {}; run a test first", path.display());
             ensure!(path.exists(), missing());
-            let listener = listen(port).await?;
+            let listener = page::listen(port).await?;
             writeln!(io::stdout(), "http://{}/", listener.local_addr()?)?;
             eprintln!("ensemble: open this address in a browser; Ctrl-C stops the server");
             let html = fs::read_to_string(&path).with_context(missing)?;
-            match console::serve_page(listener, watch::report_routes(html)).await {}
+            match page::serve(listener, watch::report_routes(html)).await {}
         }
     }
 }
@@ -143,10 +142,10 @@ impl Test {
     async fn serve(&self) -> Result<Viewers> {
         let (live, commands) = Live::new();
         live.state().workload = self.workload().0;
-        let listener = listen(self.port).await?;
+        let listener = page::listen(self.port).await?;
         writeln!(io::stdout(), "http://{}/", listener.local_addr()?)?;
         eprintln!("ensemble: open this address in a browser");
-        tokio::spawn(console::serve_page(listener, watch::routes(live.clone())));
+        tokio::spawn(page::serve(listener, watch::routes(live.clone())));
         Ok((live, commands))
     }
 

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use serde_json::json;
+use tokio::runtime::Runtime;
 
 use crate::appearance::inspect;
 use crate::cluster::Cluster;
@@ -24,6 +25,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     open_failed_test(cluster, page, &address);
     reject_hostile_links(page, &address);
     export(page, &address);
+    draw_by_default(page);
 }
 
 fn open(page: &Page, address: &str, system: &str, fragment: &str) {
@@ -122,7 +124,16 @@ fn reject_hostile_links(page: &mut Page, address: &str) {
 fn export(page: &Page, address: &str) {
     open(page, address, "raft", "lesson=forgotten-vote");
     page.click("#export");
-    let (path, _) = page.downloaded("raft-forgotten-vote", ".html");
+    replay_offline(page, "raft-forgotten-vote", || {
+        page.expect_text("#chapter-title", "1 of 3");
+        page.press(keys::END);
+        page.expect_text("#end", "Violated: Election Safety");
+    });
+}
+
+/// Opens the downloaded file with this name without a network, and runs `check` on it.
+fn replay_offline(page: &Page, name: &str, check: impl FnOnce()) {
+    let (path, _) = page.downloaded(name, ".html");
     let offline = |is_offline: bool| {
         let limits = json!({ "offline": is_offline, "latency": 0,
             "downloadThroughput": -1, "uploadThroughput": -1 });
@@ -130,8 +141,33 @@ fn export(page: &Page, address: &str) {
     };
     offline(true);
     page.go_to(&format!("file://{}", path.display()));
-    page.expect_text("#chapter-title", "1 of 3");
-    page.press(keys::END);
-    page.expect_text("#end", "Violated: Election Safety");
+    check();
     offline(false);
+}
+
+/// A simulation without a drawing, served as a project of one's own serves it.
+fn draw_by_default(page: &Page) {
+    let raft = simulate::Entry::find(&console::simulations(), "raft").expect("a simulation");
+    let routes = simulate::routes(&[simulate::Entry { drawing: &[], ..raft }], "raft");
+    let runtime = Runtime::new().expect("a runtime");
+    let listener = runtime.block_on(page::listen(Some(0))).expect("a free port");
+    let address = listener.local_addr().expect("an address").to_string();
+    runtime.spawn(page::serve(listener, routes));
+    open(page, &address, "raft", "run=setup+nodes=3;until+becomes+leader&at=30");
+    page.expect("#picture [data-leads]");
+    page.expect_text("#details", "follower");
+    let mut problems = String::new();
+    inspect(page, "simulator-default", &mut problems);
+    assert!(problems.is_empty(), "{problems}");
+    let roles = page.run_async(
+        "import('/simulator/plain.js').then(({ describe }) =>
+           arguments[0]([0, 'idle', [1, 2], {}].map((state) => describe({ state }).role)));",
+        &[],
+    );
+    assert_eq!(roles, json!(["0", "idle", "1 · 2", ""]));
+    page.click("#export");
+    replay_offline(page, "raft-run", || {
+        page.press(keys::END);
+        page.expect_text("#details", "leader");
+    });
 }

@@ -53,7 +53,9 @@ export class Inspector {
       if (this.countdowns.has(name))
         setText(this.countdowns.get(name), `in ${milliseconds(Math.max(0, due - scene.time))}`);
     }
-    if (nodes.length === 1) this.tree.update(nodes[0].state ?? {});
+    if (nodes.length !== 1) return;
+    const { state } = nodes[0];
+    this.tree.update(typeof state === "object" ? state : { state });
   }
 
   button(label, command, title) {

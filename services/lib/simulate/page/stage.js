@@ -1,11 +1,11 @@
 // Draws the nodes of any system, their timers, the partitions, and each message on its way.
 //
-// The module `stage.js` of a system adds what only it has. It exports:
+// The module `stage.js` of a system adds what only it has. Each of its exports is optional:
 // - `describe(node, scene)`: {role, detail, colour, isLeader} of a running node; all are optional.
-// - `place(nodes, area)`, optional: a Map from names to {x, y}. The default is a circle.
-// - `Backdrop`, optional: a class with an SVG group `element` behind the nodes, and `update(scene)`.
+// - `place(nodes, area)`: a Map from names to {x, y}. The default is a circle.
+// - `Backdrop`: a class with an SVG group `element` behind the nodes, and `update(scene)`.
 // - `Details`: a class with an HTML `element` beside the drawing, and `update(scene)`.
-// A scene is described in app.js.
+// plain.js has the defaults. A scene is described in app.js.
 
 import { progressOf } from "./run.js";
 import { Keyed, badge, iconPath, set, setText, svg, unit } from "/page/dom.js";
@@ -186,7 +186,8 @@ export class Stage {
     const timer = this.arcs.get(node.name);
     const left = timer ? clamp((timer.due - scene.time) / (timer.due - timer.armed || 1), 0, 1) : 0;
     set(shape.arc, { "stroke-dasharray": `${(left * 100).toFixed(scene.isCrowded ? 0 : 1)} 100` });
-    const look = node.status === "down" || !node.state ? {} : this.module.describe(node, scene);
+    const look =
+      node.status === "down" || node.state === null ? {} : this.module.describe(node, scene);
     const role = node.status === "up" ? (look.role ?? "") : node.status;
     const flags = {
       "data-status": node.status,

@@ -1,6 +1,5 @@
 //! The HTTP interface of the simulator. It keeps no state: each request has the whole script.
 
-use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,16 +10,14 @@ use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
 use axum::response::{Redirect, Response};
 use axum::routing::{get, post};
+use page::{Files, Json, json_response, reject};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use stepper::Simulation;
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::local::serve_page;
-use super::{Json, json_response, reject};
+use crate::entry::Entry;
 
 /// How many scripts run at once. Each occupies a core.
 const SIMULATIONS_LIMIT: usize = 2;
@@ -28,17 +25,53 @@ const SIMULATIONS_LIMIT: usize = 2;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_LIMIT: usize = 256 << 10;
 
-pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
+const FILES: Files = page::files![
+    "page":
+    "app.js",
+    "controls.js",
+    "diagram.js",
+    "export.js",
+    "index.html",
+    "inspector.js",
+    "main.js",
+    "narration.js",
+    "plain.js",
+    "player.js",
+    "run.js",
+    "setup.js",
+    "stage.js",
+    "style.css",
+];
+
+/// The state that all requests share.
+struct Server {
+    entries: Vec<Entry>,
+    permits: Arc<Semaphore>,
+}
+
+/// The simulator alone, for [`page::serve`]. `/` leads to `system`.
+pub fn routes(entries: &[Entry], system: &'static str) -> Router {
+    let start = get(async move || Redirect::temporary(&format!("/simulate/{system}")));
+    page_files(entries).merge(api(entries)).route("/", start)
+}
+
+/// The page at `/simulate/SYSTEM`, its files, and those of the drawings. They need no login.
+pub fn page_files<S: Clone + Send + Sync + 'static>(entries: &[Entry]) -> Router<S> {
+    let mut routes = page::directory("/simulator", FILES)
+        .route("/simulate/{system}", get(async || page::file(FILES, "index.html")));
+    for Entry { simulation, drawing } in entries {
+        routes = routes.merge(page::directory(&format!("/drawing/{}", simulation.system), drawing));
+    }
+    routes
+}
+
+/// The requests of the page, which cost CPU time. A server with a login guards them.
+pub fn api<S: Clone + Send + Sync + 'static>(entries: &[Entry]) -> Router<S> {
+    let permits = Arc::new(Semaphore::new(SIMULATIONS_LIMIT));
     Router::new()
         .route("/simulations", get(list))
         .route("/simulations/{system}", post(record).layer(DefaultBodyLimit::max(BODY_LIMIT)))
-        .with_state(Arc::new(Semaphore::new(SIMULATIONS_LIMIT)))
-}
-
-/// Serves the simulator alone, without a login, on a listener on loopback. `/` leads to `system`.
-pub async fn serve(listener: TcpListener, system: &'static str) -> Infallible {
-    let start = get(async move || Redirect::temporary(&format!("/simulate/{system}")));
-    serve_page(listener, routes().route("/", start)).await
+        .with_state(Arc::new(Server { entries: entries.to_vec(), permits }))
 }
 
 /// The address of the simulator's page. `choice` is `("lesson", NAME)` or `("run", SCRIPT)`.
@@ -56,18 +89,19 @@ pub fn link(server: SocketAddr, system: &str, choice: Option<(&str, &str)>) -> S
     link
 }
 
-/// `GET /simulations`: the algorithms with their parameters, bugs and lessons.
-async fn list() -> Response {
-    let describe = |simulation: &Simulation| {
+/// `GET /simulations`: the algorithms with their parameters, bugs, lessons and drawings.
+async fn list(State(server): State<Arc<Server>>) -> Response {
+    let describe = |Entry { simulation, drawing }: &Entry| {
         let mut description = json!(simulation);
         let bugs = simulation.workload.bugs.iter();
         description["parameters"] = json!(simulation.all_parameters());
         description["bugs"] =
             bugs.map(|it| json!({ "name": it.name, "about": it.about })).collect();
         description["lessons"] = simulation.all_lessons().map(|lesson| json!(lesson)).collect();
+        description["drawing"] = drawing.iter().map(|(name, _)| *name).collect();
         description
     };
-    json_response(&catalog::simulations().map(describe).collect::<Value>())
+    json_response(&server.entries.iter().map(describe).collect::<Value>())
 }
 
 #[derive(Deserialize)]
@@ -80,15 +114,16 @@ struct RecordRequest {
 
 /// `POST /simulations/SYSTEM`: some events of a run.
 async fn record(
-    State(permits): State<Arc<Semaphore>>,
+    State(server): State<Arc<Server>>,
     Path(system): Path<String>,
     Json(RecordRequest { script, from, to }): Json<RecordRequest>,
 ) -> Response {
-    let Some(simulation) = catalog::simulations().find(|it| it.system == system) else {
-        let systems = stepper::list(catalog::simulations().map(|it| it.system));
+    let Some(Entry { simulation, .. }) = Entry::find(&server.entries, &system) else {
+        let systems = stepper::list(server.entries.iter().map(|it| it.simulation.system));
         return reject(StatusCode::NOT_FOUND, &format!("the simulator runs only {systems}"));
     };
-    let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, permits.acquire_owned()).await else {
+    let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, server.permits.clone().acquire_owned()).await
+    else {
         let reason = format!("{SIMULATIONS_LIMIT} other simulations are running; try again");
         return reject(StatusCode::SERVICE_UNAVAILABLE, &reason);
     };
@@ -101,4 +136,14 @@ async fn record(
         }
     });
     work.await.expect("a simulation catches its panics")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_files_are_served() {
+        page::assert_all_listed(FILES, concat!(env!("CARGO_MANIFEST_DIR"), "/page"));
+    }
 }

@@ -2,10 +2,10 @@
 // event in `at`.
 
 import { App, showError } from "./app.js";
-import { exportRun } from "./export.js";
+import { drawingOf, exportRun } from "./export.js";
 import { Run } from "./run.js";
 import { setupDialog } from "./setup.js";
-import { byId, element, setText } from "/page/dom.js";
+import { byId, element, loadStyle, setText } from "/page/dom.js";
 import { fetchJson, onLocked, postJson } from "/page/http.js";
 
 /** Browsers limit how often a page may change its address. */
@@ -122,7 +122,9 @@ async function start() {
   byId("system").onchange = ({ target }) => location.assign(`/simulate/${target.value}`);
   if (!simulation)
     throw new Error("The simulator does not have this system. Choose one from the list.");
-  return new Page(simulation, await import(`/panel/${simulation.system}/stage.js`));
+  const { script, style } = drawingOf(simulation);
+  const [drawing] = await Promise.all([import(script), style && loadStyle(style)]);
+  return new Page(simulation, drawing);
 }
 
 start().catch(showError);

@@ -68,6 +68,7 @@ export class Run {
     this.fates = new Map();
     /** One message of each kind, without the responses. */
     this.kinds = new Map();
+    this.hasResponses = false;
     this.checkpoints = [];
     this.moment = new Moment();
     this.loading = null;
@@ -98,7 +99,8 @@ export class Run {
       const index = this.events.push(event) - 1;
       for (const message of event.sent ?? []) {
         this.messages.set(message.id, message);
-        if (!message.is_response) this.kinds.set(message.kind, message);
+        if (message.is_response) this.hasResponses = true;
+        else this.kinds.set(message.kind, message);
       }
       for (const [id, dropped] of event.ended ?? [])
         this.fates.set(id, { index, at: event.at, dropped });

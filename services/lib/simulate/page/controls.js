@@ -3,7 +3,12 @@
 import { milliseconds } from "./inspector.js";
 import { SPEEDS } from "./player.js";
 import { Keyed, byId, element, icon, set, setText } from "/page/dom.js";
+import { truncate } from "/page/format.js";
 import { clamp } from "/page/values.js";
+
+/** A kind of message may be any string, so the legend limits their number and their length. */
+const KINDS_LIMIT = 12;
+const KIND_LENGTH_LIMIT = 24;
 
 export class Controls {
   constructor(app) {
@@ -28,11 +33,11 @@ export class Controls {
     byId("open-keys").onclick = () => byId("keys").showModal();
     byId("full-screen").onclick = toggleFullScreen;
     window.addEventListener("keydown", (event) => this.onKey(event));
-    const entry = (kind, { colour, is_response }) =>
+    const entry = (_key, { kind, colour, is_response }) =>
       element(
         "li",
         element("i.swatch", { "data-colour": colour, "data-response": is_response }),
-        kind,
+        truncate(kind, KIND_LENGTH_LIMIT),
       );
     this.legend = new Keyed(byId("legend"), entry).inOrder();
   }
@@ -108,8 +113,10 @@ export class Controls {
     set(document.body, { "data-event": scene.index, "data-playing": player.isPlaying });
     byId("add-node").hidden = !scene.run.hasSpareNodes;
     byId("heal").hidden = scene.partitions.size === 0;
-    const kinds = [...scene.run.kinds].toSorted(([, a], [, b]) => a.colour - b.colour);
-    this.legend.show([...kinds, ["response", { is_response: true }]]);
+    const kinds = [...scene.run.kinds].slice(0, KINDS_LIMIT);
+    kinds.sort(([, a], [, b]) => a.colour - b.colour);
+    if (scene.run.hasResponses) kinds.push([null, { kind: "response", is_response: true }]);
+    this.legend.show(kinds);
   }
 }
 

@@ -189,6 +189,19 @@ export function field(label, input) {
   return element("label.field", element("span.field-label", label), input);
 }
 
+/** Adds a style sheet to the page once, and waits until it applies. */
+export function loadStyle(href) {
+  if ([...document.styleSheets].some((sheet) => sheet.href?.endsWith(href))) return null;
+  return new Promise((onload, reject) => {
+    const onerror = ({ target }) => {
+      // A sheet that has failed would count as loaded.
+      target.remove();
+      reject(new Error(`${href} is missing`));
+    };
+    document.head.append(element("link", { rel: "stylesheet", href, onload, onerror }));
+  });
+}
+
 /** Whether the viewer prefers reduced motion. */
 const motionQuery = window.matchMedia("(prefers-reduced-motion: reduce)");
 export const reduced = () => motionQuery.matches;

@@ -6,6 +6,12 @@ const IMPORT = /(from\s+)"([./][^"]+)"/g;
 /** A run without an end is exported up to this many events after the present one and its script. */
 const EXTRA_EVENTS = 300;
 
+/** The paths of the module that draws a simulation, and of its style sheet if it has one. */
+export function drawingOf({ system, drawing }) {
+  const path = (name) => (drawing.includes(name) ? `/drawing/${system}/${name}` : null);
+  return { script: path("stage.js") ?? "/simulator/plain.js", style: path("stage.css") };
+}
+
 async function download(path) {
   const response = await fetch(path);
   if (!response.ok)
@@ -40,16 +46,18 @@ export async function exportRun({ simulation, player, lesson, lastIndex }) {
     violation,
     lesson,
   };
-  const [stage, imports] = [`/panel/${simulation.system}/stage.js`, {}];
-  await Promise.all([collect("/simulator/app.js", imports), collect(stage, imports)]);
-  const styles = await Promise.all(["/page/style.css", "/simulator/style.css"].map(download));
+  const { script, style } = drawingOf(simulation);
+  const imports = {};
+  await Promise.all([collect("/simulator/app.js", imports), collect(script, imports)]);
+  const sheets = ["/page/style.css", "/simulator/style.css", style].filter(Boolean);
+  const styles = await Promise.all(sheets.map(download));
   const head = `<link rel="icon" href="${dataUrl("image/svg+xml", await download("/page/favicon.svg"))}">
 <style>${styles.join("\n")}</style>
 <script type="importmap">${embed({ imports })}</script>
 <script type="module">
 import { App } from "ensemble/simulator/app.js";
-import * as stage from "ensemble${stage}";
-new App(${embed({ ...simulation, lessons: [] })}, stage).replay(${embed(exported)});
+import * as drawing from "ensemble${script}";
+new App(${embed({ ...simulation, lessons: [] })}, drawing).replay(${embed(exported)});
 </script>
 `;
   const page = await download("/simulator/index.html");

@@ -4,6 +4,7 @@ import { Controls } from "./controls.js";
 import { Diagram } from "./diagram.js";
 import { Inspector } from "./inspector.js";
 import { Narration, chaptersOf } from "./narration.js";
+import * as plain from "./plain.js";
 import { Player } from "./player.js";
 import { Run } from "./run.js";
 import { Stage } from "./stage.js";
@@ -14,8 +15,9 @@ import { byName } from "/page/values.js";
 const HEALTH = { up: "serving", paused: "not_serving", down: "unreachable" };
 
 export class App {
-  /** `module` is the stage.js of the system. `onMove(isNewRun)` is called after each change. */
-  constructor(simulation, module, onMove = (_isNewRun) => {}) {
+  /** `drawing` is the stage.js of the system. `onMove(isNewRun)` is called after each change. */
+  constructor(simulation, drawing, onMove = (_isNewRun) => {}) {
+    const module = { ...plain, ...drawing };
     this.simulation = simulation;
     this.onMove = onMove;
     this.selection = null;

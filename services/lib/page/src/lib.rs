@@ -1,0 +1,21 @@
+//! What all web pages share: scripts, styles, and the protections of their servers.
+//!
+//! A page is plain JavaScript inside the program, so that Rust alone builds everything. It imports
+//! the shared modules in `../files` as `/page/NAME`. Each of them opens with what it does.
+//!
+//! | module | content |
+//! |---|---|
+//! | `files` | the shared files, and how to serve those of one page |
+//! | `json` | requests and responses in JSON |
+//! | `protection` | rejects requests from other sites, and adds the security headers |
+//! | `server` | serves one page on loopback, without a login |
+
+mod files;
+mod json;
+mod protection;
+mod server;
+
+pub use self::files::{FILES, Files, assert_all_listed, directory, file, shared_files};
+pub use self::json::{Json, json_response, reject};
+pub use self::protection::{Hosts, protect};
+pub use self::server::{DEFAULT_PORT, listen, serve};

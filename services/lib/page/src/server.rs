@@ -1,0 +1,54 @@
+//! Serves one page without a cluster and without a login, such as the simulator.
+
+use std::convert::Infallible;
+use std::io::ErrorKind;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use axum::Router;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio::time::sleep;
+
+use crate::files::shared_files;
+use crate::protection::{Hosts, protect};
+
+/// The port of the console, so that a link works with both.
+pub const DEFAULT_PORT: u16 = 8080;
+/// The time between two attempts to accept a connection, for example without file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Listens on loopback: on this port, or else on that of the console or a free one.
+///
+/// # Errors
+///
+/// The chosen port is in use, or is not allowed.
+pub async fn listen(port: Option<u16>) -> Result<TcpListener> {
+    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+    let wanted = port.unwrap_or(DEFAULT_PORT);
+    let listener = match bind(wanted).await {
+        Err(error) if error.kind() == ErrorKind::AddrInUse && port.is_none() => bind(0).await,
+        listener => listener,
+    };
+    listener.with_context(|| format!("cannot listen on port {wanted}; choose another with --port"))
+}
+
+/// Serves `routes` and the shared files on a listener on loopback, [protected](protect) from other
+/// sites.
+pub async fn serve(listener: TcpListener, routes: Router) -> Infallible {
+    let reason = "this page accepts only requests to localhost or 127.0.0.1";
+    let router = protect(routes.merge(shared_files()), Hosts::Loopback { reason });
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
+        let service = TowerToHyperService::new(router.clone());
+        tokio::spawn(async move {
+            Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
+        });
+    }
+}

@@ -1,0 +1,21 @@
+//! One of the simulations that the command and the page offer.
+
+use page::Files;
+use stepper::Simulation;
+
+/// A simulation with its drawing.
+#[derive(Clone, Copy, Debug)]
+pub struct Entry {
+    /// The algorithm, with its parameters, bugs and lessons.
+    pub simulation: &'static Simulation,
+    /// The module `stage.js`, the modules that it imports, and the style sheet `stage.css`. All are
+    /// optional: by default, the page draws the nodes on a circle with some fields of their states.
+    pub drawing: Files,
+}
+
+impl Entry {
+    /// The entry of a system.
+    pub fn find(entries: &[Self], system: &str) -> Option<Self> {
+        entries.iter().copied().find(|entry| entry.simulation.system == system)
+    }
+}

@@ -1,0 +1,28 @@
+//! The command `simulate` and its web page, on which you step through an algorithm.
+//!
+//! It knows no system: it takes a list of simulations, each with an optional drawing. The console
+//! and `ensemble simulate` pass those of the catalog. A project of your own needs one line:
+//!
+//! ```text
+//! fn main() -> ExitCode { simulate::main(&SIMULATION) }
+//! ```
+//!
+//! | file | content |
+//! |---|---|
+//! | `entry` | a simulation with its drawing |
+//! | `command` | the arguments; prints a run, or serves the page |
+//! | `program` | the `main` of a project with one simulation |
+//! | `web` | the HTTP interface, with its limits |
+//! | `../page` | the page: `main.js` starts it, and `plain.js` is the default drawing |
+
+mod command;
+mod entry;
+mod program;
+mod web;
+
+pub use page::files;
+
+pub use self::command::{Arguments, SCRIPT_HELP, run};
+pub use self::entry::Entry;
+pub use self::program::{main, main_with_drawing};
+pub use self::web::{api, link, page_files, routes};
