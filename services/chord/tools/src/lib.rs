@@ -38,6 +38,7 @@ static PANEL: Panel = Panel {
     about: "A hash ring: every node finds any key in a few hops, and each key is on several nodes.",
     scripts: &[
         ("chord.js", include_str!("../panel/chord.js")),
+        ("stage.css", include_str!("../panel/stage.css")),
         ("chord.css", include_str!("../panel/chord.css")),
         ("routing.js", include_str!("../panel/routing.js")),
         ("stage.js", include_str!("../panel/stage.js")),

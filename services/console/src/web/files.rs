@@ -28,6 +28,7 @@ const FILES: Files = page::files![
     "size.js",
     "starter.js",
     "stream.js",
+    "style.css",
     "system.js",
     "table.js",
     "terminal.js",

@@ -38,6 +38,7 @@ static PANEL: Panel = Panel {
     about: "A group without a leader: an update reaches all members in a few rounds.",
     scripts: &[
         ("gossip.js", include_str!("../panel/gossip.js")),
+        ("stage.css", include_str!("../panel/stage.css")),
         ("gossip.css", include_str!("../panel/gossip.css")),
         ("spread.js", include_str!("../panel/spread.js")),
         ("stage.js", include_str!("../panel/stage.js")),

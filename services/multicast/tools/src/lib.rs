@@ -37,6 +37,7 @@ static PANEL: Panel = Panel {
     about: "A chat in which everyone reads the same messages in the same order, by Lamport clocks.",
     scripts: &[
         ("multicast.js", include_str!("../panel/multicast.js")),
+        ("stage.css", include_str!("../panel/stage.css")),
         ("multicast.css", include_str!("../panel/multicast.css")),
         ("queues.js", include_str!("../panel/queues.js")),
         ("stage.js", include_str!("../panel/stage.js")),

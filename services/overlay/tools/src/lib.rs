@@ -43,6 +43,7 @@ static PANEL: Panel = Panel {
     about: "A leader queues requests and fans them out to the workers of two teams.",
     scripts: &[
         ("overlay.js", include_str!("../panel/overlay.js")),
+        ("stage.css", include_str!("../panel/stage.css")),
         ("overlay.css", include_str!("../panel/overlay.css")),
         ("graph.js", include_str!("../panel/graph.js")),
         ("stage.js", include_str!("../panel/stage.js")),

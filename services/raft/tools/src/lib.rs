@@ -60,6 +60,7 @@ static PANEL: Panel = Panel {
     about: "A key-value store that stays consistent while a majority of its nodes runs.",
     scripts: &[
         ("raft.js", include_str!("../panel/raft.js")),
+        ("stage.css", include_str!("../panel/stage.css")),
         ("raft.css", include_str!("../panel/raft.css")),
         ("log.js", include_str!("../panel/log.js")),
         ("stage.js", include_str!("../panel/stage.js")),

@@ -38,6 +38,7 @@ static PANEL: Panel = Panel {
     about: "One token circulates in a ring. The node that holds it grants the lock to a client.",
     scripts: &[
         ("tokenring.js", include_str!("../panel/tokenring.js")),
+        ("stage.css", include_str!("../panel/stage.css")),
         ("tokenring.css", include_str!("../panel/tokenring.css")),
         ("holders.js", include_str!("../panel/holders.js")),
         ("leases.js", include_str!("../panel/leases.js")),

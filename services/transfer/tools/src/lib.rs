@@ -37,6 +37,7 @@ static PANEL: Panel = Panel {
     about: "Sends files over UDP: the window, the rate and the losses of each transfer as it runs.",
     scripts: &[
         ("transfer.js", include_str!("../panel/transfer.js")),
+        ("stage.css", include_str!("../panel/stage.css")),
         ("transfer.css", include_str!("../panel/transfer.css")),
         ("chart.js", include_str!("../panel/chart.js")),
         ("path.js", include_str!("../panel/path.js")),
