@@ -267,7 +267,7 @@ async fn stopping_broker_fails_pending_requests() {
 }
 
 #[tokio::test]
-async fn requests_of_a_dead_or_frozen_worker_are_retried_on_another() {
+async fn requests_of_a_dead_or_paused_worker_are_retried_on_another() {
     let broker = Broker::with(&[("BROKER_STALL_TIMEOUT_MS", "200")]).await;
     let mut worker = broker.worker("isprime").await;
     let mut client = broker.client().await;

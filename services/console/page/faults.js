@@ -1,4 +1,4 @@
-// The fault menu of a node: suspend, partition, delay, drop, heal. Active faults are listed
+// The fault menu of a node: pause, partition, delay, loss, heal. Active faults are listed
 // above it. Nodes accept faults only if they were started with faults enabled.
 
 import { faultsUnavailable, injectFault } from "/page/control.js";
@@ -11,7 +11,7 @@ const value = (name) => Number(part(name).value);
 
 /** Reads the request fields of each fault from its form. */
 const REQUESTS = {
-  suspend: () => ({ for_ms: Math.round(value("seconds") * 1000) }),
+  pause: () => ({ for_ms: Math.round(value("seconds") * 1000) }),
   partition: () => ({
     peers: [...part("peers").querySelectorAll(":checked")].map((box) => box.value),
     direction: part("direction").value,
@@ -20,7 +20,7 @@ const REQUESTS = {
     min_ms: value("min"),
     max_ms: Math.max(value("min"), value("max")),
   }),
-  drop: () => ({ probability: value("percent") / 100 }),
+  loss: () => ({ probability: value("percent") / 100 }),
 };
 
 export class FaultMenu {

@@ -7,7 +7,7 @@ import { truncate, words } from "/page/format.js";
 import { activeFaults, conditionOf, leads, roleOf } from "/page/state.js";
 
 const isDown = (node) =>
-  node.process ? !["running", "frozen"].includes(node.process) : node.health === "unreachable";
+  node.process ? !["running", "paused"].includes(node.process) : node.health === "unreachable";
 const needsSupervisor = (node, verb) =>
   node.process
     ? ""
@@ -22,7 +22,7 @@ const BUTTONS = [
     help: "Kill the process without a clean shutdown. It restarts by itself.",
     obstacle: needsProcess,
     act: (node) =>
-      node.process ? control("kill", node.service) : injectFault(node.key, { fault: "crash" }),
+      node.process ? control("kill", node.service) : injectFault(node.key, { fault: "kill" }),
   },
   {
     label: "Stop",
@@ -115,7 +115,7 @@ export class Nemesis {
   /** Heals every node, because both ends of a link may block it. */
   healAll() {
     const heal = async (node) => {
-      if (node.process === "frozen") await control("resume", node.service);
+      if (node.process === "paused") await control("resume", node.service);
       if (node.faults_on) await injectFault(node.key, { fault: "heal" });
     };
     return Promise.all(this.faulty.map(heal));

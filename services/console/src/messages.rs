@@ -69,7 +69,7 @@ pub(crate) struct Node {
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct ActiveFaults {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) suspended_until: Option<u64>,
+    pub(crate) paused_until: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) partitions: Vec<Partition>,
     /// The shortest and the longest delay of a message, in milliseconds.
@@ -77,7 +77,7 @@ pub(crate) struct ActiveFaults {
     pub(crate) delay: Option<(u32, u32)>,
     /// The probability that a message is dropped.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) drop: Option<f64>,
+    pub(crate) loss: Option<f64>,
     /// The bandwidth of its links, in kilobits per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bandwidth: Option<u32>,
@@ -89,8 +89,8 @@ pub(crate) struct ActiveFaults {
 impl ActiveFaults {
     pub(crate) fn apply(&mut self, fault: &Injection, at: u64) {
         match fault {
-            Injection::Suspend { for_ms } => self.suspended_until = Some(at + u64::from(*for_ms)),
-            Injection::Crash | Injection::PowerLoss | Injection::Stop | Injection::Heal => {
+            Injection::Pause { for_ms } => self.paused_until = Some(at + u64::from(*for_ms)),
+            Injection::Kill | Injection::PowerLoss | Injection::Stop | Injection::Heal => {
                 *self = Self::default()
             }
             Injection::Partition { peers, direction } => {
@@ -101,7 +101,7 @@ impl ActiveFaults {
                 }
             }
             Injection::Delay { min_ms, max_ms } => self.delay = Some((*min_ms, *max_ms)),
-            Injection::Drop { probability } => self.drop = Some(*probability),
+            Injection::Loss { probability } => self.loss = Some(*probability),
             Injection::Bandwidth { kilobits_per_second } => {
                 self.bandwidth = Some(*kilobits_per_second)
             }

@@ -158,8 +158,8 @@ impl ClusterState {
             }
             Update::Faults(injections) => {
                 return self.set_faults(at, &key, |faults| {
-                    let suspended_until = faults.suspended_until;
-                    *faults = ActiveFaults { suspended_until, ..ActiveFaults::default() };
+                    let paused_until = faults.paused_until;
+                    *faults = ActiveFaults { paused_until, ..ActiveFaults::default() };
                     injections.iter().for_each(|fault| faults.apply(fault, at));
                 });
             }
@@ -424,7 +424,7 @@ impl ClusterState {
         self.nodes.contains_key(key).then(|| self.logs.list(key, min_level, after))
     }
 
-    /// Removes nodes that are unreachable for too long, expired suspensions and outdated traffic.
+    /// Removes nodes that are unreachable for too long, expired pauses and outdated traffic.
     fn remove_outdated(&mut self, at: u64) {
         let expired = |node: &&Node| {
             node.health == Health::Unreachable
@@ -436,7 +436,7 @@ impl ClusterState {
             self.remove_node(at, &key);
         }
         for node in self.nodes.values_mut() {
-            if node.faults.suspended_until.take_if(|until| *until <= at).is_some() {
+            if node.faults.paused_until.take_if(|until| *until <= at).is_some() {
                 self.changed.insert(node.key.clone());
             }
             let meter = self.meters.get(&node.key);

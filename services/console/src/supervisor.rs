@@ -51,7 +51,7 @@ pub enum Verb {
     Stop,
     /// Kills a service, and delays its restart so that a person can see the failure.
     Kill,
-    /// Resumes a service after `ensemble fault freeze`.
+    /// Resumes a service after `ensemble fault pause`.
     Resume,
     /// Adds a node to a system, and waits until it is healthy.
     Grow,
@@ -86,7 +86,7 @@ pub enum Process {
     /// It runs, whether or not it is healthy.
     Running,
     /// It is paused by SIGSTOP.
-    Frozen,
+    Paused,
     /// It does not run, and will start by itself.
     Restarting,
     /// It does not run until a user starts it.

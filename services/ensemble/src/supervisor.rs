@@ -146,7 +146,7 @@ struct Services {
     /// The least delay of the next restart of each service.
     downtimes: BTreeMap<String, watch::Sender<Duration>>,
     /// The services that are paused by SIGSTOP.
-    frozen: BTreeSet<String>,
+    paused: BTreeSet<String>,
     /// The latest events, for the console.
     events: VecDeque<console::supervisor::Event>,
     /// The runners of active services.
@@ -191,7 +191,7 @@ impl Services {
             stop_modes: Vec::new(),
             stop_order: StopOrder::default(),
             downtimes: BTreeMap::new(),
-            frozen: BTreeSet::new(),
+            paused: BTreeSet::new(),
             events: VecDeque::new(),
             runners: JoinSet::new(),
             ended: Vec::new(),
@@ -381,17 +381,17 @@ impl Services {
         Ok(())
     }
 
-    fn freeze(&mut self, name: &str) -> Result<()> {
+    fn pause(&mut self, name: &str) -> Result<()> {
         self.signal(name, Signal::Stop)?;
-        if self.frozen.insert(name.to_owned()) {
-            self.add_event(name, "is frozen by a user");
+        if self.paused.insert(name.to_owned()) {
+            self.add_event(name, "is paused by a user");
         }
         Ok(())
     }
 
     fn resume(&mut self, name: &str) -> Result<()> {
         self.signal(name, Signal::Continue)?;
-        if self.frozen.remove(name) {
+        if self.paused.remove(name) {
             self.add_event(name, "is resumed by a user");
         }
         Ok(())
@@ -442,7 +442,7 @@ impl Services {
             Request::Stop(names) => ("stopping", names, Self::stop),
             Request::Remove(names) => return self.remove(&names),
             Request::Kill { names, downtime } => return self.kill(&names, downtime),
-            Request::Freeze(name) => return self.freeze(&name),
+            Request::Pause(name) => return self.pause(&name),
             Request::Resume(name) => return self.resume(&name),
             Request::AssignPorts(_) | Request::Console(_) => {
                 unreachable!("`serve` responds to these")

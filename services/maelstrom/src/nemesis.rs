@@ -140,7 +140,7 @@ fn kind(name: NemesisName) -> FaultKind {
         NemesisName::Delay => FaultKind::Delay,
         NemesisName::Loss => FaultKind::Loss,
         NemesisName::Duplication => FaultKind::Duplication,
-        NemesisName::Pause => FaultKind::Freeze,
+        NemesisName::Pause => FaultKind::Pause,
         NemesisName::Kill => FaultKind::Kill,
     }
 }

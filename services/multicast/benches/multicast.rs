@@ -206,7 +206,7 @@ async fn failover(cli: &Cli, rounds: usize) -> anyhow::Result<Vec<Section>> {
         let figure = Figure::of_rounds(name, "ms", &times, &peer);
         section.add(figure.goal(Goal::AtMost(500.0)));
     }
-    section.note("Corosync's node is killed in both rows: over UDP, that is as silent as a freeze");
+    section.note("Corosync's node is killed in both rows: over UDP, that is as silent as a pause");
     Ok(vec![section])
 }
 

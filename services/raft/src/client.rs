@@ -163,7 +163,7 @@ impl Client {
         Err(progress.error())
     }
 
-    /// Finds the current leader, ignoring a leader that is frozen or has lost its majority.
+    /// Finds the current leader, ignoring a leader that is paused or has lost its majority.
     ///
     /// # Errors
     ///

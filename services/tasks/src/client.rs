@@ -23,7 +23,7 @@ use crate::task::{Chunk, Details, Event, Filter, SPEC_LIMIT, Spec, Task, Worker}
 
 /// The maximum size of a message: a page of large tasks.
 const MESSAGE_LIMIT: usize = 64 * SPEC_LIMIT;
-/// How long one of several masters may take, so that a frozen one leaves time for the others.
+/// How long one of several masters may take, so that a paused one leaves time for the others.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A client of the masters. Clones share the connection.

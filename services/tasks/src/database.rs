@@ -209,7 +209,7 @@ pub(crate) struct Database {
     /// Whether other masters may use it too.
     pub(crate) is_shared: bool,
     /// A shared database aborts a transaction that is idle for this long. Otherwise the locks of a
-    /// frozen master would stop the other masters from renewing leases.
+    /// paused master would stop the other masters from renewing leases.
     pub(crate) idle_timeout: Duration,
     /// Locks other masters out of an SQLite database.
     _lock: Option<File>,

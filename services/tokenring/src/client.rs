@@ -128,7 +128,8 @@ impl Client {
         Ok(Self { nodes, shell_lock: Arc::default() })
     }
 
-    /// Waits for the lock. If the node fails, freezes or loses its majority, waits at another one.
+    /// Waits for the lock. If the node fails, is paused or loses its majority, waits at another
+    /// one.
     ///
     /// # Errors
     ///
@@ -235,7 +236,7 @@ async fn ping(mut client: LockServiceClient<Channel>) -> Result<Response<()>, St
     }
 }
 
-/// Returns once a node has stopped responding, because a frozen one keeps its connections open.
+/// Returns once a node has stopped responding, because a paused one keeps its connections open.
 async fn unresponsive(client: LockServiceClient<Channel>) -> Status {
     loop {
         sleep(PING_INTERVAL).await;

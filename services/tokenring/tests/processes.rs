@@ -182,7 +182,7 @@ async fn minority_is_alive_but_not_ready_and_grants_nothing() {
 }
 
 #[tokio::test]
-async fn waiting_client_leaves_a_frozen_node() {
+async fn waiting_client_leaves_a_paused_node() {
     let ring = Ring::start(3);
     let client = Client::new(Connector::new(None), &ring.addresses, DEADLINE).expect("addresses");
     client.lock(&options()).await.expect("locked").unlock().await.expect("unlocked");

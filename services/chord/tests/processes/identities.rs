@@ -64,7 +64,7 @@ async fn full_ring_rejects_another_node() {
 }
 
 #[tokio::test]
-async fn restarted_registry_assigns_no_id_of_a_frozen_node() {
+async fn restarted_registry_assigns_no_id_of_a_paused_node() {
     let mut ring = TestRing::stable(5, 2).await;
     let keys = ring.fill().await;
     ring.nodes.values().for_each(|node| node.signal(Signal::STOP));

@@ -9,7 +9,7 @@ use crate::supervisor::Status;
 impl ClusterState {
     /// Records a fault that the console has injected.
     pub(crate) fn add_fault(&mut self, at: u64, key: &str, fault: &Injection) {
-        if matches!(fault, Injection::Crash | Injection::PowerLoss) {
+        if matches!(fault, Injection::Kill | Injection::PowerLoss) {
             return self.add_cause(at, key, "is killed by a user".to_owned());
         }
         self.set_faults(at, key, |faults| faults.apply(fault, at));
@@ -88,13 +88,13 @@ fn describe(
     };
     let new = after.partitions.iter().filter(|it| !before.partitions.contains(it));
     let mut sentences: Vec<_> = new.map(partition).collect();
-    if let Some(until) = after.suspended_until.filter(|it| Some(*it) != before.suspended_until) {
-        sentences.push(format!("is suspended for {} s", until.saturating_sub(at) as f64 / 1e3));
+    if let Some(until) = after.paused_until.filter(|it| Some(*it) != before.paused_until) {
+        sentences.push(format!("is paused for {} s", until.saturating_sub(at) as f64 / 1e3));
     }
     if let Some((min, max)) = after.delay.filter(|it| Some(*it) != before.delay) {
         sentences.push(format!("has its messages delayed by {min} to {max} ms"));
     }
-    if let Some(probability) = after.drop.filter(|it| Some(*it) != before.drop) {
+    if let Some(probability) = after.loss.filter(|it| Some(*it) != before.loss) {
         sentences.push(format!("loses {} % of its messages", (probability * 1e3).round() / 10.0));
     }
     if let Some(kilobits) = after.bandwidth.filter(|it| Some(*it) != before.bandwidth) {

@@ -107,11 +107,11 @@ fn moved_node_is_updated_only_from_its_new_address() {
 #[test]
 fn faults_are_shown_until_they_end_or_the_process_restarts() {
     let mut state = one_node();
-    state.set_faults(1_000, "raft/1", |faults| faults.suspended_until = Some(3_000));
+    state.set_faults(1_000, "raft/1", |faults| faults.paused_until = Some(3_000));
     let faults =
         |state: &ClusterState| serde_json::to_value(&state.nodes["raft/1"].faults).unwrap();
     state.frame(2_999, None);
-    assert_eq!(faults(&state), json!({ "suspended_until": 3_000 }));
+    assert_eq!(faults(&state), json!({ "paused_until": 3_000 }));
     assert_eq!(frame(&mut state, 3_000)["nodes"][0]["faults"], json!({}));
     state.set_faults(1_000, "raft/1", |faults| {
         let partition =

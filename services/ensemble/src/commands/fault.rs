@@ -18,8 +18,8 @@ use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::suggest::suggestion;
 
-/// The longest suspension that a process accepts, in milliseconds.
-const SUSPENSION_MS: u32 = 600_000;
+/// The longest pause that a process accepts, in milliseconds.
+const PAUSE_LIMIT_MS: u32 = 600_000;
 
 const EXAMPLES: &str = "Examples:
   ensemble fault partition raft-1,raft-2          two nodes against the other three
@@ -28,7 +28,7 @@ const EXAMPLES: &str = "Examples:
   ensemble fault loss transfer --probability 0.1
   ensemble fault bandwidth raft-3 --mbit 10
   ensemble fault stall raft:leader --seconds 20
-  ensemble fault freeze raft:leader
+  ensemble fault pause raft:leader
   ensemble fault restart tasks
   ensemble fault heal
 
@@ -36,7 +36,7 @@ A fault lasts until `heal`, or until its process restarts. Containers need ENSEM
 Among the peers of a system such as raft, faults of the network apply to their messages to each
 other. In the other systems, they apply to all messages of a service, those of clients included.";
 
-/// Partition, slow down or freeze running services, until `fault heal`
+/// Partition, delay or pause running services, until `fault heal`
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
@@ -94,8 +94,9 @@ enum Fault {
     },
     /// Stop these services gracefully, and start them again; in a container too
     Restart(Group),
-    /// Pause these services with SIGSTOP; in a container, suspend them for ten minutes
-    Freeze(Group),
+    /// Pause these services with SIGSTOP; in a container, for at most ten minutes
+    #[command(alias = "freeze")]
+    Pause(Group),
     /// Remove all faults of these services [default: of all services]
     Heal {
         #[arg(value_name = "SERVICES", value_delimiter = ',')]
@@ -150,7 +151,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
             let names = services
                 .inject(
                     &resolve(&group.services).await?,
-                    Injection::Drop { probability: *probability },
+                    Injection::Loss { probability: *probability },
                 )
                 .await?;
             format!("{names}: messages are lost with probability {probability}")
@@ -173,7 +174,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
             let names = services.inject(&names, Injection::Stop).await?;
             format!("{names}: stopping; the runtime of the containers starts them again")
         }
-        Fault::Freeze(group) => services.freeze(&resolve(&group.services).await?).await?,
+        Fault::Pause(group) => services.pause(&resolve(&group.services).await?).await?,
         Fault::Heal { services: names } => services.heal(names, context).await?,
     };
     writeln!(io::stdout(), "{outcome}")?;
@@ -241,7 +242,7 @@ impl Services {
     /// into all or none.
     async fn accepting(&self, names: &[String]) -> Result<Vec<NamedNode>> {
         network::named(&self.candidates.connector, &self.named(names)?).await.map_err(|reason| {
-            anyhow!("{reason}; it must run with ENSEMBLE_FAULTS=on, and not be frozen")
+            anyhow!("{reason}; it must run with ENSEMBLE_FAULTS=on, and not be paused")
         })
     }
 
@@ -309,19 +310,19 @@ impl Services {
             && control::send(&self.directory, &request(node.service.clone())).await.is_ok()
     }
 
-    async fn freeze(&self, names: &[String]) -> Result<String> {
+    async fn pause(&self, names: &[String]) -> Result<String> {
         let nodes = self.named(names)?;
         for node in &nodes {
-            if self.signal(node, Request::Freeze).await {
+            if self.signal(node, Request::Pause).await {
                 continue;
             }
             self.inject(
                 slice::from_ref(&node.service),
-                Injection::Suspend { for_ms: SUSPENSION_MS },
+                Injection::Pause { for_ms: PAUSE_LIMIT_MS },
             )
             .await?;
         }
-        Ok(format!("{}: frozen", list(&nodes)))
+        Ok(format!("{}: paused", list(&nodes)))
     }
 
     /// Heals the named services, or else all that run.

@@ -114,7 +114,7 @@ pub(super) async fn remove(
     target.print_outcome("stopped")
 }
 
-/// Resumes services that `ensemble fault freeze` has paused, so that they can shut down.
+/// Resumes services after `ensemble fault pause`, so that they can shut down.
 pub(super) fn resume(state: &State) {
     for pid in state.services.iter().filter_map(|service| service.pid) {
         let _ = send_signal(pid, Signal::Continue);

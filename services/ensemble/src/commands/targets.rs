@@ -18,7 +18,7 @@ use crate::terminal::suggest::suggestion;
 
 /// How long to wait for the end of an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a frozen process delays the search for the leader.
+/// How long a paused process delays the search for the leader.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -43,7 +43,7 @@ impl Services {
             Change::Stopped { .. } => "has stopped".to_owned(),
             Change::Healthy | Change::Unhealthy { .. } | Change::Waiting(_) => return,
         };
-        self.frozen.remove(service);
+        self.paused.remove(service);
         self.add_event(service, text);
     }
 
@@ -73,7 +73,7 @@ impl Services {
     fn status(&self, after: u64) -> Status {
         let service = |it: &ServiceState| {
             let process = match it.state {
-                _ if self.frozen.contains(&it.service) => Process::Frozen,
+                _ if self.paused.contains(&it.service) => Process::Paused,
                 Phase::Starting | Phase::Healthy | Phase::Unhealthy => Process::Running,
                 Phase::Waiting | Phase::Restarting => Process::Restarting,
                 Phase::Stopped | Phase::Failed => Process::Stopped,

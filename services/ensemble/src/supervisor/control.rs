@@ -51,7 +51,7 @@ pub(crate) enum Request {
     /// Kills services with SIGKILL. Their restart policies apply, but not before `downtime`.
     Kill { names: Vec<String>, downtime: Duration },
     /// Pauses a service with SIGSTOP.
-    Freeze(String),
+    Pause(String),
     /// Resumes a service with SIGCONT.
     Resume(String),
     /// A request of the console.

@@ -173,10 +173,10 @@ fn page_starts_a_system_and_lists_the_faults_of_the_terminal() {
     assert_eq!(control("up", "overlay").0, 200);
     console.wait_until_all_serve();
     sandbox.succeed(&["kill", "overlay-e"]);
-    sandbox.succeed(&["fault", "freeze", "overlay-f"]);
-    console.wait_for_node("overlay/F", |node| node["process"] == "frozen");
+    sandbox.succeed(&["fault", "pause", "overlay-f"]);
+    console.wait_for_node("overlay/F", |node| node["process"] == "paused");
     // An event enters the history with the next frame.
-    for (node, text) in [("E", "is killed by a user"), ("F", "is frozen by a user")] {
+    for (node, text) in [("E", "is killed by a user"), ("F", "is paused by a user")] {
         let event = format!(r#""overlay/{node}","text":"{text}""#);
         eventually(&event, || console.get("/history").1.contains(&event).then_some(()));
     }
@@ -238,10 +238,10 @@ fn console_observes_runs_commands_and_injects_faults() {
     console.wait_for_node("overlay/C", |node| node["faults"]["delay"] == json!([0, 7]));
     sandbox.succeed(&["fault", "heal", "overlay-c"]);
     console.wait_for_node("overlay/C", |node| node["faults"] == json!({}));
-    // The supervisor restarts a crashed process, and the console finds the new one.
+    // The supervisor restarts a killed process, and the console finds the new one.
     let before = console.wait_for_node("overlay/F", |_| true)["started"].clone();
-    let crash = json!({ "node": "overlay/F", "fault": "crash" });
-    assert_eq!(console.post("/faults", &crash), (200, json!({ "ok": true })));
+    let kill = json!({ "node": "overlay/F", "fault": "kill" });
+    assert_eq!(console.post("/faults", &kill), (200, json!({ "ok": true })));
     console.wait_for_node("overlay/F", |it| it["health"] == "serving" && it["started"] != before);
     sandbox.succeed(&["stop", "overlay-f"]);
     console.wait_for_node("overlay/F", |node| node["health"] == "unreachable");
@@ -291,10 +291,10 @@ fn console_rejects_malformed_and_unauthorised_requests() {
         let (status, _, history) = console.request("GET", "/history", &session_headers, "");
         (status == 200 && history.contains("overlay/A")).then_some(())
     });
-    let crash_a = json!({ "node": "overlay/A", "fault": "crash" }).to_string();
-    let (status, response) = request("/faults", "sec-fetch-site: cross-site\r\n", &crash_a);
+    let kill_a = json!({ "node": "overlay/A", "fault": "kill" }).to_string();
+    let (status, response) = request("/faults", "sec-fetch-site: cross-site\r\n", &kill_a);
     assert!(status == 403 && response.contains("another site"), "{status} {response}");
-    let (status, response) = request("/faults", "", &crash_a);
+    let (status, response) = request("/faults", "", &kill_a);
     assert!(status == 502 && response.contains("ENSEMBLE_FAULTS=on"), "{status} {response}");
     for (path, body, expected, words) in [
         ("/faults", r#"{"node":"overlay/Z","fault":"heal"}"#, 404, "there is no overlay/Z"),
@@ -321,7 +321,7 @@ fn console_rejects_malformed_and_unauthorised_requests() {
         let (status, _, response) = console.request("GET", path, &session_headers, "");
         assert!(status == expected && response.contains(words), "{path}: {status} {response}");
     }
-    let plain = console.request("POST", "/faults", &format!("cookie: {value}\r\n"), &crash_a);
+    let plain = console.request("POST", "/faults", &format!("cookie: {value}\r\n"), &kill_a);
     assert_eq!(plain.0, 415, "forms of other sites cannot send JSON");
 }
 

@@ -21,6 +21,7 @@ fn minority_of_a_partition_serves_nothing_until_it_is_healed() {
         let mut minority = status.lines().filter(|line| line.starts_with(['1', '2']));
         minority.all(|line| line.contains("candidate")).then_some(())
     });
+    // The old word for `pause` still works.
     sandbox.succeed(&["fault", "freeze", "raft-3"]);
     assert!(put("raft-4").is_none(), "two of five nodes have committed a write");
     sandbox.succeed(&["fault", "heal"]);
@@ -40,7 +41,7 @@ fn service_without_peers_is_partitioned_from_its_clients() {
         sandbox.succeed(&["fault", "heal", "text"]);
         assert!(sandbox.succeed(&["text", "--timeout", "60", "reverse", "ab"]).contains("ba"));
     }
-    assert!(sandbox.fail(&["fault", "freeze", "txt"], 1).contains("did you mean text?"));
+    assert!(sandbox.fail(&["fault", "pause", "txt"], 1).contains("did you mean text?"));
     assert!(sandbox.fail(&["fault", "loss", "raft-1"], 1).contains("raft-1"));
 }
 

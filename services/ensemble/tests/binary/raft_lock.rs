@@ -77,7 +77,7 @@ fn command_is_ended_when_its_key_is_deleted() {
 }
 
 #[test]
-fn command_of_a_frozen_holder_is_dead_before_the_next_one_starts() {
+fn command_of_a_paused_holder_is_dead_before_the_next_one_starts() {
     let cluster = Cluster::start(1);
     let mut holder = lock(&cluster, "8", STUBBORN);
     cluster.wait_for_file("pid");

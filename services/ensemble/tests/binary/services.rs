@@ -104,7 +104,7 @@ fn systems_are_controlled_by_name_and_the_last_one_stops_everything() {
     assert!(agrees() || agrees(), "another node than the leader was killed");
     let all = "raft-1, raft-2, raft-3, raft-4, raft-5";
     assert!(sandbox.succeed(&["restart", "raft"]).starts_with(&format!("{all}: healthy again")));
-    assert_eq!(sandbox.succeed(&["fault", "freeze", "raft"]), format!("{all}: frozen\n"));
+    assert_eq!(sandbox.succeed(&["fault", "pause", "raft"]), format!("{all}: paused\n"));
 
     sandbox.succeed(&["down", "raft"]);
     assert_eq!(Vec::from_iter(sandbox.pids().keys()), ["console", "text"]);

@@ -93,10 +93,10 @@ fn delay_and_drop(page: &Page) {
     page.fill("#fault-max", "9");
     page.click("#fault-delay");
     page.expect_text("#fault-list", "delayed 1–9 ms");
-    page.click("#fault-drop-open");
+    page.click("#fault-loss-open");
     page.fill("#fault-percent", "30");
-    page.click("#fault-drop");
-    page.expect_text("#fault-list", "drops 30 %");
+    page.click("#fault-loss");
+    page.expect_text("#fault-list", "loses 30 %");
     page.expect_text("#overview [data-node='overlay/B'] .glyph-fault", "3 faults");
     // A new page shows the faults too.
     page.reload();

@@ -22,7 +22,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
         &[],
     );
     run_commands(cluster, page);
-    let new_leader = suspend_leader(page);
+    let new_leader = pause_leader(page);
     replay(page, &new_leader);
     save_and_open(page, &new_leader);
 }
@@ -59,20 +59,20 @@ fn run_commands(cluster: &Cluster, page: &Page) {
     assert!(committed.as_u64().is_some_and(|cells| 5 <= cells), "{committed}");
 }
 
-/// Suspends the leader, and returns the next one.
-fn suspend_leader(page: &Page) -> String {
+/// Pauses the leader, and returns the next one.
+fn pause_leader(page: &Page) -> String {
     let before = page.wait_until("there is a leader", &format!("return {LEADER};"), &[]);
     let before = before.as_str().expect("a key").to_owned();
     let glyph = format!("#raft-ring [data-node='{before}']");
     page.click(&glyph);
     page.click("#node-details");
-    page.click("#fault-suspend-open");
+    page.click("#fault-pause-open");
     page.fill("#fault-seconds", "8");
-    page.click("#fault-suspend");
-    page.expect_text("#fault-result", "Done: suspend");
-    page.expect_text("#fault-list", "suspended");
+    page.click("#fault-pause");
+    page.expect_text("#fault-result", "Done: pause");
+    page.expect_text("#fault-list", "paused");
     page.expect(&format!("{glyph}[data-faulty] .glyph-mark"));
-    page.expect_text(&format!("{glyph} .glyph-fault"), "suspended");
+    page.expect_text(&format!("{glyph} .glyph-fault"), "paused");
     let new_leader = page.wait_until(
         "there is another leader",
         &format!("const leader = {LEADER}; return leader && leader !== arguments[0] ? leader : 0;"),

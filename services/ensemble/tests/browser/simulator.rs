@@ -87,7 +87,7 @@ fn take_over(page: &Page, address: &str) {
     assert_eq!(page.count(".wall"), 4);
     page.click("#heal");
     page.expect_gone(".wall");
-    page.click("[data-action=crash]");
+    page.click("[data-action=kill]");
     page.expect("[data-actor=n1][data-status=down]");
     page.wait_until("the address has the run", "return location.hash.includes('crash+n1');", &[]);
     page.reload();

@@ -36,7 +36,7 @@ fn hostile_history() -> Value {
             "address": TEXT, "host": TEXT, "health": TEXT, "since": TEXT, "started": -1,
             "faults_on": true,
             "faults": { "partitions": [{ "peers": [TEXT, long], "direction": TEXT }],
-                "delay": [TEXT, null], "drop": 1e308 }, "traffic": { TEXT: { "sent": 1e308 } },
+                "delay": [TEXT, null], "loss": 1e308 }, "traffic": { TEXT: { "sent": 1e308 } },
             "view": view,
         })
     };

@@ -56,7 +56,7 @@ enum Part {
     Idle,
     /// Time until all members have an event
     Events,
-    /// Time until all members know that one was killed or frozen
+    /// Time until all members know that one was killed or paused
     Crashes,
     /// The rate under `ensemble up`, with and without traces
     Up,

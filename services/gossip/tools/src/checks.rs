@@ -81,7 +81,7 @@ impl Checks for GossipChecks {
     }
 
     fn tick(&mut self, time: Time, _: &Processes) {
-        // A node that is suspended or partitioned may differ for as long as the fault lasts.
+        // A node that is paused or partitioned may differ for as long as the fault lasts.
         if self.is_checked || self.nodes.values().any(|node| node.is_faulty) {
             return;
         }

@@ -37,7 +37,7 @@ pub struct Observation<'a> {
     pub reachable: bool,
     /// When the process started, in milliseconds since 1970. It identifies the process.
     pub started: Option<u64>,
-    /// Whether a fault is injected: the node is suspended, or its messages are lost or delayed.
+    /// Whether a fault is injected: the node is paused, or its messages are lost or delayed.
     pub faulty: bool,
 }
 

@@ -321,7 +321,7 @@ impl Session {
     ///
     /// The system is not running.
     pub async fn views(&self, role: &str) -> Result<Vec<(Node, Option<Value>)>, Failure> {
-        // All at once, so that a frozen process does not delay the others.
+        // All at once, so that a paused process does not delay the others.
         let mut requests = JoinSet::new();
         for (position, node) in self.required_nodes(role)?.into_iter().enumerate() {
             let view = view(self.connector().clone(), node.address.clone(), self.deadline());

@@ -25,7 +25,8 @@ pub enum FaultKind {
     /// Makes the disk of one process stop responding
     Stall,
     /// Pauses processes, which later continue as if no time had passed
-    Freeze,
+    #[value(alias = "freeze")]
+    Pause,
     /// Pauses a majority of the processes
     MajorityLoss,
     /// Splits the nodes into two groups that cannot reach each other
@@ -51,7 +52,7 @@ pub struct NemesisConfig {
     pub role: &'static str,
     /// The faults of a default run.
     pub kinds: &'static [FaultKind],
-    /// Returns how many nodes a kill, a wipe or a freeze may hit at once, given the number of
+    /// Returns how many nodes a kill, a wipe or a pause may hit at once, given the number of
     /// nodes.
     pub max_faulty: fn(usize) -> usize,
     /// Whether a node with this view is a preferred target, such as a leader. Half of the faults
@@ -61,8 +62,8 @@ pub struct NemesisConfig {
     /// next fault waits for this.
     pub is_recovered: fn(&[Value]) -> bool,
     /// Whether the other nodes serve all requests while up to [`Self::max_faulty`] nodes are down
-    /// or cut off. A long fault of these then lasts until they do. The input of each operation must
-    /// name its `node`.
+    /// or partitioned. A long fault of these then lasts until they do. The input of each operation
+    /// must name its `node`.
     pub fails_over: bool,
     /// The timing of a default run.
     pub timing: Timing,
@@ -133,7 +134,7 @@ impl FaultKind {
         Self::KillAll,
         Self::Restart,
         Self::RestartAll,
-        Self::Freeze,
+        Self::Pause,
         Self::Partition,
         Self::OneWayPartition,
         Self::Delay,
@@ -144,7 +145,7 @@ impl FaultKind {
     pub const IN_MEMORY: &'static [Self] = &[
         Self::Kill,
         Self::Restart,
-        Self::Freeze,
+        Self::Pause,
         Self::MajorityLoss,
         Self::Partition,
         Self::OneWayPartition,
@@ -175,7 +176,7 @@ impl FaultKind {
 
     /// Whether the fault removes some nodes from the rest of the system.
     pub(crate) fn isolates_nodes(self) -> bool {
-        matches!(self, Self::Kill | Self::Freeze | Self::Partition | Self::OneWayPartition)
+        matches!(self, Self::Kill | Self::Pause | Self::Partition | Self::OneWayPartition)
     }
 
     /// Whether the fault ends processes without warning.

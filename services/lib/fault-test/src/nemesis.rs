@@ -22,7 +22,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const DELAY: Injection = Injection::Delay { min_ms: 0, max_ms: 200 };
 const BANDWIDTH: Injection = Injection::Bandwidth { kilobits_per_second: 1_000 };
-const LOSS: Injection = Injection::Drop { probability: 0.3 };
+const LOSS: Injection = Injection::Loss { probability: 0.3 };
 
 /// The processes under test.
 pub trait Cluster: Send + Sync {
@@ -137,7 +137,7 @@ impl Nemesis<'_> {
             FaultKind::KillAll | FaultKind::RestartAll | FaultKind::PowerLoss => count,
             FaultKind::Stall => 1,
             FaultKind::MajorityLoss => count / 2 + 1,
-            FaultKind::Kill | FaultKind::Restart | FaultKind::Wipe | FaultKind::Freeze => {
+            FaultKind::Kill | FaultKind::Restart | FaultKind::Wipe | FaultKind::Pause => {
                 self.schedule.group_size((self.config.max_faulty)(count))
             }
             // Guarantees of progress apply to the others while one node is faulty.
@@ -222,9 +222,9 @@ impl Nemesis<'_> {
                 }
                 Ok(())
             }
-            FaultKind::Freeze | FaultKind::MajorityLoss => {
+            FaultKind::Pause | FaultKind::MajorityLoss => {
                 let (_, remote) = self.pause(hit);
-                self.request(&remote, Injection::Suspend { for_ms }).await
+                self.request(&remote, Injection::Pause { for_ms }).await
             }
             FaultKind::Partition | FaultKind::OneWayPartition | FaultKind::Bridge => {
                 let frontend = self.cluster.frontend();
@@ -257,7 +257,7 @@ impl Nemesis<'_> {
             let killed = killed.map_err(|_| format!("{} did not die", node.service))?;
             killed.map_err(|error| error.to_string())?;
         }
-        self.request(&remote, Injection::Crash).await
+        self.request(&remote, Injection::Kill).await
     }
 
     /// Stops processes gracefully. A container's runtime starts it again at once.

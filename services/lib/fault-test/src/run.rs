@@ -251,11 +251,11 @@ impl Test<'_> {
     /// `None` if the system does not fail over, or if none of the chosen faults makes it do so.
     fn failover_result(&self) -> Option<CheckResult> {
         // The first round has a long fault of these kinds, in as few nodes as the system tolerates.
-        let is_due = |kind: &_| matches!(kind, FaultKind::Freeze | FaultKind::OneWayPartition);
+        let is_due = |kind: &_| matches!(kind, FaultKind::Pause | FaultKind::OneWayPartition);
         let applies = 0 < self.failovers || self.options.kinds.iter().any(is_due);
         let violation =
             self.outage.clone().map(|reason| Violation { reason, operations: Vec::new() });
-        let title = "While some nodes are down or cut off, the others serve all requests";
+        let title = "While some nodes are down or partitioned, the others serve all requests";
         (applies && self.nemesis.config.fails_over)
             .then(|| CheckResult::new("test/failover", title, self.failovers, violation))
     }

@@ -37,7 +37,7 @@ impl Schedule {
         Self { random: StdRng::seed_from_u64(seed), short, long, rounds: 0 }
     }
 
-    /// Returns the next round. In the first one, the partitions, the freeze and the stall are long,
+    /// Returns the next round. In the first one, the partitions, the pause and the stall are long,
     /// or else another fault. In later ones, a third of the faults is long.
     pub(crate) fn round(&mut self, kinds: &[FaultKind]) -> Vec<Episode> {
         let is_usually_long = |kind: &FaultKind| {
@@ -45,7 +45,7 @@ impl Schedule {
                 kind,
                 FaultKind::Partition
                     | FaultKind::OneWayPartition
-                    | FaultKind::Freeze
+                    | FaultKind::Pause
                     | FaultKind::Stall
             )
         };
@@ -63,7 +63,7 @@ impl Schedule {
         }
         let outer = self.draw_kind(kinds, FaultKind::is_network_fault);
         let overlap =
-            self.draw_kind(kinds, |kind| matches!(kind, FaultKind::Kill | FaultKind::Freeze));
+            self.draw_kind(kinds, |kind| matches!(kind, FaultKind::Kill | FaultKind::Pause));
         if let (Some(kind), Some(_)) = (outer, overlap) {
             let pause = self.draw_short();
             let duration = 2 * self.draw_short();
@@ -136,7 +136,7 @@ mod tests {
                 kinds
             };
             assert_eq!(kinds(|it| it.overlap.is_none()), FaultKind::IN_MEMORY);
-            let long = [FaultKind::Freeze, FaultKind::Partition, FaultKind::OneWayPartition];
+            let long = [FaultKind::Pause, FaultKind::Partition, FaultKind::OneWayPartition];
             assert_eq!(kinds(|it| it.duration > LONG), long);
             assert_eq!(kinds(|it| it.overlap.is_some()).len(), 1);
             assert_eq!(round, schedule(seed).round(FaultKind::IN_MEMORY));

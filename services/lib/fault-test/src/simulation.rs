@@ -254,7 +254,7 @@ fn current_faults<P: Protocol>(simulator: &Simulator<P>, count: u64) -> Vec<Curr
     let mut links = Vec::new();
     for node in nodes() {
         if simulator.is_paused(node) {
-            faults.push((FaultKind::Freeze, vec![node], node.to_string()));
+            faults.push((FaultKind::Pause, vec![node], node.to_string()));
         } else if !simulator.is_up(node) && !simulator.now().is_zero() {
             faults.push((FaultKind::Kill, vec![node], node.to_string()));
         }

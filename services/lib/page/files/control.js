@@ -4,7 +4,7 @@ import { atMostOnce, postJson } from "./http.js";
 
 const change = (path, body) => atMostOnce((headers) => postJson(path, body, headers));
 
-/** Injects a fault, such as {fault: "drop", probability: 0.2}, into the node with this key. */
+/** Injects a fault, such as {fault: "loss", probability: 0.2}, into the node with this key. */
 export const injectFault = (node, fault) => change("/faults", { node, ...fault });
 
 /**

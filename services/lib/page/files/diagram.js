@@ -196,7 +196,7 @@ export const isDown = (node) => !node || node.health === "unreachable";
 export function wireKind(now, ...nodes) {
   if (nodes.some(isDown)) return "down";
   const isBlocked = ({ faults }) =>
-    list(faults.partitions).length > 0 || number(faults.suspended_until) > now;
+    list(faults.partitions).length > 0 || number(faults.paused_until) > now;
   return nodes.some(isBlocked) ? "blocked" : null;
 }
 

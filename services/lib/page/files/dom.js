@@ -254,7 +254,7 @@ const PATHS = {
   next: "M19 5h-2.5v14H19zM4 5v14l11-7z",
   partition: "M4 4l16 16M20 4L4 20",
   delay: "M12 7v6l4 2M12 3a9 9 0 1 0 .01 0",
-  drop: "M4 12h3m3 0h2m3 0h1m3 0h1M9 6l6 12",
+  loss: "M4 12h3m3 0h2m3 0h1m3 0h1M9 6l6 12",
   crown: "M3 18V7l5 4 4-7 4 7 5-4v11z",
   check: "M4 13l5 5L20 6",
   cross: "M5 5l14 14M19 5L5 19",

@@ -208,10 +208,10 @@ export const leads = (each) => ["leader", "active"].includes(record(each.view).r
 export function activeFaults(each, now) {
   const faults = each.faults;
   const all = [];
-  if (each.process === "frozen") all.push(["pause", "frozen"]);
-  const until = number(faults.suspended_until);
+  if (each.process === "paused") all.push(["pause", "paused"]);
+  const until = number(faults.paused_until);
   if (until > now) {
-    all.push(["pause", `suspended for ${Math.ceil((until - now) / 1000)} s`]);
+    all.push(["pause", `paused for ${Math.ceil((until - now) / 1000)} s`]);
   }
   for (const partition of list(faults.partitions).map(record)) {
     const peers =
@@ -226,8 +226,8 @@ export function activeFaults(each, now) {
   if (list(faults.delay).length === 2) {
     all.push(["delay", `delayed ${number(faults.delay[0])}–${number(faults.delay[1])} ms`]);
   }
-  if (number(faults.drop) > 0) {
-    all.push(["drop", `drops ${Math.round(number(faults.drop) * 100)} %`]);
+  if (number(faults.loss) > 0) {
+    all.push(["loss", `loses ${Math.round(number(faults.loss) * 100)} %`]);
   }
   if (number(faults.bandwidth) > 0) {
     all.push(["delay", `limited to ${number(faults.bandwidth) / 1000} Mbit/s`]);

@@ -72,8 +72,10 @@ export class Inspector {
     const all = (...statuses) => nodes.every((node) => statuses.includes(node.status));
     const actions = element(
       "div.row",
-      all("up", "paused") && this.button("Crash", `crash ${names}`),
-      this.button("Restart", `restart ${names}`, "Start again with what is on the disk"),
+      all("up", "paused") && this.button("Kill", `crash ${names}`),
+      all("down")
+        ? this.button("Start", `restart ${names}`, "Start with what is on the disk")
+        : this.button("Restart", `restart ${names}`, "Start again with what is on the disk"),
       all("up") && this.button("Pause", `pause ${names}`),
       all("paused") && this.button("Resume", `resume ${names}`),
       this.button("Partition", `partition ${names}`, "Separate from all other nodes"),
@@ -98,7 +100,7 @@ export class Inspector {
       actions,
       !all("down") && this.requestForm(names),
       timers.length > 0 && element("ul.timer-list", { "aria-label": "Timers" }, soonest.map(row)),
-      element("h3", all("down") ? "State before the crash" : "State"),
+      element("h3", all("down") ? "Last state" : "State"),
       this.tree.element,
     ];
   }

@@ -35,7 +35,7 @@ Exit codes with --print: 0 the invariants hold; 1 the script is invalid; 3 one i
 /// Step through an algorithm in a web page, without starting any node
 ///
 /// The simulator runs the code of the real nodes in virtual time. You can play a run forwards and
-/// backwards, drop messages, crash nodes and inject bugs.
+/// backwards, drop messages, kill nodes and inject bugs.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("script").args(["lesson", "run", "from"]))]
 pub struct Arguments {

@@ -61,7 +61,7 @@ impl Host {
                         self.clients.end(self.now_us, client, outcome());
                     }
                 }
-            } else if kind == FaultKind::Freeze {
+            } else if kind == FaultKind::Pause {
                 self.statuses[node] = Status::Paused;
                 self.effects.push(Effect::SetPaused(node, true));
             }
@@ -85,7 +85,7 @@ impl Host {
         for node in hit {
             if kind == FaultKind::Kill {
                 self.start(node);
-            } else if kind == FaultKind::Freeze {
+            } else if kind == FaultKind::Pause {
                 self.statuses[node] = Status::Ready;
                 self.effects.push(Effect::SetPaused(node, false));
             }

@@ -135,7 +135,7 @@ fn duplication_delivers_30_percent_twice() {
 
 #[test]
 fn paused_node_is_silent_and_responds_afterwards() {
-    let (run, hit, messages) = observe("pause", FaultKind::Freeze);
+    let (run, hit, messages) = observe("pause", FaultKind::Pause);
     let senders: BTreeSet<_> = messages.iter().map(|message| message.link.0).collect();
     assert_eq!(senders, (0..5).filter(|node| !hit.contains(node)).collect());
     let fault = &run.result.history.faults[0];

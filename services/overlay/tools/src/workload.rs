@@ -45,7 +45,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
     limits: &[
         (
             "overlay/responses",
-            "Unless the leader is killed or frozen. A full queue responds with an error",
+            "Unless the leader is killed or paused. A full queue responds with an error",
         ),
         ("overlay/missing-reported", "The processes behind a missing one are not named"),
         (
@@ -65,7 +65,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::KillAll,
             FaultKind::Restart,
             FaultKind::RestartAll,
-            FaultKind::Freeze,
+            FaultKind::Pause,
             FaultKind::MajorityLoss,
             FaultKind::Partition,
             FaultKind::OneWayPartition,

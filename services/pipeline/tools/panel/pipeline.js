@@ -20,7 +20,7 @@ export const actions = [
     fields: [
       {
         name: "seconds",
-        label: "Suspend the active master, s",
+        label: "Pause the active master, s",
         type: "number",
         value: 8,
         min: 1,
@@ -31,8 +31,8 @@ export const actions = [
       const active = withRole(app.state, "registry")[0]?.view?.active;
       const master = withRole(app.state, "master").find((node) => node.name === active);
       if (!master) throw new Error("No master is active. Start the registry and a master.");
-      await injectFault(master.key, { fault: "suspend", for_ms: Math.round(seconds * 1000) });
-      return `${master.service} is suspended for ${seconds} s, so the registry misses its heartbeats.`;
+      await injectFault(master.key, { fault: "pause", for_ms: Math.round(seconds * 1000) });
+      return `${master.service} is paused for ${seconds} s, so the registry misses its heartbeats.`;
     },
   },
 ];
@@ -65,7 +65,7 @@ export class Drawing {
     const legend = {
       request: "a number",
       response: "its square",
-      blocked: "partitioned or suspended",
+      blocked: "partitioned or paused",
       down: "down",
     };
     this.diagram = new Diagram(app, { name: "The pipeline", legend, narrowHeight: 38 });

@@ -66,7 +66,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::PowerLoss,
             FaultKind::Restart,
             FaultKind::RestartAll,
-            FaultKind::Freeze,
+            FaultKind::Pause,
             FaultKind::MajorityLoss,
             FaultKind::Partition,
             FaultKind::OneWayPartition,

@@ -1,4 +1,4 @@
-//! The leader is killed or frozen while a client puts keys: the time until one of the two others
+//! The leader is killed or paused while a client puts keys: the time until one of the two others
 //! acknowledges the next put.
 
 use std::time::Instant;

@@ -53,7 +53,7 @@ enum Part {
     Watchers,
     /// The cost of a put beside 10,000 watchers of other keys
     IdleWatchers,
-    /// The time until the next put after the leader is killed or frozen
+    /// The time until the next put after the leader is killed or paused
     FailOver,
     /// A million keys: memory, a restart, and a new member. Needs 8 GiB of memory and 15 of disk
     Large,

@@ -26,8 +26,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The watch changes its node after this many progress requests without any response.
 const UNANSWERED_LIMIT: u32 = 5;
 
-/// Every change of a range of keys, in order and exactly once. When its node fails or is cut off
-/// from the leader, the watch continues on another one.
+/// Every change of a range of keys, in order and exactly once. When its node fails or is
+/// partitioned from the leader, the watch continues on another one.
 #[derive(Debug)]
 pub struct Watch {
     client: Client,

@@ -28,7 +28,7 @@ impl Service {
             let message = "faults are off; start the node with ENSEMBLE_FAULTS=on".into();
             return Err(status_with_reason(Code::FailedPrecondition, "FAULTS_OFF", message, []));
         }
-        self.0.faults.suspend(Duration::from_secs_f64(period));
+        self.0.faults.pause(Duration::from_secs_f64(period));
         Ok(())
     }
 }

@@ -134,8 +134,8 @@ def test_keys_survive_compose_down_and_up(cluster):
         assert contents(node) == before, node
 
 
-def test_fault_test_passes_while_containers_are_killed_frozen_and_partitioned(cluster):
-    faults = ["--faults", "kill,power-loss,freeze,partition"]
+def test_fault_test_passes_while_containers_are_killed_paused_and_partitioned(cluster):
+    faults = ["--faults", "kill,power-loss,pause,partition"]
     assert PASSED in cli.ensemble("test", "raft", "--running", *faults)
     wait_until_ready()
     assert cli.ensemble("raft", "member", "list").count("voter") == len(NODES)

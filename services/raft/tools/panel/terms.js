@@ -65,7 +65,7 @@ export const votersOf = (view) =>
 /**
  * The election timer of a node at a time, or null: the remaining fraction, whether it is running,
  * and how to draw it. A view reports the elapsed time in whole heartbeats, so the timer advances by
- * at most one heartbeat between two views, and not at all on a suspended node.
+ * at most one heartbeat between two views, and not at all on a paused node.
  * With `still`, it does not advance between views.
  */
 export function timerOf(node, now, still = false) {
@@ -73,7 +73,7 @@ export function timerOf(node, now, still = false) {
   const timeout = number(election.timeout_ms);
   if (timeout <= 0 || node.health === "unreachable") return null;
   const elapsed = number(election.elapsed_ms);
-  const stopped = number(node.faults.suspended_until) > now;
+  const stopped = number(node.faults.paused_until) > now;
   // A candidate waits for no heartbeat: its timer runs from the start.
   const isReset = elapsed <= 0 && !isCandidate(viewOf(node));
   const maxElapsed = stopped || still || isReset ? 0 : number(election.heartbeat_ms);

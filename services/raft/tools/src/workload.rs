@@ -87,7 +87,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::Restart,
             FaultKind::RestartAll,
             FaultKind::Stall,
-            FaultKind::Freeze,
+            FaultKind::Pause,
             FaultKind::MajorityLoss,
             FaultKind::Partition,
             FaultKind::OneWayPartition,

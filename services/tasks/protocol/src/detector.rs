@@ -107,7 +107,7 @@ mod tests {
         };
         assert!(!expires(0, 15, 1));
         assert!(!expires(0, 5, 2), "another master has received a heartbeat");
-        assert!(!expires(60, 12, 2), "this master was frozen");
+        assert!(!expires(60, 12, 2), "this master was paused");
         assert!(expires(0, 1, 2));
     }
 }

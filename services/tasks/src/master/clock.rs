@@ -14,7 +14,7 @@ const PRECISION_MS: u64 = 50;
 const JUMP_MS: u64 = 2_000;
 /// How long a jump must last.
 const CONFIRMATION: Duration = Duration::from_secs(5);
-/// Without a reading for this long, the master was frozen or had no database.
+/// Without a reading for this long, the master was paused or had no database.
 const MAX_GAP: Duration = Duration::from_secs(15);
 
 /// All times of day are milliseconds since 1970.

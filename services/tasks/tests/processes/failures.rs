@@ -1,5 +1,5 @@
-//! Masters and workers that die, freeze or lose their connection. The tasks write to a file, which
-//! shows whether they ran twice at the same time.
+//! Masters and workers that die, are paused or lose their connection. The tasks write to a file,
+//! which shows whether they ran twice at the same time.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -114,7 +114,7 @@ async fn task_of_a_killed_worker_runs_at_once_when_the_worker_is_started_again()
 }
 
 #[tokio::test]
-async fn frozen_worker_loses_its_task_before_another_one_begins() {
+async fn paused_worker_loses_its_task_before_another_one_begins() {
     let cluster = Cluster::start(2, &[SHORT_LEASE]);
     let task = LongTask::start(&cluster).await;
     let running = cluster.until(task.id, |task| task.state == State::Running).await;
@@ -129,7 +129,7 @@ async fn frozen_worker_loses_its_task_before_another_one_begins() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn worker_that_is_frozen_with_its_shim_loses_its_task_before_another_one_begins() {
+async fn worker_that_is_paused_with_its_shim_loses_its_task_before_another_one_begins() {
     let cluster = Cluster::start(2, &[SHORT_LEASE]);
     let task = LongTask::start(&cluster).await;
     let running = cluster.until(task.id, |task| task.state == State::Running).await;
@@ -259,7 +259,7 @@ async fn master_with_a_shorter_lease_waits_for_the_one_that_was_granted() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL; run it with --ignored"]
-async fn task_keeps_running_while_either_of_two_masters_is_frozen() {
+async fn task_keeps_running_while_either_of_two_masters_is_paused() {
     let database = Postgres::start(&free_address()).await.unwrap();
     let settings = [("TASKS_LEASE_MS", "20000"), ("TASKS_DATABASE", &database.url())];
     let cluster = Cluster::start_all(2, 1, &settings);

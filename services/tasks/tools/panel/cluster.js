@@ -8,7 +8,7 @@ import { record } from "/page/values.js";
 export const isWorker = (node) =>
   node.role === "task-worker" || record(node.view).slots !== undefined;
 
-/** Whether a node is down, partitioned or suspended. */
+/** Whether a node is down, partitioned or paused. */
 export const isCut = (node, now) =>
   node.health === "unreachable" ||
   activeFaults(node, now).some(([kind]) => kind === "partition" || kind === "pause");

@@ -27,7 +27,7 @@ const ARROWS = { ArrowLeft: -1, ArrowUp: -1, ArrowRight: 1, ArrowDown: 1 };
 /** What is known about one worker. */
 class Lane {
   attempts = new Map();
-  /** The periods in which it was down or cut off. */
+  /** The periods in which it was down or partitioned. */
   outages = [];
 
   /** Records the node of the worker in the console, which is undefined if it has disappeared. */
@@ -115,7 +115,7 @@ export class Timeline {
       Object.entries(OUTCOMES).map(([outcome, label]) =>
         entry(element("i.swatch.block", { "data-outcome": outcome }), label),
       ),
-      entry(element("i.swatch.block.outage"), "down or cut off"),
+      entry(element("i.swatch.block.outage"), "down or partitioned"),
       entry(element("i.swatch.line-retry"), "next attempt"),
     );
     this.element = element("div.frame", this.picture, legend);

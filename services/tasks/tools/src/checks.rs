@@ -116,7 +116,7 @@ mod tests {
         harness.observe(&old);
         harness.advance(20_000);
         harness.observe(&new);
-        // The last view of a frozen worker is stale, so it proves nothing.
+        // The last view of a paused worker is stale, so it proves nothing.
         harness.advance(10_000);
         harness.assert_passed("tasks/no-overlap");
         // Neither does its first view after it resumes.

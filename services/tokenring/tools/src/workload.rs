@@ -69,7 +69,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::Wipe,
             FaultKind::Restart,
             FaultKind::RestartAll,
-            FaultKind::Freeze,
+            FaultKind::Pause,
             FaultKind::MajorityLoss,
             FaultKind::Partition,
             FaultKind::OneWayPartition,

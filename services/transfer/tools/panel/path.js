@@ -81,7 +81,7 @@ export class Path {
   }
 }
 
-/** Whether the server is down, partitioned or suspended. */
+/** Whether the server is down, partitioned or paused. */
 export const isCut = (node, now) =>
   node.health === "unreachable" ||
   activeFaults(node, now).some(([kind]) => kind === "partition" || kind === "pause");

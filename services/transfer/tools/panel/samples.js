@@ -22,7 +22,7 @@ export function connectionsOf(node) {
 export class Recorder {
   /** Each has `server`, `name`, `size`, `isUpload`, `began`, `ids` and `samples`. */
   transfers = [];
-  /** The periods in which a server was down or cut off. */
+  /** The periods in which a server was down or partitioned. */
   outages = [];
 
   observe(state) {

@@ -28,7 +28,7 @@ export const actions = [
       const [loss, delay] = [Number(values.loss), Number(values.delay)];
       for (const { key } of nodesOf(app.state, "transfer")) {
         await injectFault(key, { fault: "heal" });
-        if (loss > 0) await injectFault(key, { fault: "drop", probability: loss / 100 });
+        if (loss > 0) await injectFault(key, { fault: "loss", probability: loss / 100 });
         if (delay > 0) await injectFault(key, { fault: "delay", min_ms: delay, max_ms: delay });
       }
       return `In each direction, ${loss} % of the datagrams are lost, and the others wait ${delay} ms.`;
@@ -74,7 +74,7 @@ export class Drawing {
       ),
       element(
         "ul.legend",
-        element("li", element("i.swatch.block.outage"), "server down or cut off"),
+        element("li", element("i.swatch.block.outage"), "server down or partitioned"),
         this.losses,
       ),
     );

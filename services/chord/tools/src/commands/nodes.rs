@@ -46,10 +46,10 @@ pub(super) struct Quit {
 
 /// Continue without nodes that have stopped for good, or have lost their keys
 ///
-/// A ring that has lost too many nodes waits for them, because they may only be cut off. It also
-/// waits after all nodes of a group have restarted, because their keys are lost. With no node,
-/// this command lists them. Name a node only if it has stopped or restarted: if it is cut off or
-/// paused, writes would be lost.
+/// A ring that has lost too many nodes waits for them, because they may only be partitioned. It
+/// also waits after all nodes of a group have restarted, because their keys are lost. With no node,
+/// this command lists them. Name a node only if it has stopped or restarted: if it is partitioned
+/// or paused, writes would be lost.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble chord forget
@@ -113,7 +113,8 @@ fn ensure_none_is_cut_off(
     let Some(running) = states().find(|state| ids.contains(&state.node.id)) else { return Ok(()) };
     let cut_off = context.name(&cut_off.node);
     let running = context.name(&running.node);
-    let reason = format!("{running} runs and {cut_off} is cut off, so this would split the ring");
+    let reason =
+        format!("{running} runs and {cut_off} is partitioned, so this would split the ring");
     Err(Failure::new(reason).remedy("end the partition, as `ensemble fault heal` does"))
 }
 

@@ -51,7 +51,7 @@ fn hits(fault: &Fault, node: &str) -> bool {
 }
 
 fn is_outage(fault: &Fault) -> bool {
-    matches!(fault.kind, FaultKind::Kill | FaultKind::Freeze | FaultKind::Partition)
+    matches!(fault.kind, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
         && fault.problem.is_none()
 }
 
@@ -161,7 +161,7 @@ fn check_deaths_are_noticed(history: &History, stalls: &[Stall]) -> CheckResult 
             }
         }
     }
-    let title = "A member that crashes, freezes or is cut off is declared down by the others";
+    let title = "A member that is killed, paused or partitioned is declared down by the others";
     CheckResult::new("gossip/deaths-noticed", title, noticed, violation)
 }
 
@@ -229,17 +229,17 @@ mod tests {
         assert_eq!(shorten(history(&death, &[], &[(10, 11)])), [Verdict::Failed]);
         assert_eq!(shorten(history(&death, &[], &[(9, 10), (10, 11)])), [Verdict::Passed]);
         let stalls: Vec<_> = (1..13).map(|second| (second, second + 1)).collect();
-        let missed = history(&[(0, &[])], &[(FaultKind::Freeze, 1, 13)], &stalls);
+        let missed = history(&[(0, &[])], &[(FaultKind::Pause, 1, 13)], &stalls);
         assert_eq!(shorten(missed)[1], Verdict::Failed);
     }
 
     #[test]
     fn long_outages_must_be_noticed_unless_the_others_stall() {
         let noticed = |faults, stalls| verdicts(&history(&[(0, &[])], faults, stalls))[1];
-        let freeze = FaultKind::Freeze;
+        let pause = FaultKind::Pause;
         let partition = FaultKind::Partition;
-        let long = [(freeze, 1, 13)];
-        let two = [(freeze, 1, 7), (partition, 11, 17)];
+        let long = [(pause, 1, 13)];
+        let two = [(pause, 1, 7), (partition, 11, 17)];
         assert_eq!(noticed(&long, &[]), Verdict::Failed);
         assert_eq!(noticed(&long, &[(2, 6)]), Verdict::Inconclusive);
         assert_eq!(noticed(&two, &[]), Verdict::Failed);

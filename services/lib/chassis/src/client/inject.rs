@@ -22,12 +22,12 @@ type Client = FaultServiceClient<Channel>;
 #[serde(tag = "fault", rename_all = "lowercase")]
 pub enum Injection {
     /// Pauses the protocol for this time.
-    Suspend {
+    Pause {
         /// 1 to 600,000 milliseconds.
         for_ms: u32,
     },
     /// Kills the process without a graceful shutdown.
-    Crash,
+    Kill,
     /// Kills the process, and undoes the writes that it has not synced.
     #[serde(rename = "power-loss")]
     PowerLoss,
@@ -48,7 +48,7 @@ pub enum Injection {
         max_ms: u32,
     },
     /// Drops messages to the process at random.
-    Drop {
+    Loss {
         /// 0 to 1.
         probability: f64,
     },
@@ -85,12 +85,12 @@ impl Injection {
     /// The name in lower case.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Suspend { .. } => "suspend",
-            Self::Crash => "crash",
+            Self::Pause { .. } => "pause",
+            Self::Kill => "kill",
             Self::PowerLoss => "power-loss",
             Self::Partition { .. } => "partition",
             Self::Delay { .. } => "delay",
-            Self::Drop { .. } => "drop",
+            Self::Loss { .. } => "loss",
             Self::Bandwidth { .. } => "bandwidth",
             Self::Stall { .. } => "stall",
             Self::Stop => "stop",
@@ -102,14 +102,14 @@ impl Injection {
     pub async fn inject(&self, connector: &Connector, address: &str) -> Result<(), String> {
         let mut client = connect(connector, address).await?;
         let result = match self {
-            Self::Suspend { for_ms } => {
+            Self::Pause { for_ms } => {
                 let message = pb::SuspendRequest { period_ms: *for_ms };
                 client.suspend(request(message, TIMEOUT)).await.map(drop)
             }
-            Self::Crash | Self::PowerLoss => {
+            Self::Kill | Self::PowerLoss => {
                 let message = pb::CrashRequest { lose_unsynced_writes: *self == Self::PowerLoss };
                 match client.crash(request(message, TIMEOUT)).await {
-                    // A process that crashes does not respond.
+                    // A process that is killed does not respond.
                     Err(status) if status.code() != Code::Unimplemented => Ok(()),
                     response => response.map(drop),
                 }
@@ -128,7 +128,7 @@ impl Injection {
                 let message = pb::DelayRequest { min_ms: *min_ms, max_ms: *max_ms };
                 client.delay(request(message, TIMEOUT)).await.map(drop)
             }
-            Self::Drop { probability } => {
+            Self::Loss { probability } => {
                 let message = pb::DropRequest { probability: *probability };
                 client.drop(request(message, TIMEOUT)).await.map(drop)
             }

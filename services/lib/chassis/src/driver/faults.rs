@@ -48,7 +48,7 @@ pub enum Flow {
 
 #[derive(Debug, Default)]
 struct State {
-    suspended_until: Option<Instant>,
+    paused_until: Option<Instant>,
     blocked_in: Blocked,
     blocked_out: Blocked,
     delay: Option<RangeInclusive<Duration>>,
@@ -77,8 +77,8 @@ impl State {
         delivery
     }
 
-    fn suspended_until(&self) -> Option<Instant> {
-        self.suspended_until.filter(|&until| until > Instant::now())
+    fn paused_until(&self) -> Option<Instant> {
+        self.paused_until.filter(|&until| until > Instant::now())
     }
 
     /// Whether all messages in this direction are blocked.
@@ -124,9 +124,9 @@ impl InjectedFaults {
     }
 
     /// Pauses the protocol for a while, as if the process were disconnected.
-    pub fn suspend(&self, period: Duration) {
-        warn!(?period, "fault: suspended");
-        self.state().suspended_until = Some(Instant::now() + period);
+    pub fn pause(&self, period: Duration) {
+        warn!(?period, "fault: paused");
+        self.state().paused_until = Some(Instant::now() + period);
         self.changed.notify_waiters();
     }
 
@@ -231,7 +231,7 @@ impl InjectedFaults {
     pub(crate) async fn wait_until_resumed(&self) {
         loop {
             let changed = self.changed.notified();
-            let Some(until) = self.state().suspended_until() else { return };
+            let Some(until) = self.state().paused_until() else { return };
             tokio::select! {
                 () = tokio::time::sleep_until(until) => (),
                 () = changed => (),
@@ -244,7 +244,7 @@ impl NetworkFaults {
     /// Returns what happens to a datagram. Loss and delay apply in both directions.
     pub fn datagram(&self, flow: Flow) -> Delivery {
         let mut state = self.0.state();
-        let is_blocked = state.is_isolated(flow) || state.suspended_until().is_some();
+        let is_blocked = state.is_isolated(flow) || state.paused_until().is_some();
         state.draw_delivery(is_blocked)
     }
 

@@ -266,10 +266,10 @@ async fn messages_in_flight_arrive_although_their_link_is_removed() {
 async fn node_returns_at_a_new_address_while_its_old_link_is_silent() {
     let (mut one, other) = pair(&0, &0).await;
     // The only thread of the old process blocks until the end of the test.
-    let (_resume, frozen) = std::sync::mpsc::channel::<()>();
-    let (freeze, is_frozen) = oneshot::channel();
-    other.runtime.as_ref().unwrap().spawn(async move { (freeze.send(()), frozen.recv()) });
-    is_frozen.await.unwrap();
+    let (_resume, paused) = std::sync::mpsc::channel::<()>();
+    let (pause, is_paused) = oneshot::channel();
+    other.runtime.as_ref().unwrap().spawn(async move { (pause.send(()), paused.recv()) });
+    is_paused.await.unwrap();
     let mut moved: Node<i32> = Node::start(identity(2, &free_address()));
     moved.peers.add(one.peers.0.identity.me.clone());
     moved.send(1, &1);

@@ -94,7 +94,7 @@ pub(super) fn join_new_job() -> io::Result<()> {
 /// # Errors
 ///
 /// There is no such process, or it belongs to another user. [`Signal::Stop`] is not available: a
-/// role can suspend itself with the fault service.
+/// role can pause itself with the fault service.
 pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
     match signal {
         // A process without a window cannot be asked to exit.

@@ -52,7 +52,7 @@ impl FaultService for FaultInjector {
         &self,
         request: Request<SuspendRequest>,
     ) -> Result<Response<SuspendResponse>, Status> {
-        self.faults.suspend(period(request.get_ref().period_ms)?);
+        self.faults.pause(period(request.get_ref().period_ms)?);
         Ok(Response::new(SuspendResponse {}))
     }
 
@@ -105,7 +105,7 @@ impl FaultService for FaultInjector {
         }
         warn!(probability, "fault: drop");
         self.faults.set_drop_probability(probability);
-        self.faults.record(Injection::Drop { probability });
+        self.faults.record(Injection::Loss { probability });
         Ok(Response::new(DropResponse {}))
     }
 
@@ -159,7 +159,7 @@ impl FaultService for FaultInjector {
             warn!("fault: power loss");
             disk::lose_power();
         }
-        warn!("fault: crash");
+        warn!("fault: kill");
         process::exit(137);
     }
 }

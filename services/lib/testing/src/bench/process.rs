@@ -26,15 +26,15 @@ pub enum Failure {
     /// The kernel closes its connections, so its peers know at once.
     Killed,
     /// It is silent like a dead machine, so only a timeout shows that it is gone.
-    Frozen,
+    Paused,
 }
 
 impl Failure {
     /// Both kinds, with their names.
-    pub const ALL: [(&str, Self); 2] = [("killed", Self::Killed), ("frozen", Self::Frozen)];
+    pub const ALL: [(&str, Self); 2] = [("killed", Self::Killed), ("paused", Self::Paused)];
 }
 
-/// A command without variables. The kernel kills its process if the benchmark dies, even a frozen
+/// A command without variables. The kernel kills its process if the benchmark dies, even a paused
 /// one.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("setpriv");
@@ -131,11 +131,11 @@ impl Process {
         Ok(())
     }
 
-    /// Kills or freezes the process, without waiting.
+    /// Kills or pauses the process, without waiting.
     pub fn fail(&self, failure: Failure) -> anyhow::Result<()> {
         let signal = match failure {
             Failure::Killed => Signal::KILL,
-            Failure::Frozen => Signal::STOP,
+            Failure::Paused => Signal::STOP,
         };
         kill_process(Pid::from_child(&self.process.child), signal).context("sending a signal")
     }

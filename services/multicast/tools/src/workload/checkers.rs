@@ -202,7 +202,8 @@ fn check_availability(history: &History) -> CheckResult {
             violation.get_or_insert(Violation { reason, operations: vec![first, index] });
         }
     }
-    let title = "The majority accepts messages while a minority is down or cut off, even one way";
+    let title =
+        "The majority accepts messages while a minority is down or partitioned, even one way";
     CheckResult::new("multicast/availability", title, checked, violation)
 }
 

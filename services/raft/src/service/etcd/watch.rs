@@ -410,7 +410,7 @@ impl Service {
             let mut shutdown = service.0.shutdown.clone();
             let mut is_cut_off = service.0.is_cut_off.subscribe();
             let reason = tokio::select! {
-                // A node that is cut off creates no watch.
+                // A node that is partitioned creates no watch.
                 biased;
                 () = shutdown.requested() => shutting_down(),
                 () = responses.closed() => return,

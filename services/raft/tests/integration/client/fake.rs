@@ -50,7 +50,7 @@ pub(crate) struct State {
     /// The revision that each command of each open session has returned.
     pub(crate) sessions: BTreeMap<u64, BTreeMap<u64, i64>>,
     /// Nodes whose open watches send nothing.
-    pub(crate) frozen: BTreeSet<u64>,
+    pub(crate) paused: BTreeSet<u64>,
     /// The earliest revision that a watch can start from.
     pub(crate) compacted: i64,
     /// All writes, in order.
@@ -259,7 +259,7 @@ impl Node {
                 let state = self.state();
                 let is_next = |it: &&KeyValue| it.key == create.key && it.mod_revision >= next;
                 match state.history.iter().find(is_next) {
-                    _ if state.frozen.contains(&self.id) => None,
+                    _ if state.paused.contains(&self.id) => None,
                     Some(item) => {
                         next = item.mod_revision + 1;
                         let events = vec![Event { kv: Some(item.clone()), ..<_>::default() }];

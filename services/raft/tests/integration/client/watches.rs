@@ -100,12 +100,12 @@ async fn cancelled_call_loses_no_event() {
 }
 
 #[tokio::test]
-async fn frozen_node_is_left_even_if_each_call_is_cancelled() {
+async fn paused_node_is_left_even_if_each_call_is_cancelled() {
     let fake = Fake::start(2).await;
     let client = client(&fake);
     let mut watch = client.watch(from(0)).await.unwrap();
-    let frozen = fake.calls("watch").last().expect("it is served").node;
-    fake.state().frozen.insert(frozen);
+    let paused = fake.calls("watch").last().expect("it is served").node;
+    fake.state().paused.insert(paused);
     client.send(put("1")).await.unwrap();
     let event = timeout(TEST_TIMEOUT, async {
         loop {
@@ -145,10 +145,10 @@ async fn watch_that_fails_while_it_catches_up_skips_nothing() {
         client.send(put("x")).await.unwrap();
     }
     // The node confirms the watch at revision 4, and dies before its first event.
-    fake.state().frozen.insert(1);
+    fake.state().paused.insert(1);
     let mut watch = client.watch(from(2)).await.unwrap();
     fake.kill(1).await;
-    fake.state().frozen.clear();
+    fake.state().paused.clear();
     fake.restart(1).await;
     client.session().send(put("x")).await.unwrap();
     for revision in 2..=5 {

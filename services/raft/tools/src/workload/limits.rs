@@ -22,7 +22,7 @@ pub(super) const LIMITS: &[(&str, &str)] = &[
         "raft/resumable-watch",
         "The history is compacted on request, or beyond an eighth of the quota",
     ),
-    ("raft/watch-notifications", "The revision may be old if the node is behind or cut off"),
+    ("raft/watch-notifications", "The revision may be old if the node is behind or partitioned"),
     ("raft/watch-progress", "It may be behind for 10 s, not counting the time without a majority"),
     (
         "raft/lease-duration",
@@ -31,7 +31,7 @@ pub(super) const LIMITS: &[(&str, &str)] = &[
     ("raft/lease-end", "Up to 10 s after the expiry, not counting the time without a leader"),
     (
         "raft/membership",
-        "One change at a time; a node that is cut off lists the members that it knew last",
+        "One change at a time; a node that is partitioned lists the members that it knew last",
     ),
     ("raft/rejoin", "The node must be running, and a majority of the voters must be connected"),
     ("raft/election-safety", "A node that has lost its disk must be removed and added again"),

@@ -72,7 +72,7 @@ mod tests {
             };
             let mut history = history((0..20).map(put));
             history.faults.push(Fault {
-                kind: FaultKind::Freeze,
+                kind: FaultKind::Pause,
                 nodes: vec![String::new(); nodes],
                 description: String::new(),
                 began_us: SECOND_US,

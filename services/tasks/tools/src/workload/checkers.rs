@@ -305,7 +305,7 @@ mod tests {
             Operation { client: 0, name, input, began_us: 1, ended_us: 2, outcome }
         });
         let fault = Fault {
-            kind: FaultKind::Freeze,
+            kind: FaultKind::Pause,
             nodes: vec!["tasks-worker-1".to_owned()],
             description: String::new(),
             began_us: 0,
@@ -372,9 +372,9 @@ mod tests {
         for (kind, worker, journal, is_explained) in [
             (FaultKind::Kill, "worker-1", json!(["start 1"]), true),
             (FaultKind::Kill, "worker-2", json!(["start 1"]), false),
-            (FaultKind::Freeze, "worker-1", json!(["start 1"]), false),
-            (FaultKind::Freeze, "worker-1", Value::Null, true),
-            (FaultKind::Freeze, "worker-2", Value::Null, false),
+            (FaultKind::Pause, "worker-1", json!(["start 1"]), false),
+            (FaultKind::Pause, "worker-1", Value::Null, true),
+            (FaultKind::Pause, "worker-2", Value::Null, false),
         ] {
             let mut history = history(&json!({ "state": "lost", "attempt": 1, "worker": worker,
                                                "reason": LOSSES[0], "journal": journal }));
@@ -387,17 +387,17 @@ mod tests {
     #[test]
     fn lost_worker_needs_a_recent_kill_or_a_disturbance_of_half_a_lease() {
         let kill = FaultKind::Kill;
-        let freeze = FaultKind::Freeze;
+        let pause = FaultKind::Pause;
         for (kind, node, seconds, slow, is_explained) in [
             (kill, "tasks-worker-1", 38..39, "", true),
             (kill, "tasks-worker-1", 8..9, "", false),
             (kill, "tasks-master", 38..39, "", false),
-            (freeze, "tasks-master", 30..39, "", true),
-            (freeze, "tasks-master", 1..15, "", false),
-            (freeze, "tasks-worker-1", 37..39, "", false),
-            (freeze, "tasks-worker-2", 30..39, "wait", false),
-            (freeze, "tasks-worker-2", 30..39, "submit", true),
-            (freeze, "tasks-worker-2", 1..2, "wait", true),
+            (pause, "tasks-master", 30..39, "", true),
+            (pause, "tasks-master", 1..15, "", false),
+            (pause, "tasks-worker-1", 37..39, "", false),
+            (pause, "tasks-worker-2", 30..39, "wait", false),
+            (pause, "tasks-worker-2", 30..39, "submit", true),
+            (pause, "tasks-worker-2", 1..2, "wait", true),
         ] {
             let lost = json!({ "attempt": 1, "worker": "worker-1", "reason": LOSSES[0],
                                "after_ms": 40_000 });

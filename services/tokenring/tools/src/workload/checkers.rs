@@ -78,7 +78,7 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
         ),
         result(
             "tokenring/progress",
-            "A majority grants the lock while the other nodes are down or cut off",
+            "A majority grants the lock while the other nodes are down or partitioned",
             find_outage(&locks, &history.faults),
         ),
         result(
@@ -209,7 +209,7 @@ fn overlaps_another(fault: &Fault, faults: &[Fault]) -> bool {
 }
 
 fn find_minority_lock(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation> {
-    // A process that is restarted during a partition is no longer cut off.
+    // A process that is restarted during a partition is no longer partitioned.
     let is_partition = |fault: &&Fault| {
         fault.kind == FaultKind::Partition
             && fault.problem.is_none()
@@ -235,7 +235,7 @@ fn find_minority_lock(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation>
 /// Finds a long time in which no client held the lock, although a majority could communicate.
 fn find_outage(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation> {
     let spares_majority = |fault: &Fault| {
-        let kinds = [FaultKind::Kill, FaultKind::Wipe, FaultKind::Freeze, FaultKind::Partition];
+        let kinds = [FaultKind::Kill, FaultKind::Wipe, FaultKind::Pause, FaultKind::Partition];
         kinds.contains(&fault.kind) && !overlaps_another(fault, faults)
     };
     locks.iter().zip(locks.iter().skip(1)).find_map(|(lock, next)| {
@@ -367,7 +367,7 @@ mod tests {
     #[test]
     fn outage_fails_only_if_a_majority_runs() {
         let operations = [lock(0, 0, 1), lock(0, 20_000, 2)];
-        assert_eq!(failed(&operations, fault(FaultKind::Freeze, "n2")), ["tokenring/progress"]);
+        assert_eq!(failed(&operations, fault(FaultKind::Pause, "n2")), ["tokenring/progress"]);
         assert_eq!(failed(&operations, fault(FaultKind::MajorityLoss, "n2")), [""; 0]);
     }
 

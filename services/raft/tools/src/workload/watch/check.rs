@@ -352,7 +352,7 @@ pub(in crate::workload) fn check_delay(history: &History) -> CheckResult {
         })
     });
     let checked = watches.iter().map(|watch| watch.required(&writes, u64::MAX).count()).sum();
-    let title = "A watch never falls silent, even if its node fails or is cut off";
+    let title = "A watch never falls silent, even if its node fails or is partitioned";
     let result = CheckResult::new("raft/watch-progress", title, checked, found);
     match (has_ended, compacted.is_empty()) {
         (true, true) => result,
