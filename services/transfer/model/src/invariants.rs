@@ -96,8 +96,10 @@ impl Checker {
             if let Effect::Persist(Record::Store(content)) = effect {
                 self.versions.push(content.upload());
             } else if let Effect::Send(_, datagram) = effect
-                && let Message::ServerHello(ServerHello { from: 1.., .. }) | Message::SendFrom(1..) =
-                    datagram.packet.message
+                && matches!(
+                    datagram.packet.message,
+                    Message::ServerHello(ServerHello { from: 1.., .. }) | Message::SendFrom(1..)
+                )
             {
                 self.counts.count("resumptions");
             }
