@@ -10,6 +10,7 @@ mod sample;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use bytes::Bytes;
 use serde::Serialize;
 
@@ -225,7 +226,7 @@ impl Queue {
             let newest = *largest.and_then(|it| it.requests.last()).expect("the queue is full");
             let limit = self.limits.max_queue_bytes;
             let reason =
-                format!("the broker is full (BROKER_MAX_QUEUE_BYTES={limit}); retry later");
+                anyhow!("the broker is full (BROKER_MAX_QUEUE_BYTES={limit}); retry later");
             self.finish(newest, Err(reason));
         }
         self.assign(now, &service);
@@ -233,10 +234,10 @@ impl Queue {
     }
 
     /// Replies with an error instead of adding the request.
-    pub(crate) fn reject(&mut self, return_address: ReturnAddress, reason: String) {
+    pub(crate) fn reject(&mut self, return_address: ReturnAddress, reason: &anyhow::Error) {
         self.view.received += 1;
         self.view.failed += 1;
-        self.effects.push(Effect::Fail(return_address, reason));
+        self.effects.push(Effect::Fail(return_address, format!("{reason:#}")));
     }
 
     /// Adds a worker. `ready` is its first reply: its service name, and optionally its own name.
@@ -266,10 +267,7 @@ impl Queue {
         {
             request.worker_deaths += 1;
             if request.worker_deaths >= MAX_WORKER_DEATHS {
-                self.finish(
-                    id,
-                    Err("several workers died while processing this request".to_owned()),
-                );
+                self.finish(id, Err(anyhow!("several workers died while processing this request")));
             }
         }
         requests.into_iter().for_each(|id| self.requeue(id));
@@ -283,7 +281,7 @@ impl Queue {
         now: Duration,
         peer: PeerId,
         id: RequestId,
-        reply: Result<Vec<Bytes>, String>,
+        reply: anyhow::Result<Vec<Bytes>>,
     ) {
         let Some(worker) = self.workers.get_mut(&peer) else { return };
         if worker.requests.front() != Some(&id) {
@@ -311,7 +309,7 @@ impl Queue {
     }
 
     /// Sends the reply to a request, unless it already has one.
-    pub(crate) fn finish(&mut self, id: RequestId, reply: Result<Vec<Bytes>, String>) {
+    pub(crate) fn finish(&mut self, id: RequestId, reply: anyhow::Result<Vec<Bytes>>) {
         let Some(Request { return_address, service, bytes, .. }) = self.requests.remove(&id) else {
             return;
         };
@@ -329,14 +327,14 @@ impl Queue {
         self.view.failed += u64::from(reply.is_err());
         self.effects.push(match reply {
             Ok(frames) => Effect::Reply(return_address, frames),
-            Err(reason) => Effect::Fail(return_address, reason),
+            Err(reason) => Effect::Fail(return_address, format!("{reason:#}")),
         });
     }
 
     /// Fails all pending requests.
     pub(crate) fn fail_all(&mut self, reason: &str) {
         while let Some(&id) = self.requests.keys().next() {
-            self.finish(id, Err(reason.to_owned()));
+            self.finish(id, Err(anyhow!("{reason}")));
         }
     }
 
@@ -346,7 +344,7 @@ impl Queue {
         while let Some((&id, request)) = self.requests.first_key_value()
             && now >= request.arrived + request_timeout
         {
-            let reason = format!(
+            let reason = anyhow!(
                 "no worker for {:?} has replied within BROKER_REQUEST_TIMEOUT_MS={}; is one \
                  running?",
                 String::from_utf8_lossy(&request.service),

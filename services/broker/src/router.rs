@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use chassis::Events;
 use serde::Serialize;
@@ -253,11 +254,11 @@ impl Router {
         let exceeded = exceeded.or((limit < zmtp::size(&body)).then_some(zmtp::Limit::Size));
         let body = |what: &str| match exceeded {
             None => Ok(body),
-            Some(zmtp::Limit::Memory) => Err(format!(
+            Some(zmtp::Limit::Memory) => Err(anyhow!(
                 "the broker has no memory for the {what}, because too many large messages are \
                  arriving; retry soon"
             )),
-            Some(zmtp::Limit::Size) => Err(format!(
+            Some(zmtp::Limit::Size) => Err(anyhow!(
                 "the {what} is longer than BROKER_MAX_MESSAGE_BYTES={limit}; shorten it, or raise \
                  that setting of the broker"
             )),
@@ -268,7 +269,8 @@ impl Router {
                 ack = Some(self.on_line(now, peer, envelope, body("request")));
             }
             Port::ClientOutputs | Port::WorkerInputs => {
-                self.on_subscription(now, port, peer, body("topic")).map_err(zmtp::violation)?;
+                let subscribed = self.on_subscription(now, port, peer, body("topic"));
+                subscribed.map_err(|reason| zmtp::violation(format!("{reason:#}")))?;
             }
             Port::WorkerOutputs => self.on_legacy_reply(body("message of a worker")),
             Port::Service if self.connections[&(port, peer)].is_worker => {
@@ -287,11 +289,11 @@ impl Router {
         &mut self,
         now: Duration,
         return_address: ReturnAddress,
-        body: Result<Vec<Bytes>, String>,
+        body: anyhow::Result<Vec<Bytes>>,
     ) {
         let body = match body {
             Ok(body) => body,
-            Err(reason) => return self.queue.reject(return_address, reason),
+            Err(reason) => return self.queue.reject(return_address, &reason),
         };
         let has_healthy_worker = self.queue.has_healthy_worker(&service_name(&body));
         let request = if has_healthy_worker { None } else { CompatRequest::from_request(&body) };
@@ -306,14 +308,14 @@ impl Router {
         now: Duration,
         worker: PeerId,
         envelope: &[Bytes],
-        body: Result<Vec<Bytes>, String>,
+        body: anyhow::Result<Vec<Bytes>>,
     ) {
         let id = envelope.first().and_then(|id| id.as_ref().try_into().ok());
         match (id.map(RequestId::from_be_bytes), body) {
             (Some(READY_REQUEST), Ok(body)) => {
                 self.queue.join(now, worker, body.into_iter().next().unwrap_or_default());
             }
-            (Some(READY_REQUEST), Err(reason)) => tracing::warn!(worker, reason, "cannot join"),
+            (Some(READY_REQUEST), Err(reason)) => tracing::warn!(worker, %reason, "cannot join"),
             (Some(id), body) => self.queue.on_reply(now, worker, id, body),
             (None, _) => tracing::warn!(worker, "dropped a reply without a request id"),
         }
@@ -326,7 +328,7 @@ impl Router {
         now: Duration,
         peer: PeerId,
         envelope: Vec<Bytes>,
-        body: Result<Vec<Bytes>, String>,
+        body: anyhow::Result<Vec<Bytes>>,
     ) -> Ack {
         let return_address = ReturnAddress { peer, envelope: None };
         let forwarded = body.and_then(|body| {
@@ -344,7 +346,7 @@ impl Router {
                 _ if has_legacy_worker || has_worker => (),
                 Some(_) => {
                     let service = String::from_utf8_lossy(&service);
-                    return Err(format!("no worker for {service} is connected; start one"));
+                    bail!("no worker for {service} is connected; start one");
                 }
                 None => _ = self.publish(Port::ClientOutputs, &body),
             }
@@ -353,15 +355,16 @@ impl Router {
         match forwarded {
             Ok(awaits_reply) => Ack { envelope, text: "ok".to_owned(), awaits_reply },
             Err(reason) => {
-                let text = format!("error: {reason}");
-                self.queue.reject(return_address, reason);
+                let text = format!("error: {reason:#}");
+                self.queue.reject(return_address, &reason);
                 Ack { envelope, text, awaits_reply: false }
             }
         }
     }
 
-    fn on_legacy_reply(&mut self, body: Result<Vec<Bytes>, String>) {
+    fn on_legacy_reply(&mut self, body: anyhow::Result<Vec<Bytes>>) {
         let body = body.unwrap_or_else(|reason| {
+            let reason = format!("{reason:#}");
             self.dropped += 1;
             self.events.publish(&reason);
             error_reply(&reason)
@@ -378,8 +381,8 @@ impl Router {
         now: Duration,
         port: Port,
         peer: PeerId,
-        body: Result<Vec<Bytes>, String>,
-    ) -> Result<(), String> {
+        body: anyhow::Result<Vec<Bytes>>,
+    ) -> anyhow::Result<()> {
         let topics = &mut self.connections.get_mut(&(port, peer)).expect("it has joined").topics;
         let message = &body?[0];
         topics.apply(message);
@@ -389,7 +392,7 @@ impl Router {
         }
         match self.limits.max_queue_bytes {
             limit if topics.bytes() <= limit => Ok(()),
-            limit => Err(format!("its topics exceed BROKER_MAX_QUEUE_BYTES={limit}")),
+            limit => Err(anyhow!("its topics exceed BROKER_MAX_QUEUE_BYTES={limit}")),
         }
     }
 

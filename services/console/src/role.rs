@@ -236,7 +236,10 @@ async fn watch_supervisor(file: PathBuf, statuses: mpsc::Sender<Status>) {
                 // An error means that the console is shutting down.
                 let _ = statuses.send(status).await;
             }
-            Err(reason) => tracing::debug!(reason, "the status of the processes is unknown"),
+            Err(reason) => tracing::debug!(
+                reason = format!("{reason:#}"),
+                "the status of the processes is unknown"
+            ),
         }
         tokio::time::sleep(STATUS_INTERVAL).await;
     }

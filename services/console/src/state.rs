@@ -237,7 +237,7 @@ impl ClusterState {
                 self.changed.insert(key);
             }
             Ok(None) => (),
-            Err(reason) => self.add_event(at, key, reason),
+            Err(reason) => self.add_event(at, key, format!("{reason:#}")),
         }
     }
 

@@ -118,7 +118,7 @@ pub async fn exchange<T: DeserializeOwned>(
     file: &Path,
     request: &(impl Serialize + Sync),
     timeout: Duration,
-) -> anyhow::Result<Result<T, String>> {
+) -> anyhow::Result<T> {
     let exchange = async {
         let file = fs::read_to_string(file)?;
         let (address, secret) = file.split_once(' ').context("the control file is not complete")?;
@@ -127,15 +127,20 @@ pub async fn exchange<T: DeserializeOwned>(
         stream.shutdown().await?;
         let mut response = Vec::new();
         stream.read_to_end(&mut response).await?;
-        Ok(serde_json::from_slice(&response)?)
+        Ok(serde_json::from_slice::<Result<T, Rejection>>(&response)?)
     };
     let response = tokio::time::timeout(timeout, exchange).await.context("the request timed out");
-    response.flatten().context("the supervisor does not respond; stop it with `ensemble down`")
+    let remedy = "the supervisor does not respond; stop it with `ensemble down`";
+    Ok(response.flatten().context(remedy)??)
 }
 
+/// The error in a response of the supervisor.
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+#[error("{0}")]
+pub struct Rejection(pub String);
+
 /// Sends a request of the console.
-pub(crate) async fn send<T: DeserializeOwned>(file: &Path, request: Request) -> Result<T, String> {
+pub(crate) async fn send<T: DeserializeOwned>(file: &Path, request: Request) -> anyhow::Result<T> {
     let request = serde_json::json!({ "Console": request });
-    let response = exchange(file, &request, UP_TIMEOUT + Duration::from_secs(20)).await;
-    response.map_err(|error| format!("{error:#}"))?
+    exchange(file, &request, UP_TIMEOUT + Duration::from_secs(20)).await
 }

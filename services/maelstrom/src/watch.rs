@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::anyhow;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
@@ -69,7 +70,7 @@ async fn log(State(live): State<Live>, Path(node): Path<String>) -> Response {
 /// `POST /commands`: passes a [`Command`] to the test.
 async fn command(State(live): State<Live>, Json(command): Json<Command>) -> Response {
     if let Err(reason) = validate(&command, &live.state().view) {
-        return reject(StatusCode::UNPROCESSABLE_ENTITY, &reason);
+        return reject(StatusCode::UNPROCESSABLE_ENTITY, &format!("{reason:#}"));
     }
     match live.commands.try_send(command) {
         Ok(()) => json_response(&json!({ "ok": true })),
@@ -80,21 +81,21 @@ async fn command(State(live): State<Live>, Json(command): Json<Command>) -> Resp
     }
 }
 
-fn validate(command: &Command, view: &View) -> Result<(), String> {
+fn validate(command: &Command, view: &View) -> anyhow::Result<()> {
     match command {
         Command::Partition { nodes, .. } => {
             let all: BTreeSet<_> = view.nodes.iter().map(|(name, _)| name).collect();
             let side: BTreeSet<_> = nodes.iter().collect();
             if let Some(unknown) = side.difference(&all).next() {
-                Err(format!("there is no node {unknown}"))
+                Err(anyhow!("there is no node {unknown}"))
             } else if side.is_empty() || side == all {
-                Err("a partition needs a node on each side; select some nodes, not all".to_owned())
+                Err(anyhow!("a partition needs a node on each side; select some nodes, not all"))
             } else {
                 Ok(())
             }
         }
         Command::Latency { milliseconds } if *milliseconds > LATENCY_LIMIT_MS => {
-            Err(format!("the latency is at most {LATENCY_LIMIT_MS} ms"))
+            Err(anyhow!("the latency is at most {LATENCY_LIMIT_MS} ms"))
         }
         Command::Latency { .. } | Command::Heal | Command::Finish => Ok(()),
     }

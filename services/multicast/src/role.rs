@@ -224,19 +224,19 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    fn check(id: &str, nodes: &str) -> Result<String, String> {
+    fn check(id: &str, nodes: &str) -> anyhow::Result<String> {
         let variables = [("MULTICAST_ID", id), ("MULTICAST_NODES", nodes)];
         let to_owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let address = NODE.check(&variables.map(to_owned).into_iter().collect());
-        address.map(|address| address.to_string()).map_err(|error| format!("{error:#}"))
+        address.map(|address| address.to_string())
     }
 
     #[test]
     fn invalid_nodes_are_reported_by_name() {
         let nodes = "1=127.0.0.1:50111,2=127.0.0.1:50112";
-        assert_eq!(check("2", nodes).as_deref(), Ok("127.0.0.1:50112"));
+        assert_eq!(check("2", nodes).unwrap(), "127.0.0.1:50112");
         let json = r#"{ "l1": "127.0.0.1:50111", "l2": "127.0.0.1:50112" }"#;
-        assert_eq!(check("l2", json).as_deref(), Ok("127.0.0.1:50112"));
+        assert_eq!(check("l2", json).unwrap(), "127.0.0.1:50112");
         for (id, nodes, expected) in [
             ("3", nodes, "MULTICAST_ID=3: no such node in MULTICAST_NODES, only 1, 2"),
             ("1", "1=127.0.0.1:1,1=127.0.0.1:2", "1 and 1 have the same number"),
@@ -244,7 +244,7 @@ mod tests {
             ("1", "1=127.0.0.1", "1=127.0.0.1: write NAME=HOST:PORT"),
             ("a", "a=127.0.0.1:1", "a: a name ends with a number"),
         ] {
-            let error = check(id, nodes).unwrap_err();
+            let error = format!("{:#}", check(id, nodes).unwrap_err());
             assert!(error.contains(expected), "{error}");
         }
     }

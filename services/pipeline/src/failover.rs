@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::fmt::{self, Display};
 
+use anyhow::bail;
 use serde::{Deserialize, Serialize};
 
 use crate::members::Members;
@@ -100,21 +101,21 @@ impl Failover {
     /// # Errors
     ///
     /// Another master is active, or a result is missing.
-    pub(crate) fn report(&mut self, square: Square) -> Result<(), String> {
+    pub(crate) fn report(&mut self, square: Square) -> anyhow::Result<()> {
         let epoch = self.epoch;
         let active = self.active();
         let last = self.last();
         if square.epoch != epoch {
             let old = square.epoch;
-            return Err(format!("epoch {old} is over: {active} is active in epoch {epoch}"));
+            bail!("epoch {old} is over: {active} is active in epoch {epoch}");
         }
         if square.master != active {
-            return Err(format!("{} is not active: {active} is", square.master));
+            bail!("{} is not active: {active} is", square.master);
         }
         match square.index.checked_sub(last) {
             Some(0) if self.results.back() == Some(&square) => return Ok(()),
             Some(1) => self.results.push_back(square),
-            _ => return Err(format!("result {} does not follow result {last}", square.index)),
+            _ => bail!("result {} does not follow result {last}", square.index),
         }
         if self.results.len() > RESULTS_LIMIT {
             self.results.pop_front();
@@ -193,8 +194,8 @@ mod tests {
     fn results_are_added_once_in_order_and_in_the_current_epoch() {
         let mut failover = Failover { epoch: 2, ..Failover::default() };
         let square = |index, epoch| Square { index, epoch, ..Square::default() };
-        assert_eq!(failover.report(square(1, 2)), Ok(()));
-        assert_eq!(failover.report(square(1, 2)), Ok(()), "the response was lost");
+        failover.report(square(1, 2)).unwrap();
+        failover.report(square(1, 2)).expect("the response was lost");
         let other = Square { number: "7".into(), ..square(1, 2) };
         assert!(failover.report(other).is_err(), "it would be lost");
         let unknown = Square { master: "unknown".into(), ..square(2, 2) };
@@ -203,7 +204,7 @@ mod tests {
         assert!(failover.report(square(2, 1)).is_err(), "the epoch is over");
         assert_eq!(failover.results, [square(1, 2)]);
         for index in 2..=200 {
-            assert_eq!(failover.report(square(index, 2)), Ok(()));
+            failover.report(square(index, 2)).unwrap();
         }
         assert_eq!((failover.results.len(), failover.last()), (RESULTS_LIMIT, 200));
     }

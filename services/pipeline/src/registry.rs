@@ -233,10 +233,7 @@ mod tests {
         let registered = open().update_blocking(|state, now| state.members.register(master, now));
         assert_eq!(registered.expect("written"), Ok(1));
         let square = Square { index: 1, epoch: 1, master: "a".into(), ..Square::default() };
-        assert_eq!(
-            open().update_blocking(|state, _| state.failover.report(square)).expect("written"),
-            Ok(())
-        );
+        open().update_blocking(|state, _| state.failover.report(square)).expect("written").unwrap();
         let registry = open();
         assert!(try_open().is_err(), "locked");
         let view = registry.view();

@@ -130,7 +130,7 @@ impl ResultService for Registry {
     ) -> Result<Response<pipeline::ReportResponse>, Status> {
         let square = request.into_inner().square.unwrap_or_default().into();
         let reported = self.write(|state, _| state.failover.report(square)).await?;
-        reported.map_err(Status::failed_precondition)?;
+        reported.map_err(|reason| Status::failed_precondition(format!("{reason:#}")))?;
         Ok(Response::new(pipeline::ReportResponse {}))
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use chassis::{Flow, NetworkFaults};
 use num_bigint::BigInt;
 use serde::Serialize;
@@ -56,7 +57,7 @@ impl Worker {
             Ok(_) => view.squared += 1,
             Err(_) => view.rejected += 1,
         });
-        let response = square.unwrap_or_else(|error| format!("{error}\n"));
+        let response = square.unwrap_or_else(|error| format!("{error:#}\n"));
         self.network.transmit(Flow::Outgoing).await;
         let responding = async {
             stream.write_all(response.as_bytes()).await?;
@@ -74,20 +75,20 @@ impl Worker {
 }
 
 /// Returns the square of a number, or an error message for the client.
-fn square(task: &str) -> Result<String, String> {
+fn square(task: &str) -> anyhow::Result<String> {
     match task.parse::<BigInt>() {
         Ok(number) => Ok((&number * &number).to_string()),
         Err(_) => {
             let excerpt = format!("{task:.40}");
-            Err(format!("{excerpt:?} is not a number: send decimal digits, such as 12"))
+            Err(anyhow!("{excerpt:?} is not a number: send decimal digits, such as 12"))
         }
     }
 }
 
 /// Reads until a line break, the end of the stream, or an idle timeout. A number that may be
 /// incomplete is an error, because its square would be wrong.
-async fn read_task(stream: &mut TcpStream, max_digits: usize) -> Result<String, String> {
-    let too_long = || format!("the number has more digits than PIPELINE_MAX_DIGITS={max_digits}");
+async fn read_task(stream: &mut TcpStream, max_digits: usize) -> anyhow::Result<String> {
+    let too_long = || anyhow!("the number has more digits than PIPELINE_MAX_DIGITS={max_digits}");
     let mut text = Vec::new();
     while !text.ends_with(b"\n") {
         // The margin is for a sign and spaces.
@@ -105,7 +106,7 @@ async fn read_task(stream: &mut TcpStream, max_digits: usize) -> Result<String, 
             Ok(Ok(_)) => (),
             Err(_) if is_short => break,
             Ok(Err(_)) | Err(_) => {
-                return Err("no complete number arrived: end it with a line break".to_owned());
+                bail!("no complete number arrived: end it with a line break");
             }
         }
     }
@@ -125,7 +126,7 @@ mod tests {
         for (task, expected) in
             [("5", "25"), ("-12", "144"), ("0", "0"), (&large, &format!("1{}", "0".repeat(80)))]
         {
-            assert_eq!(square(task).as_deref(), Ok(expected));
+            assert_eq!(square(task).unwrap(), expected);
         }
         for task in ["", "five", "1.5", "1 2"] {
             assert!(square(task).is_err(), "{task}");

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use num_bigint::BigUint;
 use num_prime::PrimalityTestConfig;
 use num_prime::nt_funcs::{factorize64, is_prime, is_prime64};
@@ -32,21 +33,21 @@ pub enum Request {
 
 impl Request {
     /// Parses a line. Returns the reason if it is not a valid request.
-    pub fn parse(line: &str) -> Result<Self, String> {
+    pub fn parse(line: &str) -> anyhow::Result<Self> {
         let line = line.trim();
         let explained = line.strip_prefix("explain ");
         let digits = explained.unwrap_or(line);
         if digits.len() > MAX_DIGITS {
-            return Err(format!("the number is too long; send at most {MAX_DIGITS} digits"));
+            bail!("the number is too long; send at most {MAX_DIGITS} digits");
         }
         if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
-            return Err(format!("{line:?} is not a whole number; send digits such as 15492781"));
+            bail!("{line:?} is not a whole number; send digits such as 15492781");
         }
         match (digits.parse(), explained) {
             (Ok(number), None) => Ok(Self::IsPrime(number)),
             (Ok(number), Some(_)) => Ok(Self::Explain(number)),
             (Err(_), None) => Ok(Self::IsLargePrime(digits.parse().expect("only digits"))),
-            (Err(_), Some(_)) => Err(format!("explain takes numbers up to {}", u64::MAX)),
+            (Err(_), Some(_)) => Err(anyhow!("explain takes numbers up to {}", u64::MAX)),
         }
     }
 
@@ -83,7 +84,8 @@ mod tests {
     use super::*;
 
     fn response(line: &str) -> String {
-        Request::parse(line).map_or_else(|error| error, |request| request.response().into_owned())
+        Request::parse(line)
+            .map_or_else(|error| error.to_string(), |request| request.response().into_owned())
     }
 
     #[test]

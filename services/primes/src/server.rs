@@ -125,7 +125,7 @@ impl Server {
             Ok(request) => self.handle_on_worker(id, request, extra_time).await,
             Err(reason) => {
                 self.lock_view().rejected += 1;
-                format!("error: {reason}").into()
+                format!("error: {reason:#}").into()
             }
         }
     }

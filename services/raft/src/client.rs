@@ -148,7 +148,8 @@ impl Client {
         check_address(address)?;
         let deadline = self.new_deadline();
         let reached = self.nodes.reach_at(address, deadline).await;
-        let (channel, target) = reached.map_err(Error::Unavailable)?;
+        let (channel, target) =
+            reached.map_err(|reason| Error::Unavailable(format!("{reason:#}")))?;
         let mut progress = CallProgress::default();
         let is_read = request.is_read();
         let failure = match timeout_at(deadline, request.send(channel, route(true))).await {
@@ -254,7 +255,8 @@ impl Client {
         let mut progress = CallProgress::default();
         loop {
             let reached = self.nodes.reach(destination, deadline).await;
-            let (channel, target) = reached.map_err(|reason| progress.error_with(reason))?;
+            let (channel, target) =
+                reached.map_err(|reason| progress.error_with(format!("{reason:#}")))?;
             let mut until = deadline;
             if is_idempotent {
                 until = until.min(Instant::now() + self.attempt_limit(&progress));

@@ -247,10 +247,10 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    fn check(variables: &[(&str, &str)]) -> Result<SocketAddr, String> {
+    fn check(variables: &[(&str, &str)]) -> anyhow::Result<SocketAddr> {
         let to_owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let environment = variables.iter().map(to_owned).collect::<Environment>();
-        NODE.check(&environment).map_err(|error| format!("{error:#}"))
+        NODE.check(&environment)
     }
 
     #[test]
@@ -268,7 +268,7 @@ mod tests {
             (&[("RAFT_ID", "1"), members, ("RAFT_STORE_MIB", "0")], "RAFT_STORE_MIB=0"),
             (&[("RAFT_ID", "1"), members, ("RAFT_COLOUR", "red")], "RAFT_COLOUR"),
         ] {
-            let error = check(variables).unwrap_err();
+            let error = format!("{:#}", check(variables).unwrap_err());
             assert!(error.contains(expected), "{variables:?}: {error}");
         }
         let joins = [("RAFT_ID", "3"), members, ("RAFT_ADDRESS", "127.0.0.1:50073")];

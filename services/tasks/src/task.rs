@@ -483,9 +483,9 @@ pub(crate) fn timestamp(ms: i64) -> Option<Timestamp> {
 mod tests {
     use super::*;
 
-    fn spec(json: &str) -> Result<Spec, String> {
-        let spec: Spec = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        spec.check().map_err(|error| error.to_string())?;
+    fn spec(json: &str) -> anyhow::Result<Spec> {
+        let spec: Spec = serde_json::from_str(json)?;
+        spec.check()?;
         Ok(spec)
     }
 
@@ -509,7 +509,7 @@ mod tests {
             (r#"{"cmd":"true","concurrency":2}"#, "without a concurrency key"),
             (r#"{"cmd":"true","secrets":["../token"]}"#, "secrets: `../token`"),
         ] {
-            let error = spec(json).unwrap_err();
+            let error = format!("{:#}", spec(json).unwrap_err());
             assert!(error.contains(expected), "{json}: {error}");
         }
     }

@@ -194,17 +194,17 @@ impl Client {
                 self.server.choose(address);
             }
             match outcome {
-                Ok(()) => return Ok(connection),
-                Err(reason) if !reason.starts_with("no response") => {
+                Outcome::Done => return Ok(connection),
+                Outcome::Failed(reason) if !reason.starts_with("no response") => {
                     bail!("{address}: {subject}: {reason}")
                 }
-                Err(reason) if connection.is_address_validated => {
+                Outcome::Failed(reason) if connection.is_address_validated => {
                     bail!(
                         "{address}: {subject}: {reason}{}",
                         self.explain_idle_timeout(&connection)
                     )
                 }
-                Err(_) => content = connection.replace_content(Content::None),
+                Outcome::Failed(_) => content = connection.replace_content(Content::None),
             }
         }
         bail!(self.explain_handshake_timeout(matches!(content, Content::Source(_))))
@@ -274,13 +274,19 @@ impl Client {
     }
 }
 
-/// Runs the transfer of an endpoint. The inner error is the reason that the protocol gives.
+/// How the protocol has ended a transfer.
+enum Outcome {
+    Done,
+    Failed(String),
+}
+
+/// Runs the transfer of an endpoint.
 fn drive(
     endpoint: &mut Endpoint,
     address: SocketAddr,
     on_progress: OnProgress<'_>,
     open_destination: OpenDestination<'_>,
-) -> anyhow::Result<Result<(), String>> {
+) -> anyhow::Result<Outcome> {
     let mut reported_at = Duration::ZERO;
     loop {
         endpoint.poll(PROGRESS_INTERVAL).context("using the UDP socket")?;
@@ -310,8 +316,8 @@ fn drive(
                 Notification::ChangePort => {
                     endpoint.shared.socket = Socket::new(bind_for(address)?)?
                 }
-                Notification::Done => return Ok(Ok(())),
-                Notification::Failed(reason) => return Ok(Err(reason)),
+                Notification::Done => return Ok(Outcome::Done),
+                Notification::Failed(reason) => return Ok(Outcome::Failed(reason)),
                 Notification::Closed => (),
             }
         }

@@ -52,7 +52,7 @@ impl Waker {
     }
 }
 
-type StoreResult = (u64, Result<(), String>);
+type StoreResult = (u64, anyhow::Result<()>);
 
 pub(crate) struct Endpoint {
     pub(crate) shared: Shared,
@@ -93,7 +93,8 @@ impl Endpoint {
     pub(crate) fn poll(&mut self, timeout: Duration) -> io::Result<()> {
         let is_busy = self.receive()?;
         while let Ok((local_id, result)) = self.stored_receiver.try_recv() {
-            self.request(local_id, result.map_or_else(Request::Fail, |()| Request::Stored));
+            let failed = |error: anyhow::Error| Request::Fail(error.to_string());
+            self.request(local_id, result.map_or_else(failed, |()| Request::Stored));
         }
         let now = self.now();
         let advance = |connection: &mut Connection| connection.advance(now, &mut self.shared);
@@ -194,7 +195,7 @@ impl Endpoint {
         let sender = self.stored_sender.clone();
         let waker = self.waker.clone();
         thread::spawn(move || {
-            let stored = partial.store().map_err(|error| error.to_string());
+            let stored = partial.store().map_err(anyhow::Error::from);
             // Fails only when the endpoint has gone.
             let _ = sender.send((local_id, stored));
             waker.wake();

@@ -1,5 +1,6 @@
 //! The guarantee of the broker.
 
+use anyhow::anyhow;
 use command::checks::{Checks, ViewChecks, field};
 use serde_json::Value;
 
@@ -11,12 +12,12 @@ pub(crate) fn all() -> Box<dyn Checks> {
     )]))
 }
 
-fn no_loss(view: &Value) -> Option<Result<(), String>> {
+fn no_loss(view: &Value) -> Option<anyhow::Result<()>> {
     let received = field(view, "received")?;
     let states = ["succeeded", "failed", "waiting", "assigned"];
     let accounted = states.iter().map(|state| field(view, state)).sum::<Option<u64>>()?;
     let violation =
-        || format!("{received} requests were received, and {accounted} are accounted for");
+        || anyhow!("{received} requests were received, and {accounted} are accounted for");
     Some(if accounted == received { Ok(()) } else { Err(violation()) })
 }
 
@@ -33,8 +34,8 @@ mod tests {
                 "received": received, "succeeded": 5, "failed": 1, "waiting": 2, "assigned": 1
             })
         };
-        assert_eq!(no_loss(&view(9)), Some(Ok(())));
+        no_loss(&view(9)).unwrap().unwrap();
         assert!(no_loss(&view(10)).is_some_and(|result| result.is_err()));
-        assert_eq!(no_loss(&json!({ "succeeded": 1 })), None);
+        assert!(no_loss(&json!({ "succeeded": 1 })).is_none());
     }
 }

@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use anyhow::Context as _;
 use chassis::client::channel::Connector;
 use proto::compat::chord_services_client::ChordServicesClient;
 use proto::compat::{ChordEntry, ChordKey, ChordQuery};
@@ -79,7 +80,7 @@ async fn processes_accept_the_legacy_arguments() {
     let node = start(NODE, [&registry, &node]);
     until(async || {
         let log = node.log();
-        log.lines().any(|line| line == LINES[0]).then_some(()).ok_or(log)
+        log.lines().any(|line| line == LINES[0]).then_some(()).context(log)
     })
     .await;
 }

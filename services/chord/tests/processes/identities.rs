@@ -1,6 +1,7 @@
 //! Each node has its own address and id. A process that uses those of another node is rejected,
 //! unless it is that node after a restart.
 
+use anyhow::{anyhow, bail};
 use chassis::client::channel::Connector;
 use chassis::client::inject::{Direction, Injection};
 use proto::ensemble::chord::v1 as pb;
@@ -22,7 +23,7 @@ async fn partitioned_registry_assigns_an_id_only_after_it_has_healed() {
     ring.run(1);
     until(async || {
         let log = ring.nodes[&1].log();
-        if log.contains("cannot register yet") { Ok(()) } else { Err(log) }
+        if log.contains("cannot register yet") { Ok(()) } else { Err(anyhow!(log)) }
     })
     .await;
     Injection::Heal.inject(&connector, &address).await.unwrap();
@@ -73,7 +74,7 @@ async fn restarted_registry_assigns_no_id_of_a_paused_node() {
     ring.run(3);
     until(async || match ring.registered().await? {
         ids if ids.contains(&2) => Ok(()),
-        ids => Err(format!("the third id is not among {ids:?}")),
+        ids => Err(anyhow!("the third id is not among {ids:?}")),
     })
     .await;
     ring.nodes.values().for_each(|node| node.signal(Signal::CONT));
@@ -96,7 +97,7 @@ async fn node_starts_a_new_ring_only_when_the_expired_nodes_have_exited() {
     ring.nodes.values().for_each(|node| node.signal(Signal::STOP));
     let has_registered = async |ring: &TestRing, count| match ring.registered().await? {
         ids if ids.len() == count => Ok(()),
-        ids => Err(format!("{ids:?} are registered")),
+        ids => Err(anyhow!("{ids:?} are registered")),
     };
     until(async || has_registered(&ring, 0).await).await;
     ring.run(3);
@@ -183,7 +184,7 @@ async fn new_node_at_an_old_address_is_not_confused_with_the_old_one() {
         for number in [1, 3] {
             let suspected = ring.state(number).await.suspected;
             if suspected.contains(&before) {
-                return Err(format!("{number} still looks for {before:?}"));
+                bail!("{number} still looks for {before:?}");
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use chassis::client::channel::Connector;
 use chassis::client::health::{self, Status};
 use chord::client::{Client, Error};
@@ -24,7 +25,7 @@ async fn leaving_node_hands_over_its_keys_and_exits() {
         assert!(is_success && !log.contains(MISSING_KEYS_WARNING), "{log}");
         until(async || match ring.registered().await?.len() {
             count if count == others => Ok(()),
-            count => Err(format!("{count} nodes are registered")),
+            count => Err(anyhow!("{count} nodes are registered")),
         })
         .await;
         ring.assert_all_found(&keys).await;
@@ -87,13 +88,13 @@ async fn survivor_waits_until_the_other_node_is_forgotten() {
     until(async || match client.save(b"new", b"value", false, None).await {
         Err(Error::Unavailable(reason)) if reason.contains("`ensemble chord forget`") => Ok(()),
         Ok(reply) if reply.outcome => panic!("a save with one copy is acknowledged"),
-        other => Err(format!("{other:?}")),
+        other => Err(anyhow!("{other:?}")),
     })
     .await;
     let awaited = format!("the ring waits for {} (id 26)\n", ring.addresses[&2]);
     until(async || match ring.shell().succeed("forget").await.text {
         text if text == awaited => Ok(()),
-        text => Err(text),
+        text => Err(anyhow!(text)),
     })
     .await;
     ring.shell().succeed(&format!("forget {}", ring.addresses[&2])).await;
@@ -148,7 +149,7 @@ async fn joining_node_is_alive_but_not_ready() {
     start(&mut ring, 2);
     let address = ring.addresses[&2].parse().unwrap();
     let check = async |service: &str| health::check(address, None, service, TIMEOUT).await;
-    until(async || check("").await.map_err(|error| error.to_string())).await;
+    until(async || Ok(check("").await?)).await;
     let is_ready = async || check("ensemble.chord.v1.NodeService").await.unwrap();
     assert_eq!(is_ready().await, Status::NotServing);
     let addresses = [ring.addresses[&2].clone()];

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::slice;
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use chassis::client::channel::{Channel, Connector};
 use chord::client::{Client, NodeClient, NodeState};
 use proto::ensemble::chord::v1::registry_service_client::RegistryServiceClient;
@@ -34,12 +35,12 @@ pub(crate) struct TestRing {
     directory: TempDir,
 }
 
-pub(crate) async fn until<T, F: Future<Output = Result<T, String>>>(poll: impl Fn() -> F) -> T {
+pub(crate) async fn until<T, F: Future<Output = anyhow::Result<T>>>(poll: impl Fn() -> F) -> T {
     let started = Instant::now();
     loop {
         match poll().await {
             Ok(seen) => return seen,
-            Err(missing) => assert!(started.elapsed() < TIMEOUT, "{missing}"),
+            Err(missing) => assert!(started.elapsed() < TIMEOUT, "{missing:#}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -135,7 +136,7 @@ impl TestRing {
     pub(crate) async fn wait_for_log(&self, number: usize, text: &str) {
         until(async || {
             let log = self.nodes[&number].log();
-            if log.contains(text) { Ok(()) } else { Err(format!("no {text:?} in {log}")) }
+            if log.contains(text) { Ok(()) } else { Err(anyhow!("no {text:?} in {log}")) }
         })
         .await;
     }
@@ -173,10 +174,10 @@ impl TestRing {
     }
 
     /// The ids of the registered nodes. Killed nodes count until their lease expires.
-    pub(crate) async fn registered(&self) -> Result<Vec<u64>, String> {
+    pub(crate) async fn registered(&self) -> anyhow::Result<Vec<u64>> {
         let (address, _) = self.registry.as_ref().expect("the ring has a registry");
         let registry = NodeClient::new(Connector::new(None), address, TIMEOUT).unwrap();
-        let nodes = registry.registered().await.map_err(|error| error.to_string())?;
+        let nodes = registry.registered().await?;
         Ok(nodes.into_iter().map(|node| node.id.0).collect())
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use anyhow::bail;
+
 use super::NAME_LIMIT;
 use crate::limits::{MAX_SAFE_INTEGER, truncate_text};
 
@@ -40,9 +42,9 @@ impl Meter {
         uptime_us: u64,
         sent: BTreeMap<String, u64>,
         published: &Rates,
-    ) -> Result<Option<Rates>, String> {
+    ) -> anyhow::Result<Option<Rates>> {
         if sent.len() > PEERS_LIMIT {
-            return Err(format!("its traffic is malformed: {} peers", sent.len()));
+            bail!("its traffic is malformed: {} peers", sent.len());
         }
         let truncated = |(peer, count)| (truncate_text(peer, NAME_LIMIT), count);
         let sent = sent.into_iter().map(truncated).collect::<BTreeMap<_, _>>();

@@ -62,7 +62,7 @@ pub(super) async fn control(
     };
     match supervisor::send(file, Request::Control(control)).await {
         Ok(()) => json_response(&json!({ "ok": true })),
-        Err(reason) => reject(StatusCode::BAD_GATEWAY, &reason),
+        Err(reason) => reject(StatusCode::BAD_GATEWAY, &format!("{reason:#}")),
     }
 }
 

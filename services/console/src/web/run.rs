@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, anyhow, bail};
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -131,14 +132,14 @@ fn find(name: &str) -> Option<(&'static Commands, Command)> {
 }
 
 /// Starts the command. Fails with an explanation if the arguments are invalid.
-fn start(request: &RunRequest, browser: Browser) -> Result<Execution, String> {
+fn start(request: &RunRequest, browser: Browser) -> anyhow::Result<Execution> {
     let (commands, definition) =
-        find(&request.system).ok_or_else(|| format!("there is no system {}", request.system))?;
+        find(&request.system).with_context(|| format!("there is no system {}", request.system))?;
     let definition = definition.no_binary_name(true);
-    let explain = |error: clap::Error| strip(&error.render().to_string());
+    let explain = |error: clap::Error| anyhow!(strip(&error.render().to_string()));
     let arguments = definition.clone().try_get_matches_from(&request.words).map_err(explain)?;
     if !allows(&definition, &arguments) {
-        return Err("this command uses local files; run it in a terminal".to_owned());
+        bail!("this command uses local files; run it in a terminal");
     }
     commands.start(&arguments, Arc::new(browser)).map_err(explain)
 }
@@ -162,7 +163,7 @@ pub(super) async fn run(
     let nodes = reachable(&console.state().nodes);
     let execution = match start(&request, Browser { nodes, files, console: console.clone() }) {
         Ok(execution) => execution,
-        Err(reason) => return reject(StatusCode::BAD_REQUEST, &reason),
+        Err(reason) => return reject(StatusCode::BAD_REQUEST, &format!("{reason:#}")),
     };
     let (lines, receiver) = mpsc::channel::<Result<Bytes, Infallible>>(1);
     tokio::spawn(async move {

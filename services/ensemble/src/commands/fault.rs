@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::slice;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use chassis::client::inject::{self, Direction, Injection};
+use chassis::client::inject::{self, Direction, InjectError, Injection};
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand, value_parser};
 use command::{Node, has_role};
@@ -242,15 +242,13 @@ impl Services {
     /// into all or none.
     async fn accepting(&self, names: &[String]) -> Result<Vec<NamedNode>> {
         network::named(&self.candidates.connector, &self.named(names)?).await.map_err(|reason| {
-            anyhow!("{reason}; it must run with ENSEMBLE_FAULTS=on, and not be paused")
+            anyhow!("{reason:#}; it must run with ENSEMBLE_FAULTS=on, and not be paused")
         })
     }
 
     async fn inject(&self, names: &[String], fault: Injection) -> Result<String> {
         let nodes: Vec<_> = self.accepting(names).await?.into_iter().map(|it| it.0).collect();
-        network::inject(&self.candidates.connector, &nodes, &fault)
-            .await
-            .map_err(anyhow::Error::msg)?;
+        network::inject(&self.candidates.connector, &nodes, &fault).await?;
         Ok(list(&nodes))
     }
 
@@ -280,7 +278,7 @@ impl Services {
         for (_, node) in rest.filter(|_| from.is_empty()) {
             match inject::peer_name(&self.candidates.connector, &node.address).await {
                 Ok(name) => others.extend(name.is_some().then(|| (node.clone(), name))),
-                Err(reason) if reason == inject::FAULTS_ARE_OFF => (),
+                Err(InjectError::FaultsAreOff) => (),
                 Err(_) => {
                     eprintln!("ensemble: {} does not respond, and is on neither side", node.service)
                 }
@@ -293,9 +291,7 @@ impl Services {
                 list(side.iter().map(|(node, _)| node))
             }
         });
-        let partition =
-            network::partition(&self.candidates.connector, group, others, direction).await;
-        partition.map_err(anyhow::Error::msg)?;
+        network::partition(&self.candidates.connector, group, others, direction).await?;
         let [group, others] = sides;
         Ok(match direction {
             Direction::Both => format!("{group}: partitioned from {others}"),
@@ -339,7 +335,7 @@ impl Services {
         for (node, is_local) in nodes.into_iter().zip(is_local) {
             match inject::heal(&self.candidates.connector, &node.address).await {
                 Ok(_) => healed.push(node),
-                Err(reason) if reason == inject::FAULTS_ARE_OFF => healed.push(node),
+                Err(InjectError::FaultsAreOff) => healed.push(node),
                 Err(reason) if is_local || !targets.is_empty() => {
                     bail!("{}: {reason}", node.service)
                 }

@@ -46,10 +46,10 @@ pub(crate) struct Arguments {
     raw: bool,
 }
 
-fn tail(text: &str) -> Result<usize, String> {
+fn tail(text: &str) -> Result<usize> {
     match text {
         "all" => Ok(usize::MAX),
-        number => number.parse().map_err(|_| "a number, or `all`".to_owned()),
+        number => number.parse().ok().context("a number, or `all`"),
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::platform::OpenOptionsExt as _;
+use console::supervisor::Rejection;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -69,13 +70,14 @@ pub(crate) struct Setting {
 }
 
 /// The channel for the response to a request.
-pub(crate) type Responder = oneshot::Sender<Result<Value, String>>;
+pub(crate) type Responder = oneshot::Sender<Result<Value, Rejection>>;
 
 pub(crate) type PendingRequest = (Request, Responder);
 
 pub(crate) fn respond(responder: Responder, result: Result<impl Serialize>) {
     // The other command may have been interrupted.
-    let _ = responder.send(result.map(|it| json!(it)).map_err(|error| format!("{error:#}")));
+    let _ =
+        responder.send(result.map(|it| json!(it)).map_err(|error| Rejection(format!("{error:#}"))));
 }
 
 /// Opens the port and returns the incoming requests.
@@ -150,6 +152,5 @@ pub(crate) async fn call<T: DeserializeOwned>(
     request: &Request,
 ) -> Result<T> {
     let file = directory.path().join(FILE);
-    let response = console::supervisor::exchange(&file, request, 2 * EXCHANGE_TIMEOUT).await?;
-    response.map_err(|reason| anyhow!(reason))
+    console::supervisor::exchange(&file, request, 2 * EXCHANGE_TIMEOUT).await
 }

@@ -76,7 +76,7 @@ pub trait Checks: Debug + Send {
 pub struct ViewChecks(Vec<(Verdict, ViewCheck)>);
 
 /// Checks one view and returns the violation, if any; `None` if the view lacks the needed fields.
-pub type ViewCheck = fn(&Value) -> Option<Result<(), String>>;
+pub type ViewCheck = fn(&Value) -> Option<anyhow::Result<()>>;
 
 impl ViewChecks {
     /// Creates the checks from the id, the title and the function of each guarantee.
@@ -90,7 +90,7 @@ impl Checks for ViewChecks {
         let Some(view) = node.view.filter(|_| changes.view) else { return };
         for (verdict, check) in &mut self.0 {
             if let Some(result) = check(view) {
-                let violations = result.err().map(|why| format!("{}: {why}", node.key));
+                let violations = result.err().map(|why| format!("{}: {why:#}", node.key));
                 verdict.check(time.at, violations);
             }
         }

@@ -1,15 +1,16 @@
 //! Tests of the behaviour that the checks of all systems share.
 
+use anyhow::anyhow;
 use command::checks::{NODES_LIMIT, ViewChecks, field};
 use serde_json::{Value, json};
 use testing::checks::{BEGIN, CheckHarness, ObservedNode};
 
 const LIMIT: &str = "example/limit";
 
-fn within_limit(view: &Value) -> Option<Result<(), String>> {
+fn within_limit(view: &Value) -> Option<anyhow::Result<()>> {
     let active = field(view, "active")?;
     let limit = field(view, "limit")?;
-    Some(if active <= limit { Ok(()) } else { Err(format!("{active} of {limit}")) })
+    Some(if active <= limit { Ok(()) } else { Err(anyhow!("{active} of {limit}")) })
 }
 
 fn harness() -> CheckHarness {

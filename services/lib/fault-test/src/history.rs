@@ -98,7 +98,7 @@ impl History {
         &self,
         id: &'static str,
         title: &'static str,
-        check: impl Fn(&Value, &Value) -> Result<(), String>,
+        check: impl Fn(&Value, &Value) -> anyhow::Result<()>,
     ) -> CheckResult {
         let responses = self.operations.iter().enumerate();
         let responses = responses
@@ -108,7 +108,8 @@ impl History {
         for (index, operation, response) in responses {
             checked += 1;
             if let (None, Err(reason)) = (&violation, check(&operation.input, response)) {
-                violation = Some(Violation { reason, operations: vec![index] });
+                violation =
+                    Some(Violation { reason: format!("{reason:#}"), operations: vec![index] });
             }
         }
         CheckResult::new(id, title, checked, violation)

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Context as _, bail};
 use clap::ValueEnum;
 use linearizability::{register, store};
 use serde_json::Value;
@@ -42,7 +43,7 @@ impl SequentialModel {
         history: &History,
         id: &'static str,
         title: &str,
-    ) -> Result<CheckResult, (usize, String)> {
+    ) -> Result<CheckResult, (usize, anyhow::Error)> {
         let (indexes, outcome) = match self {
             Self::Register => {
                 let mut values = RegisterValues::default();
@@ -79,8 +80,8 @@ impl SequentialModel {
     fn translate<T>(
         self,
         history: &History,
-        mut translate: impl FnMut(&Operation) -> Result<T, String>,
-    ) -> Result<Translated<T>, (usize, String)> {
+        mut translate: impl FnMut(&Operation) -> anyhow::Result<T>,
+    ) -> Result<Translated<T>, (usize, anyhow::Error)> {
         let relevant = history.operations.iter().enumerate().filter(|(_, operation)| {
             self.operations().contains(&operation.name)
                 && !matches!(operation.outcome, Outcome::Failed(_))
@@ -117,7 +118,7 @@ impl RegisterValues {
     fn operation(
         &mut self,
         operation: &Operation,
-    ) -> Result<linearizability::Operation<register::Input, Option<u64>>, String> {
+    ) -> anyhow::Result<linearizability::Operation<register::Input, Option<u64>>> {
         let input = match (operation.name, operation.input.as_array().map(Vec::as_slice)) {
             ("read", _) => register::Input::Read,
             ("write", _) => register::Input::Write(self.number(&operation.input)),
@@ -125,7 +126,7 @@ impl RegisterValues {
                 expected: self.number(expected),
                 new: self.number(new),
             },
-            _ => return Err("the value of a cas must be [EXPECTED, NEW]".to_owned()),
+            _ => bail!("the value of a cas must be [EXPECTED, NEW]"),
         };
         let is_read = input == register::Input::Read;
         let output = operation.response().map(|value| is_read.then(|| self.number(value)));
@@ -139,7 +140,7 @@ impl RegisterValues {
     }
 }
 
-fn store_operation(operation: &Operation) -> Result<store::KeyedOperation, String> {
+fn store_operation(operation: &Operation) -> anyhow::Result<store::KeyedOperation> {
     let input = &operation.input;
     let version = (!input["if_version"].is_null()).then(|| number(input, "if_version"));
     let condition = match version.transpose()? {
@@ -156,10 +157,10 @@ fn store_operation(operation: &Operation) -> Result<store::KeyedOperation, Strin
     Ok((text(input, "key")?, with_times(operation, request, output)))
 }
 
-fn store_output(response: &Value) -> Result<store::Output, String> {
+fn store_output(response: &Value) -> anyhow::Result<store::Output> {
     let item = |item: &Value| {
         if item.is_null() {
-            return Ok::<_, String>(None);
+            return anyhow::Ok(None);
         }
         let version = number(item, "version")?;
         let created = number(item, "created")?;
@@ -178,11 +179,11 @@ fn store_output(response: &Value) -> Result<store::Output, String> {
     })
 }
 
-fn text(object: &Value, field: &str) -> Result<store::Bytes, String> {
-    let text = object[field].as_str().ok_or_else(|| format!("\"{field}\" must be a string"))?;
+fn text(object: &Value, field: &str) -> anyhow::Result<store::Bytes> {
+    let text = object[field].as_str().with_context(|| format!("\"{field}\" must be a string"))?;
     Ok(text.as_bytes().into())
 }
 
-fn number(object: &Value, field: &str) -> Result<u64, String> {
-    object[field].as_u64().ok_or_else(|| format!("\"{field}\" must be a whole number"))
+fn number(object: &Value, field: &str) -> anyhow::Result<u64> {
+    object[field].as_u64().with_context(|| format!("\"{field}\" must be a whole number"))
 }

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use chassis::client::inject::{self, Direction, Injection};
 use chassis::platform::Signal;
+use command::Failure;
 use command::{Frontend, Node};
 use rand::Rng as _;
 use tokio::task::JoinSet;
@@ -194,7 +196,7 @@ impl Nemesis<'_> {
         let result = self.inject(kind, &groups, duration).await;
         self.newest().is_injected = true;
         if let Err(problem) = result {
-            self.report(self.faults.len() - 1, problem);
+            self.report(self.faults.len() - 1, format!("{problem:#}"));
         }
     }
 
@@ -207,7 +209,7 @@ impl Nemesis<'_> {
         kind: FaultKind,
         groups: &Groups,
         duration: Duration,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let Groups { hit, others, direction, .. } = groups;
         let for_ms = u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
         match kind {
@@ -218,7 +220,7 @@ impl Nemesis<'_> {
             FaultKind::Wipe => {
                 self.kill(hit).await?;
                 for node in hit {
-                    self.cluster.wipe(&node.service).await.map_err(|error| error.to_string())?;
+                    self.cluster.wipe(&node.service).await.map_err(described)?;
                 }
                 Ok(())
             }
@@ -235,7 +237,7 @@ impl Nemesis<'_> {
             FaultKind::Delay => self.request(hit, DELAY).await,
             FaultKind::Loss => self.request(hit, LOSS).await,
             FaultKind::Bandwidth => self.request(hit, BANDWIDTH).await,
-            FaultKind::Duplication => Err("a connection delivers no message twice".to_owned()),
+            FaultKind::Duplication => Err(anyhow!("a connection delivers no message twice")),
         }
     }
 
@@ -245,32 +247,32 @@ impl Nemesis<'_> {
     }
 
     /// Pauses all processes before it kills the first one, so that they fail at the same time.
-    async fn kill(&mut self, nodes: &[Node]) -> Result<(), String> {
+    async fn kill(&mut self, nodes: &[Node]) -> anyhow::Result<()> {
         if let Some(deletion) = self.cluster.delete(&services(nodes)) {
             self.newest().stopped = services(nodes);
-            return deletion.await.map_err(|error| error.to_string());
+            return deletion.await.map_err(described);
         }
         let (local, remote) = self.pause(nodes);
         self.newest().stopped = services(&local);
         for node in local {
             let killed = timeout(NODE_TIMEOUT, self.cluster.kill(&node.service)).await;
-            let killed = killed.map_err(|_| format!("{} did not die", node.service))?;
-            killed.map_err(|error| error.to_string())?;
+            let killed = killed.map_err(|_| anyhow!("{} did not die", node.service))?;
+            killed.map_err(described)?;
         }
         self.request(&remote, Injection::Kill).await
     }
 
     /// Stops processes gracefully. A container's runtime starts it again at once.
-    async fn stop(&mut self, nodes: &[Node]) -> Result<(), String> {
+    async fn stop(&mut self, nodes: &[Node]) -> anyhow::Result<()> {
         let Some(stopping) = self.cluster.stop(&services(nodes)) else {
             return self.request(nodes, Injection::Stop).await;
         };
         self.newest().stopped = services(nodes);
-        stopping.await.map_err(|error| error.to_string())
+        stopping.await.map_err(described)
     }
 
     /// Requests a fault from all these processes at the same time.
-    async fn request(&self, nodes: &[Node], fault: Injection) -> Result<(), String> {
+    async fn request(&self, nodes: &[Node], fault: Injection) -> anyhow::Result<()> {
         network::inject(self.cluster.frontend().connector(), nodes, &fault).await
     }
 
@@ -285,7 +287,7 @@ impl Nemesis<'_> {
         };
         match (active.is_injected, result) {
             (false, _) => self.report(index, "the test ended during the injection".to_owned()),
-            (true, Err(problem)) => self.report(index, problem),
+            (true, Err(problem)) => self.report(index, format!("{problem:#}")),
             (true, Ok(())) => (),
         }
         self.faults[index].ended_us = self.recorder.elapsed_us();
@@ -294,7 +296,7 @@ impl Nemesis<'_> {
     }
 
     /// Fails if the fault has affected no message and no sync.
-    async fn request_healing(&self) -> Result<(), String> {
+    async fn request_healing(&self) -> anyhow::Result<()> {
         let mut requests = JoinSet::new();
         for node in self.nodes() {
             let frontend = self.cluster.frontend();
@@ -312,7 +314,7 @@ impl Nemesis<'_> {
             });
         }
         match requests.join_all().await.into_iter().sum::<u64>() {
-            0 => Err("no node that still runs has counted an affected message or sync".to_owned()),
+            0 => Err(anyhow!("no node that still runs has counted an affected message or sync")),
             _ => Ok(()),
         }
     }
@@ -324,13 +326,13 @@ impl Nemesis<'_> {
     }
 
     /// Fails if a process that should have died has not.
-    async fn heal_processes(&self, active: &ActiveFault) -> Result<(), String> {
+    async fn heal_processes(&self, active: &ActiveFault) -> anyhow::Result<()> {
         for node in &active.nodes {
             self.cluster.signal(&node.service, Signal::Continue);
         }
         let mut result = Ok(());
         for service in &active.stopped {
-            result = result.and(self.cluster.start(service).await.map_err(|it| it.to_string()));
+            result = result.and(self.cluster.start(service).await.map_err(described));
         }
         let fault = &self.faults[active.index];
         let must_have_died =
@@ -339,7 +341,7 @@ impl Nemesis<'_> {
         for service in fault.nodes.iter().filter(|_| must_have_died) {
             while self.observer.disconnects().get(service) == active.disconnects.get(service) {
                 if deadline <= Instant::now() {
-                    return Err(format!("{service} did not die"));
+                    bail!("{service} did not die");
                 }
                 sleep(RETRY_INTERVAL).await;
             }
@@ -367,4 +369,9 @@ fn services(nodes: &[Node]) -> Vec<String> {
     let mut services: Vec<_> = nodes.iter().map(|node| node.service.clone()).collect();
     services.sort();
     services
+}
+
+/// Converts the failure of a cluster, which is not an error type.
+fn described(failure: Failure) -> anyhow::Error {
+    anyhow!("{failure}")
 }

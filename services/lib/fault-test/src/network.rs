@@ -1,5 +1,6 @@
 //! Faults of the network between running processes, for the nemesis and for `ensemble fault`.
 
+use anyhow::Context as _;
 use chassis::client::channel::Connector;
 use chassis::client::inject::{self, Direction, Injection};
 use command::Node;
@@ -10,18 +11,18 @@ pub async fn inject(
     connector: &Connector,
     nodes: &[Node],
     fault: &Injection,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let faults = nodes.iter().map(|node| (node.clone(), fault.clone()));
     inject_each(connector, faults.collect()).await
 }
 
-async fn inject_each(connector: &Connector, faults: Vec<(Node, Injection)>) -> Result<(), String> {
+async fn inject_each(connector: &Connector, faults: Vec<(Node, Injection)>) -> anyhow::Result<()> {
     let mut requests = JoinSet::new();
     for (Node { service, address, .. }, fault) in faults {
         let connector = connector.clone();
         requests.spawn(async move {
             let result = fault.inject(&connector, &address).await;
-            result.map_err(|reason| format!("{service}: {reason}"))
+            result.context(service)
         });
     }
     requests.join_all().await.into_iter().collect()
@@ -36,7 +37,7 @@ pub async fn partition(
     group: Vec<NamedNode>,
     others: Vec<NamedNode>,
     direction: Direction,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let names = |nodes: &[NamedNode]| -> Vec<String> {
         nodes.iter().filter_map(|(_, name)| name.clone()).collect()
     };
@@ -65,17 +66,17 @@ pub async fn partition(
 pub type NamedNode = (Node, Option<String>);
 
 /// Asks these nodes for their names at the same time. An error begins with the name of a service.
-pub async fn named(connector: &Connector, nodes: &[Node]) -> Result<Vec<NamedNode>, String> {
+pub async fn named(connector: &Connector, nodes: &[Node]) -> anyhow::Result<Vec<NamedNode>> {
     let mut requests = JoinSet::new();
     for node in nodes.iter().cloned() {
         let connector = connector.clone();
         requests.spawn(async move {
             let name = inject::peer_name(&connector, &node.address).await;
-            let name = name.map_err(|reason| format!("{}: {reason}", node.service))?;
+            let name = name.with_context(|| node.service.clone())?;
             Ok((node, name))
         });
     }
-    let mut named = requests.join_all().await.into_iter().collect::<Result<Vec<_>, String>>()?;
+    let mut named = requests.join_all().await.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
     named.sort();
     Ok(named)
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use command::checks::{Checker, Guarantee, Observation};
 use command::watch::{Report, Update, now, watch};
 use command::{Frontend, Node, Panel};
@@ -144,10 +145,10 @@ impl Observer {
     }
 
     /// The latest view of each node, or the name of a service that is down.
-    pub(crate) fn views(&self) -> Result<Vec<Value>, String> {
+    pub(crate) fn views(&self) -> anyhow::Result<Vec<Value>> {
         let view = |node: &ObservedNode| {
             let view = node.view.clone().filter(|_| node.status() != NodeStatus::Down);
-            view.ok_or_else(|| node.timeline.node.clone())
+            view.with_context(|| format!("{} is still down", node.timeline.node))
         };
         lock(&self.state).nodes.iter().map(view).collect()
     }

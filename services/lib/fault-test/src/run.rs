@@ -269,7 +269,7 @@ impl Test<'_> {
         }
         let since_us = recorder.elapsed_us();
         let obstacle = || match observer.views() {
-            Err(service) => Some(format!("{service} is still down")),
+            Err(error) => Some(error.to_string()),
             Ok(views) if !(config.is_recovered)(&views) => {
                 Some("the views of the nodes still show its effect".to_owned())
             }

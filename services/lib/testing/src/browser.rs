@@ -7,6 +7,7 @@ use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use anyhow::{Context as _, anyhow};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -40,28 +41,27 @@ impl Browser {
     /// Starts Chromium, or panics.
     pub fn start() -> Self {
         Self::try_start().unwrap_or_else(|reason| {
-            panic!("cannot start Chromium: {reason}; scripts/tools installs it")
+            panic!("cannot start Chromium: {reason:#}; scripts/tools installs it")
         })
     }
 
-    fn try_start() -> Result<Self, String> {
+    fn try_start() -> anyhow::Result<Self> {
         let directory = tempfile::tempdir().expect("a directory");
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
         // Chromium gets the same process group, so that both can be killed.
         command.process_group(0);
-        let mut driver =
-            command.spawn().map_err(|error| format!("chromedriver does not start: {error}"))?;
+        let mut driver = command.spawn().context("chromedriver does not start")?;
         let mut output = BufReader::new(driver.stdout.take().expect("piped"));
         let port = port(&mut output);
         let address = format!("127.0.0.1:{}", port.as_deref().unwrap_or_default());
         // From here on, an error drops the browser and stops the driver.
         let session = String::new();
         let mut browser = Self { driver, _output: output, address, session, directory };
-        port.ok_or("chromedriver did not print its port")?;
+        port.context("chromedriver did not print its port")?;
         let session = browser.try_post("", &browser.capabilities());
-        let session = session.map_err(|error| error.message)?;
-        let id = session["sessionId"].as_str().ok_or("chromedriver returned no session id")?;
+        let session = session.map_err(|error| anyhow!(error.message))?;
+        let id = session["sessionId"].as_str().context("chromedriver returned no session id")?;
         browser.session = format!("/{id}");
         Ok(browser)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::anyhow;
 use command::checks::{
     Changes, Checks, Observation, Processes, Time, Verdict, field, hash, list, number,
 };
@@ -45,7 +46,7 @@ struct GroupChecks {
 
 impl GroupChecks {
     /// Compares the delivered batches of a node with what others have delivered.
-    fn check_order(&mut self, view: &Value) -> Option<Result<(), String>> {
+    fn check_order(&mut self, view: &Value) -> Option<anyhow::Result<()>> {
         let delivered = list(view.get("batches")?, MAX_LIST_LENGTH, |batch| {
             let timestamp = Timestamp {
                 epoch: field(batch, "epoch")?,
@@ -63,7 +64,7 @@ impl GroupChecks {
             previous = timestamp;
             if known != observed {
                 let clock = timestamp.clock;
-                return Some(Err(format!("t{clock} differs from what another member delivered")));
+                return Some(Err(anyhow!("t{clock} differs from what another member delivered")));
             }
             result = Some(Ok(()));
         }
@@ -79,7 +80,7 @@ impl Checks for GroupChecks {
         let Some(view) = node.view.filter(|_| changes.view) else { return };
         let evidence = |reason: String| format!("{}: {reason}", node.key);
         if let Some(result) = self.check_order(view) {
-            self.order.check(time.at, result.err().map(evidence));
+            self.order.check(time.at, result.err().map(|it| evidence(format!("{it:#}"))));
         }
         let members =
             view.get("members").and_then(|members| list(members, MAX_LIST_LENGTH, number));

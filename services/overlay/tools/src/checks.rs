@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::anyhow;
 use command::checks::{
     Changes, Checks, Observation, Processes, Time, Verdict, ViewChecks, clock, field,
 };
@@ -106,12 +107,12 @@ impl OverlayChecks {
     }
 }
 
-fn within_limits(view: &Value) -> Option<Result<(), String>> {
+fn within_limits(view: &Value) -> Option<anyhow::Result<()>> {
     for (name, limit) in [("active", "active_limit"), ("queued", "queue_limit")] {
         let count = field(view, name)?;
         let limit = field(view, limit)?;
         if limit < count {
-            return Some(Err(format!("{count} {name} of {limit}")));
+            return Some(Err(anyhow!("{count} {name} of {limit}")));
         }
     }
     Some(Ok(()))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::anyhow;
 use command::checks::{Changes, Checks, Observation, Processes, Time, Verdict, ViewChecks, field};
 use num_bigint::BigInt;
 use serde_json::Value;
@@ -24,21 +25,21 @@ pub(crate) fn all() -> Box<dyn Checks> {
     Box::new(PipelineChecks { views, epochs, masters: BTreeMap::new() })
 }
 
-fn is_square(view: &Value) -> Option<Result<(), String>> {
+fn is_square(view: &Value) -> Option<anyhow::Result<()>> {
     let last = view.get("last").filter(|last| last.is_object())?;
     let parse = |name| last[name].as_str()?.parse::<BigInt>().ok();
     let number = parse("number")?;
     let square = parse("square")?;
-    let reason = || format!("result {}: {number}² is not {square}", last["index"]);
+    let reason = || anyhow!("result {}: {number}² is not {square}", last["index"]);
     Some(if &number * &number == square { Ok(()) } else { Err(reason()) })
 }
 
-fn has_no_lost_numbers(view: &Value) -> Option<Result<(), String>> {
+fn has_no_lost_numbers(view: &Value) -> Option<anyhow::Result<()>> {
     let received = field(view, "received")?;
     let outcomes = field(view, "reported")? + field(view, "rejected")?;
     // One number may be in progress.
     let passed = (outcomes..=outcomes + 1).contains(&received);
-    Some(if passed { Ok(()) } else { Err(format!("{received} numbers, {outcomes} results")) })
+    Some(if passed { Ok(()) } else { Err(anyhow!("{received} numbers, {outcomes} results")) })
 }
 
 #[derive(Debug)]
@@ -86,9 +87,9 @@ mod tests {
     #[test]
     fn wrong_squares_and_lost_numbers_are_found() {
         let last = |square| json!({ "last": { "index": 7, "number": "-12", "square": square } });
-        assert_eq!(is_square(&last("144")), Some(Ok(())));
+        is_square(&last("144")).unwrap().unwrap();
         assert!(is_square(&last("145")).is_some_and(|result| result.is_err()));
-        assert_eq!(is_square(&json!({ "last": null })), None);
+        assert!(is_square(&json!({ "last": null })).is_none());
         let master = |received| json!({ "received": received, "reported": 3, "rejected": 1 });
         let passed =
             [3, 4, 5, 6].map(|it| has_no_lost_numbers(&master(it)).is_some_and(|it| it.is_ok()));

@@ -1,5 +1,6 @@
 //! The guarantee of the primes server.
 
+use anyhow::anyhow;
 use command::checks::{Checks, ViewChecks, field};
 use serde_json::Value;
 
@@ -11,10 +12,10 @@ pub(crate) fn all() -> Box<dyn Checks> {
     )]))
 }
 
-fn busy_workers(view: &Value) -> Option<Result<(), String>> {
+fn busy_workers(view: &Value) -> Option<anyhow::Result<()>> {
     let testing = field(view, "testing")?;
     let workers = field(view, "workers")?;
-    let violation = || format!("{workers} workers test {testing} numbers");
+    let violation = || anyhow!("{workers} workers test {testing} numbers");
     Some(if testing <= workers { Ok(()) } else { Err(violation()) })
 }
 
@@ -27,7 +28,7 @@ mod tests {
     #[test]
     fn more_numbers_than_workers_are_a_violation() {
         let check = |testing| busy_workers(&json!({ "testing": testing, "workers": 2 }));
-        assert_eq!(check(2), Some(Ok(())));
+        check(2).unwrap().unwrap();
         assert!(check(3).is_some_and(|result| result.is_err()));
     }
 }

@@ -67,7 +67,7 @@ impl Run for Primes {
         for number in &numbers {
             let remedy = if is_address(number) { "name a server with --endpoints" } else { "" };
             let parsed = Request::parse(&format!("{prefix}{number}"));
-            parsed.map_err(|reason| Failure::new(reason).remedy(remedy))?;
+            parsed.map_err(|reason| Failure::from(reason).remedy(remedy))?;
         }
         let address = session.other_address("primes", "port").await?;
         let mut client = Client::connect(&address, session.deadline()).await?;

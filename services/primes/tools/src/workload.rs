@@ -6,6 +6,7 @@ mod numbers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use fault_test::{
     CheckResult, Client, Failure, History, InKubernetes, NemesisConfig, Operation, Outcome,
     Violation, Workload,
@@ -90,7 +91,7 @@ fn check_correctness(history: &History) -> CheckResult {
     history.check_responses("primes/correct-responses", title, |input, response| {
         let line = &input["line"];
         let expected = &input["expected"];
-        let violation = || format!("the response to {line} is {response}, but must be {expected}");
+        let violation = || anyhow!("the response to {line} is {response}, but must be {expected}");
         if response == expected { Ok(()) } else { Err(violation()) }
     })
 }

@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use chassis::client::Backoff;
 use chassis::client::channel::{Channel, Connector};
 use rand::rngs::StdRng;
@@ -93,7 +94,7 @@ impl Nodes {
         &self,
         destination: Destination,
         deadline: Instant,
-    ) -> Result<(Channel, Target), String> {
+    ) -> anyhow::Result<(Channel, Target)> {
         loop {
             let target = self.state().choose(destination);
             match target {
@@ -105,7 +106,7 @@ impl Nodes {
                 Err((until, reason)) => {
                     sleep_until(until.min(deadline)).await;
                     if until >= deadline {
-                        return Err(reason);
+                        bail!(reason);
                     }
                 }
             }
@@ -116,11 +117,11 @@ impl Nodes {
         &self,
         address: &str,
         deadline: Instant,
-    ) -> Result<(Channel, Target), String> {
+    ) -> anyhow::Result<(Channel, Target)> {
         let target = {
             let mut state = self.state();
             let Some(node) = state.find_or_add(address) else {
-                return Err(format!("{address}: more than {NODES_LIMIT} nodes"));
+                bail!("{address}: more than {NODES_LIMIT} nodes");
             };
             // The caller has named this node, so its backoff does not apply.
             state.nodes[node].backoff_until = None;
@@ -130,21 +131,17 @@ impl Nodes {
     }
 
     /// Concurrent callers of one node share a single connection attempt and its error.
-    async fn connect(&self, target: &Target, deadline: Instant) -> Result<Channel, String> {
+    async fn connect(&self, target: &Target, deadline: Instant) -> anyhow::Result<Channel> {
         let connecting = target.channel.get_or_try_init(|| async {
             if let Some(reason) = self.state().nodes[target.node].backoff_reason() {
-                return Err(reason.to_owned());
+                bail!("{reason}");
             }
             let connected = self.connector.connect(&target.address, CONNECT_TIMEOUT).await;
-            connected.map_err(|error| {
-                let reason = format!("{error:#}");
-                self.record_failure(target, &reason);
-                reason
-            })
+            connected.inspect_err(|error| self.record_failure(target, &format!("{error:#}")))
         });
         match timeout_at(deadline, connecting).await {
             Ok(connected) => connected.cloned(),
-            Err(_) => Err(format!("{}: no connection in time", target.address)),
+            Err(_) => Err(anyhow!("{}: no connection in time", target.address)),
         }
     }
 

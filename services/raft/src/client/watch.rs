@@ -114,7 +114,8 @@ impl Watch {
         }
         loop {
             let reached = self.client.nodes.reach(Destination::AnyNode, deadline).await;
-            let (channel, target) = reached.map_err(|reason| progress.error_with(reason))?;
+            let (channel, target) =
+                reached.map_err(|reason| progress.error_with(format!("{reason:#}")))?;
             let until = deadline.min(Instant::now() + self.client.attempt_limit(&progress));
             match timeout_at(until, Stream::open(channel, &target, self.request.clone())).await {
                 Ok(Ok((stream, created))) => {

@@ -4,6 +4,8 @@
 //! keys, watches and leases. A right covers whole methods: there are no rights for single keys. A
 //! path that is not listed here needs an administrator, so a new method is never open by mistake.
 
+use anyhow::anyhow;
+
 /// Paths for every certificate of the authority. A trailing `*` matches any rest.
 const OPEN_PATHS: &[&str] =
     &["/health", "/metrics", "/grpc.health.v1.Health/*", "/grpc.reflection.*"];
@@ -56,7 +58,7 @@ impl Rights {
     }
 
     /// Checks that the certificate with this common name may request this path.
-    pub(crate) fn check(&self, name: &str, path: &str) -> Result<(), String> {
+    pub(crate) fn check(&self, name: &str, path: &str) -> anyhow::Result<()> {
         let Some(required) = required_right(path) else { return Ok(()) };
         if self.0.iter().any(|(right, pattern)| required <= *right && matches(pattern, name)) {
             return Ok(());
@@ -66,7 +68,7 @@ impl Rights {
             Right::Admin => ("an administrator", "RAFT_ADMINS"),
             Right::Peer => ("a peer", "RAFT_PEERS"),
         };
-        Err(format!(
+        Err(anyhow!(
             "the certificate {name:?} lacks the right of {right}, which {path} needs; use another \
              certificate, or add its name to {variable} on every node"
         ))
@@ -138,7 +140,7 @@ mod tests {
     fn rejection_names_the_certificate_the_right_and_the_variable() {
         let error = Rights::new("", "", "web").check("web", "/RaftService/Suspend").unwrap_err();
         for part in ["\"web\"", "an administrator", "RAFT_ADMINS"] {
-            assert!(error.contains(part), "{error}");
+            assert!(error.to_string().contains(part), "{error}");
         }
     }
 }

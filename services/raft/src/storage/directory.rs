@@ -1,5 +1,6 @@
 //! The files of a data directory, and the errors about them.
 
+use std::fmt::Display;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -122,9 +123,9 @@ impl Directory {
     }
 
     /// An error about a damaged file.
-    pub(super) fn damage_error(&self, name: &str, reason: &str) -> anyhow::Error {
+    pub(super) fn damage_error(&self, name: &str, reason: impl Display) -> anyhow::Error {
         anyhow!(
-            "{}: {reason}: the state of this node is damaged. If the other nodes have the data, \
+            "{}: {reason:#}: the state of this node is damaged. If the other nodes have the data, \
              remove this member, and add it again with an empty directory",
             self.path.join(name).display()
         )

@@ -8,6 +8,7 @@
 use std::io::{self, Read};
 use std::ops::Range;
 
+use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 
@@ -51,17 +52,17 @@ impl Header {
         bytes
     }
 
-    pub(super) fn decode(kind: [u8; 8], bytes: &[u8]) -> Result<Self, String> {
-        let bytes = bytes.get(..Self::LENGTH).ok_or("its header is incomplete")?;
+    pub(super) fn decode(kind: [u8; 8], bytes: &[u8]) -> anyhow::Result<Self> {
+        let bytes = bytes.get(..Self::LENGTH).context("its header is incomplete")?;
         if crc32c(&bytes[..44]) != u32_at(bytes, 44) {
-            return Err("its header has a wrong checksum".into());
+            bail!("its header has a wrong checksum");
         }
         if bytes[..8] != kind {
-            return Err("it is another kind of file".into());
+            bail!("it is another kind of file");
         }
         let format = u32_at(bytes, 8);
         if format != Self::FORMAT {
-            return Err(format!("its format is {format}; this program supports {}", Self::FORMAT));
+            bail!("its format is {format}; this program supports {}", Self::FORMAT);
         }
         let origin = Origin { node: u64_at(bytes, 12), identity: u64_at(bytes, 20) };
         Ok(Self { kind, origin, name: [u64_at(bytes, 28), u64_at(bytes, 36)] })

@@ -8,8 +8,10 @@
 //! acknowledged, and is truncated. Any other mismatch is damage, and an error.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::sync::Arc;
 
+use anyhow::{Context as _, bail};
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;
@@ -61,23 +63,23 @@ impl LogState {
     }
 
     /// Applies the next frame. `first` is true for the first frame of a segment.
-    fn apply_frame(&mut self, frame: &Frame, first: bool) -> Result<(), String> {
+    fn apply_frame(&mut self, frame: &Frame, first: bool) -> anyhow::Result<()> {
         if self.frame_number > 0 && frame.number != self.frame_number + 1 {
-            return Err(format!("frame {} follows frame {}", frame.number, self.frame_number));
+            bail!("frame {} follows frame {}", frame.number, self.frame_number);
         }
         self.frame_number = frame.number;
         let mut payload = frame.payload.clone();
         let last = if first {
             if payload.len() < LAST_BYTES {
-                return Err("it is too short".into());
+                bail!("it is too short");
             }
             let last = payload.split_to(LAST_BYTES);
-            let index = wire::index("index", u64_at(&last, 0)).map_err(|it| it.to_string())?;
+            let index = wire::index("index", u64_at(&last, 0))?;
             Some(EntryId { index, term: Term(u64_at(&last, 8)) })
         } else {
             None
         };
-        let records = pb::Records::decode(payload).map_err(|error| error.to_string())?.records;
+        let records = pb::Records::decode(payload)?.records;
         if let Some(last) = last
             && (self.segments.len() == 1 || last != self.last())
         {
@@ -90,7 +92,7 @@ impl LogState {
     }
 
     /// Restarts the log after this entry, because the earlier ones were removed or replaced.
-    fn restart_after(&mut self, last: EntryId, records: &[pb::Record]) -> Result<(), String> {
+    fn restart_after(&mut self, last: EntryId, records: &[pb::Record]) -> anyhow::Result<()> {
         let installed = records.iter().any(|record| {
             matches!(&record.record, Some(pb::record::Record::Snapshot(name))
                 if last_included(name) == last)
@@ -98,7 +100,7 @@ impl LogState {
         if self.segments.len() > 1 && !installed {
             let expected = last.index;
             let read = self.last().index;
-            return Err(format!("the log should end at entry {expected}, and ends at {read}"));
+            bail!("the log should end at entry {expected}, and ends at {read}");
         }
         self.base = last;
         self.entries = VecDeque::new();
@@ -108,12 +110,12 @@ impl LogState {
         Ok(())
     }
 
-    fn apply_record(&mut self, record: pb::Record) -> Result<(), String> {
-        match record.record.ok_or("a record is empty")? {
+    fn apply_record(&mut self, record: pb::Record) -> anyhow::Result<()> {
+        match record.record.context("a record is empty")? {
             pb::record::Record::HardState(hard_state) => {
-                let term = wire::term("term", hard_state.term).map_err(|it| it.to_string())?;
+                let term = wire::term("term", hard_state.term)?;
                 if self.hard_state.is_some_and(|(before, _)| term < before) {
-                    return Err(format!("{term:?} follows a later term"));
+                    bail!("{term:?} follows a later term");
                 }
                 self.hard_state = Some((term, hard_state.voted_for.map(NodeId)));
                 Ok(())
@@ -121,24 +123,24 @@ impl LogState {
             pb::record::Record::Snapshot(name) => {
                 let named = last_included(&name);
                 if named.index < self.snapshot.index || self.last().index < named.index {
-                    return Err(format!("the snapshot at entry {} is out of order", named.index));
+                    bail!("the snapshot at entry {} is out of order", named.index);
                 }
                 self.snapshot = named;
                 Ok(())
             }
             pb::record::Record::Append(entries) => {
                 let entries = decode_entries(entries.entries);
-                self.append(entries.map_err(|error| error.to_string())?)
+                self.append(entries?)
             }
         }
     }
 
-    fn append(&mut self, entries: Vec<Arc<Entry>>) -> Result<(), String> {
+    fn append(&mut self, entries: Vec<Arc<Entry>>) -> anyhow::Result<()> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
         let from = first.index;
         let end = self.last().index;
         if end.next() < from {
-            return Err(format!("entry {from} follows entry {end}"));
+            bail!("entry {from} follows entry {end}");
         }
         if from <= self.base.index {
             // The entries that these replace were in segments that were removed.
@@ -154,24 +156,24 @@ impl LogState {
     }
 
     /// Drops the entries in the snapshot, and checks that the others are complete and in order.
-    fn apply_snapshot(&mut self) -> Result<(), String> {
+    fn apply_snapshot(&mut self) -> anyhow::Result<()> {
         let index = self.snapshot.index;
         if index < self.base.index {
             let first = index.next();
             let last = self.base.index;
-            return Err(format!("entries {first} to {last} are missing: earlier files are gone"));
+            bail!("entries {first} to {last} are missing: earlier files are gone");
         }
         let contained =
             usize::try_from(index.0 - self.base.index.0).expect("the entries were in memory");
         let dropped = self.entries.drain(..contained.min(self.entries.len())).next_back();
         let last_dropped = dropped.map_or(self.base, |entry| entry.id());
         if contained > 0 && last_dropped != self.snapshot {
-            return Err(format!("the snapshot at entry {index} is not of this log"));
+            bail!("the snapshot at entry {index} is not of this log");
         }
         self.base = self.snapshot;
         let terms = self.entries.iter().map(|entry| entry.term);
         if ![self.base.term].into_iter().chain(terms).is_sorted() {
-            return Err("the terms of its entries decrease".into());
+            bail!("the terms of its entries decrease");
         }
         Ok(())
     }
@@ -206,8 +208,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn damage_error(&self, sequence: u64, offset: usize, reason: &str) -> anyhow::Error {
-        let reason = format!("the frame at offset {offset}: {reason}");
+    fn damage_error(&self, sequence: u64, offset: usize, reason: impl Display) -> anyhow::Error {
+        let reason = format!("the frame at offset {offset}: {reason:#}");
         self.directory.damage_error(&segment::name(sequence), &reason)
     }
 

@@ -78,7 +78,8 @@ pub(super) fn read(
     let length = file.metadata().map_err(failed)?.len();
     let mut bytes = Vec::new();
     (&mut file).take(Header::LENGTH as u64).read_to_end(&mut bytes).map_err(failed)?;
-    let found = Header::decode(KIND, &bytes).map_err(damage)?;
+    let found =
+        Header::decode(KIND, &bytes).map_err(|reason| directory.damage_error(&name, reason))?;
     if found != header(origin, last) {
         return Err(damage("it belongs to another snapshot or node".into()));
     }

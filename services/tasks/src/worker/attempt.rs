@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use chassis::platform::shim::{Cause, CommandExit, Launch, Output};
 use tasks_protocol::Semantics;
 use tokio::sync::{mpsc, watch};
@@ -76,7 +77,9 @@ impl Runner {
                 let (result, dropped) = tokio::join!(executing, reporting);
                 AttemptResult { dropped_bytes: dropped as i64, ..result }
             }
-            Err(reason) => AttemptResult { reason, ..AttemptResult::default() },
+            Err(reason) => {
+                AttemptResult { reason: format!("{reason:#}"), ..AttemptResult::default() }
+            }
         };
         self.report(attempt_id, ReportKind::Finished(result)).await;
     }
@@ -120,7 +123,7 @@ impl Runner {
         &self,
         spec: Spec,
         variables: Vec<(&str, String)>,
-    ) -> Result<(Launch, Vec<String>), String> {
+    ) -> anyhow::Result<(Launch, Vec<String>)> {
         let limits = &self.limits;
         let arguments = if spec.argv.is_empty() {
             vec![limits.shell.clone(), "-c".into(), spec.cmd]
@@ -130,13 +133,13 @@ impl Runner {
         if !limits.programs.is_empty() && !limits.programs.contains(&arguments[0]) {
             let program = &arguments[0];
             let allowed = limits.programs.join(", ");
-            return Err(format!("this worker does not run {program}, only {allowed}"));
+            bail!("this worker does not run {program}, only {allowed}");
         }
         // An allowlist, because too many variables can load other code: PATH, LD_PRELOAD, BASH_ENV.
         if !limits.programs.is_empty()
             && let Some(name) = spec.env.keys().find(|name| !name.starts_with("TASK_"))
         {
-            return Err(format!("this worker does not run tasks that set {name}, only TASK_…"));
+            bail!("this worker does not run tasks that set {name}, only TASK_…");
         }
         let mut environment = limits.environment.clone();
         environment.extend(variables.into_iter().map(|(name, value)| (name.to_owned(), value)));
@@ -164,8 +167,8 @@ impl Runner {
     }
 
     /// Reads a secret again for each attempt, so that it can be replaced while the worker runs.
-    fn read_secret(&self, name: &str) -> Result<String, String> {
-        let missing = |reason: &str| format!("{} has no secret {name}: {reason}", self.worker);
+    fn read_secret(&self, name: &str) -> anyhow::Result<String> {
+        let missing = |reason: &str| anyhow!("{} has no secret {name}: {reason}", self.worker);
         let directory = self.limits.secrets.as_ref().filter(|_| is_variable(name));
         let path = directory.ok_or_else(|| missing("set TASKS_SECRETS_DIRECTORY"))?.join(name);
         let mut value = String::new();

@@ -35,7 +35,7 @@ impl Worker {
         let spec = Spec { cmd: command, ..Spec::default() };
         let launch = match self.runner.launch(spec, Vec::new()) {
             Ok((launch, _)) => launch,
-            Err(reason) => return warn!(reason, "a command is rejected"),
+            Err(reason) => return warn!(%reason, "a command is rejected"),
         };
         match self.runner.shims.run_without_lease(launch, |data| printer::print(None, &data)).await
         {

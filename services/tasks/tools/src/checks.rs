@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::anyhow;
 use command::checks::{
     Changes, Checks, Observation, Processes, Time, Verdict, ViewChecks, field, list,
 };
@@ -29,10 +30,10 @@ impl Default for TaskChecks {
     }
 }
 
-fn within_slots(view: &Value) -> Option<Result<(), String>> {
+fn within_slots(view: &Value) -> Option<anyhow::Result<()>> {
     let slots = field(view, "slots")?;
     let running = running(view)?.len() as u64;
-    let violation = || format!("{running} tasks in {slots} slots");
+    let violation = || anyhow!("{running} tasks in {slots} slots");
     Some(if running <= slots { Ok(()) } else { Err(violation()) })
 }
 
@@ -132,8 +133,8 @@ mod tests {
     #[test]
     fn more_tasks_than_slots_are_a_violation() {
         let view = |slots| json!({ "slots": slots, "running": [{ "task": 7, "attempt": 1 }] });
-        assert_eq!(within_slots(&view(1)), Some(Ok(())));
+        within_slots(&view(1)).unwrap().unwrap();
         assert!(within_slots(&view(0)).is_some_and(|result| result.is_err()));
-        assert_eq!(within_slots(&json!({ "queue": {} })), None);
+        assert!(within_slots(&json!({ "queue": {} })).is_none());
     }
 }

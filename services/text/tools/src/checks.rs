@@ -1,5 +1,6 @@
 //! The guarantee of the text service, checked against the view of each running server.
 
+use anyhow::anyhow;
 use command::checks::{Checks, ViewChecks, field};
 use serde_json::Value;
 
@@ -10,10 +11,10 @@ pub(crate) fn all() -> Box<dyn Checks> {
 }
 
 /// Returns `None` if the view is not that of a text server.
-fn one_outcome(view: &Value) -> Option<Result<(), String>> {
+fn one_outcome(view: &Value) -> Option<anyhow::Result<()>> {
     let received = field(view, "received")?;
     let outcomes = field(view, "succeeded")?.saturating_add(field(view, "rejected")?);
-    let violation = || format!("{outcomes} outcomes of {received} requests");
+    let violation = || anyhow!("{outcomes} outcomes of {received} requests");
     Some(if outcomes <= received { Ok(()) } else { Err(violation()) })
 }
 
@@ -26,8 +27,8 @@ mod tests {
     #[test]
     fn more_outcomes_than_requests_are_a_violation() {
         let view = |succeeded| json!({ "received": 3, "succeeded": succeeded, "rejected": 1 });
-        assert_eq!(one_outcome(&view(2)), Some(Ok(())));
+        one_outcome(&view(2)).unwrap().unwrap();
         assert!(one_outcome(&view(3)).is_some_and(|result| result.is_err()));
-        assert_eq!(one_outcome(&json!({ "received": 3 })), None);
+        assert!(one_outcome(&json!({ "received": 3 })).is_none());
     }
 }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use fault_test::{
     CheckResult, Client, Failure, History, InKubernetes, NemesisConfig, Outcome, Violation,
     Workload,
@@ -120,7 +121,7 @@ fn check_correctness(history: &History) -> CheckResult {
     let title = "Every response is correct, and matches its request";
     history.check_responses("text/correct-responses", title, |input, response| {
         let expected = &input["expected"];
-        let violation = || format!("the response is {response}, but must be {expected}");
+        let violation = || anyhow!("the response is {response}, but must be {expected}");
         if response == expected { Ok(()) } else { Err(violation()) }
     })
 }

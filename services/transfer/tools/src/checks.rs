@@ -1,5 +1,6 @@
 //! The guarantees of the file transfer.
 
+use anyhow::anyhow;
 use command::checks::{Checks, ViewChecks, field};
 use serde_json::Value;
 
@@ -18,18 +19,18 @@ pub(crate) fn all() -> Box<dyn Checks> {
     ]))
 }
 
-fn one_outcome(view: &Value) -> Option<Result<(), String>> {
+fn one_outcome(view: &Value) -> Option<anyhow::Result<()>> {
     let started = field(view, "started")?;
     let outcomes = ["stored", "sent", "failed"].into_iter().map(|name| field(view, name));
     let outcomes = outcomes.sum::<Option<u64>>()?;
-    let reason = || format!("{outcomes} outcomes of {started} transfers");
+    let reason = || anyhow!("{outcomes} outcomes of {started} transfers");
     Some(if outcomes <= started { Ok(()) } else { Err(reason()) })
 }
 
-fn within_limit(view: &Value) -> Option<Result<(), String>> {
+fn within_limit(view: &Value) -> Option<anyhow::Result<()>> {
     let count = view["transfers"].as_array()?.len() as u64;
     let limit = field(view, "limit")?;
-    let reason = || format!("{count} transfers, and the limit is {limit}");
+    let reason = || anyhow!("{count} transfers, and the limit is {limit}");
     Some(if count <= limit { Ok(()) } else { Err(reason()) })
 }
 
@@ -45,9 +46,9 @@ mod tests {
             json!({ "started": 3, "stored": stored, "sent": 1, "failed": 1,
                     "transfers": transfers, "limit": 2 })
         };
-        assert_eq!(one_outcome(&view(1, &[])), Some(Ok(())));
+        one_outcome(&view(1, &[])).unwrap().unwrap();
         assert!(one_outcome(&view(2, &[])).is_some_and(|result| result.is_err()));
-        assert_eq!(within_limit(&view(1, &[1, 2])), Some(Ok(())));
+        within_limit(&view(1, &[1, 2])).unwrap().unwrap();
         assert!(within_limit(&view(1, &[1, 2, 3])).is_some_and(|result| result.is_err()));
     }
 }

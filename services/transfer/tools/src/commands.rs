@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use chassis::client::channel::is_address;
 use clap::Parser;
 use command::bytes::escape;
@@ -380,14 +381,14 @@ fn parse_bytes(text: &str) -> Option<f64> {
     digits.parse::<f64>().ok().map(|number| number * unit)
 }
 
-fn parse_size(text: &str) -> Result<u64, String> {
+fn parse_size(text: &str) -> anyhow::Result<u64> {
     let size = parse_bytes(text).filter(|size| (1e3..=1e9).contains(size));
-    size.map(|size| size as u64).ok_or_else(|| "give 1k to 1G, such as 20M".to_owned())
+    size.map(|size| size as u64).context("give 1k to 1G, such as 20M")
 }
 
-fn parse_rate(text: &str) -> Result<u64, String> {
+fn parse_rate(text: &str) -> anyhow::Result<u64> {
     let rate = parse_bytes(text).filter(|rate| (1e3..1e12).contains(rate));
-    rate.map(|rate| rate as u64).ok_or_else(|| "give 1k to 999G, such as 20M".to_owned())
+    rate.map(|rate| rate as u64).context("give 1k to 999G, such as 20M")
 }
 
 #[cfg(test)]
@@ -396,8 +397,8 @@ mod tests {
 
     #[test]
     fn rates_have_units() {
-        assert_eq!(parse_rate("1.5M"), Ok(1_500_000));
-        assert_eq!(parse_rate("2000"), Ok(2_000));
+        assert_eq!(parse_rate("1.5M").unwrap(), 1_500_000);
+        assert_eq!(parse_rate("2000").unwrap(), 2_000);
         for invalid in ["", "k", "-1M", "1", "NaN", "1T", "ü"] {
             assert!(parse_rate(invalid).is_err(), "{invalid}");
         }

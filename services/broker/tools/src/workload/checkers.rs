@@ -1,6 +1,7 @@
 //! The checkers of `ensemble test broker`. They compute the expected replies themselves, by trial
 //! division and Euclid's algorithm.
 
+use anyhow::anyhow;
 use broker::SHUTTING_DOWN;
 
 use fault_test::{CheckResult, History, Operation, Outcome, Violation};
@@ -16,9 +17,9 @@ pub(super) fn check_replies(history: &History) -> CheckResult {
     let title = "Every reply is correct, and is the only one to its request";
     history.check_responses("broker/correct-replies", title, |input, reply| {
         match expected_reply(input) {
-            None => Err(format!("there is no request for the reply {reply}")),
+            None => Err(anyhow!("there is no request for the reply {reply}")),
             Some(expected) if *reply == expected => Ok(()),
-            Some(expected) => Err(format!("the reply is {reply} instead of {expected:?}")),
+            Some(expected) => Err(anyhow!("the reply is {reply} instead of {expected:?}")),
         }
     })
 }

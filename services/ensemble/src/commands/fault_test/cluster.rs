@@ -161,12 +161,9 @@ impl Processes {
             // A process in a container receives no signals, so it has to inject the fault itself.
             let is_remote = !kinds.is_empty() && self.pid(&service).is_none();
             let accepted = if is_remote || kinds.iter().any(is_requested) {
-                Injection::Heal.inject(connector, &address).await
+                Injection::Heal.inject(connector, &address).await.map_err(Into::into)
             } else {
-                match connector.connect(&address, CONNECT_TIMEOUT).await {
-                    Ok(_) => Ok(()),
-                    Err(error) => Err(format!("{error:#}")),
-                }
+                connector.connect(&address, CONNECT_TIMEOUT).await.map(drop)
             };
             let system = &self.system;
             let advice = if is_remote {
@@ -174,7 +171,7 @@ impl Processes {
             } else {
                 format!("start it with `ENSEMBLE_FAULTS=on ensemble up {system}`")
             };
-            accepted.map_err(|reason| anyhow!("{service}: {reason}; {advice}"))?;
+            accepted.map_err(|reason| anyhow!("{service}: {reason:#}; {advice}"))?;
         }
         Ok(())
     }

@@ -51,7 +51,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
         let source = File::open(file).with_context(|| format!("cannot read {name}"))?;
         read_history(BufReader::new(source), model.operations())
     };
-    let HistoryFile { history, lines, other_names } = read.map_err(|it| anyhow!("{name}: {it}"))?;
+    let HistoryFile { history, lines, other_names } = read.with_context(|| name.to_string())?;
     let other_names = Vec::from_iter(other_names).join(", ");
     // The other operations of a store's history are about other keys.
     ensure!(
@@ -68,7 +68,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     }
     let result = model.check(&history, "history/linearizable", "The history is linearizable");
     let mut result =
-        result.map_err(|(index, reason)| anyhow!("{name}: line {}: {reason}", lines[index]))?;
+        result.map_err(|(index, reason)| anyhow!("{name}: line {}: {reason:#}", lines[index]))?;
     if let Some(violation) = &mut result.violation {
         let lines: Vec<_> = violation.operations.iter().map(|it| lines[*it].to_string()).collect();
         violation.reason += &format!("\nThe lines of these invocations: {}", lines.join(", "));

@@ -102,7 +102,8 @@ impl Pods {
             let address = format!("127.0.0.1:{port}");
             forwarding.spawn(tracker.clone().forward(service.clone(), port));
             let id = node_id(&connector, &address).await.map_err(|reason| {
-                let reason = lock(&tracker.forwarding_error).take().unwrap_or(reason);
+                let reason =
+                    lock(&tracker.forwarding_error).take().unwrap_or_else(|| format!("{reason:#}"));
                 anyhow!("cannot reach {service} through `kubectl port-forward`: {reason}")
             })?;
             if kinds.iter().any(|kind| !DELETIONS.contains(kind)) {
@@ -171,7 +172,7 @@ fn confirm() -> Result<()> {
 }
 
 /// Waits until the process at this address reports its name within its system.
-async fn node_id(connector: &Connector, address: &str) -> Result<String, String> {
+async fn node_id(connector: &Connector, address: &str) -> Result<String> {
     let deadline = Instant::now() + CONNECT_TIMEOUT;
     let mut problem = "no response".to_owned();
     let (sender, mut reports) = mpsc::channel(1);
@@ -186,7 +187,7 @@ async fn node_id(connector: &Connector, address: &str) -> Result<String, String>
             Some(report) = reports.recv() => return Ok(report.key.replacen('/', "", 1)),
         }
     }
-    Err(problem)
+    bail!(problem)
 }
 
 impl Tracker {

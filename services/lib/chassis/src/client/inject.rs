@@ -10,8 +10,6 @@ use tonic::{Code, Status};
 use crate::client::channel::{Channel, Connector};
 use crate::client::request;
 
-/// The error of a process that accepts no faults.
-pub const FAULTS_ARE_OFF: &str = "fault injection is off";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -99,7 +97,7 @@ impl Injection {
     }
 
     /// Injects the fault into the process at this address, which needs `ENSEMBLE_FAULTS=on`.
-    pub async fn inject(&self, connector: &Connector, address: &str) -> Result<(), String> {
+    pub async fn inject(&self, connector: &Connector, address: &str) -> Result<(), InjectError> {
         let mut client = connect(connector, address).await?;
         let result = match self {
             Self::Pause { for_ms } => {
@@ -144,34 +142,51 @@ impl Injection {
             Self::Stop => client.stop(request(pb::StopRequest {}, TIMEOUT)).await.map(drop),
             Self::Heal => client.heal(request(pb::HealRequest {}, TIMEOUT)).await.map(drop),
         };
-        result.map_err(reason)
+        result.map_err(InjectError::from)
     }
 }
 
 /// Removes all faults of a process. Returns how many messages they have blocked, dropped or
 /// delayed.
-pub async fn heal(connector: &Connector, address: &str) -> Result<u64, String> {
+pub async fn heal(connector: &Connector, address: &str) -> Result<u64, InjectError> {
     let mut client = connect(connector, address).await?;
     let response = client.heal(request(pb::HealRequest {}, TIMEOUT)).await;
-    Ok(response.map_err(reason)?.into_inner().affected_messages)
+    Ok(response?.into_inner().affected_messages)
 }
 
 /// Returns the name of a process in [`Injection::Partition`], or `None` if it has no named peers.
-pub async fn peer_name(connector: &Connector, address: &str) -> Result<Option<String>, String> {
+pub async fn peer_name(
+    connector: &Connector,
+    address: &str,
+) -> Result<Option<String>, InjectError> {
     let mut client = connect(connector, address).await?;
     let response = client.describe(request(pb::DescribeRequest {}, TIMEOUT)).await;
-    Ok(response.map_err(reason)?.into_inner().peer_name)
+    Ok(response?.into_inner().peer_name)
 }
 
-async fn connect(connector: &Connector, address: &str) -> Result<Client, String> {
+async fn connect(connector: &Connector, address: &str) -> Result<Client, InjectError> {
     let channel = connector.connect(address, CONNECT_TIMEOUT).await;
-    Ok(FaultServiceClient::new(channel.map_err(|error| format!("{error:#}"))?))
+    let channel = channel.map_err(|error| InjectError::Failed(format!("{error:#}")))?;
+    Ok(FaultServiceClient::new(channel))
 }
 
-fn reason(status: Status) -> String {
-    if status.code() == Code::Unimplemented {
-        FAULTS_ARE_OFF.to_owned()
-    } else {
-        status.message().to_owned()
+/// The reason why a process has not accepted a request about faults.
+#[derive(Debug, thiserror::Error)]
+pub enum InjectError {
+    /// The process runs without fault injection, so it has no faults.
+    #[error("fault injection is off")]
+    FaultsAreOff,
+    /// The process is unreachable, or has rejected the request.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<Status> for InjectError {
+    fn from(status: Status) -> Self {
+        if status.code() == Code::Unimplemented {
+            Self::FaultsAreOff
+        } else {
+            Self::Failed(status.message().to_owned())
+        }
     }
 }

@@ -246,9 +246,9 @@ pub fn resolve(address: &str, what: &str) -> anyhow::Result<SocketAddr> {
 mod tests {
     use super::*;
 
-    fn read(variables: &[(&str, &str)]) -> Result<CommonSettings, String> {
+    fn read(variables: &[(&str, &str)]) -> anyhow::Result<CommonSettings> {
         let owned = variables.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-        Environment::from_iter(owned).read().map_err(|error| format!("{error:#}"))
+        Environment::from_iter(owned).read()
     }
 
     #[test]
@@ -264,7 +264,7 @@ mod tests {
             ("ENSEMBLE_GRACE_MS", "soon", "ENSEMBLE_GRACE_MS=soon"),
             ("ENSEMBLE_FAULTS", "yes", "ENSEMBLE_FAULTS=yes"),
         ] {
-            let error = read(&[(name, value)]).unwrap_err();
+            let error = format!("{:#}", read(&[(name, value)]).unwrap_err());
             assert!(error.contains(reason), "{error}");
         }
     }

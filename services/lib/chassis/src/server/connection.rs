@@ -147,7 +147,8 @@ impl Port {
                 let waiting = health.waiting.header_for(request.uri().path());
                 let immediate = is_health.then(|| health.respond(request.method())).or_else(|| {
                     let (check, client) = rights.as_ref()?;
-                    Some(denial(request.headers(), check(client, request.uri().path()).err()?))
+                    let reason = check(client, request.uri().path()).err()?;
+                    Some(denial(request.headers(), format!("{reason:#}")))
                 });
                 let response: ResponseFuture = match immediate {
                     Some(response) => {

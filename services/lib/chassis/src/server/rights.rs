@@ -8,7 +8,7 @@ use http::{HeaderMap, StatusCode, header};
 use tonic::{Code, Status};
 
 /// See [`Services::with_rights`](crate::Services::with_rights).
-pub(crate) type Rights = Arc<dyn Fn(&str, &str) -> Result<(), String> + Send + Sync>;
+pub(crate) type Rights = Arc<dyn Fn(&str, &str) -> anyhow::Result<()> + Send + Sync>;
 
 /// The object identifier 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];

@@ -119,7 +119,7 @@ impl Services {
     #[must_use]
     pub fn with_rights(
         mut self,
-        check: impl Fn(&str, &str) -> Result<(), String> + Send + Sync + 'static,
+        check: impl Fn(&str, &str) -> anyhow::Result<()> + Send + Sync + 'static,
     ) -> Self {
         self.rights = Some(Arc::new(check));
         self

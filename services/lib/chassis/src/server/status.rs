@@ -40,6 +40,8 @@ impl fmt::Display for FieldError {
     }
 }
 
+impl std::error::Error for FieldError {}
+
 impl From<FieldError> for Status {
     fn from(error: FieldError) -> Self {
         let message = error.to_string();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, Read as _};
 
+use anyhow::{Context as _, anyhow, bail};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -71,26 +72,24 @@ struct Reader {
 pub fn read_history(
     mut source: impl BufRead,
     names: &[&'static str],
-) -> Result<HistoryFile, String> {
+) -> anyhow::Result<HistoryFile> {
     let mut reader = Reader::default();
     let mut bytes = Vec::new();
     for number in 1.. {
-        let failed = |reason: String| format!("line {number}: {reason}");
+        let place = || format!("line {number}");
         bytes.clear();
         let length = source.by_ref().take(LINE_LIMIT).read_until(b'\n', &mut bytes);
-        match length.map_err(|error| failed(error.to_string()))? as u64 {
+        match length.with_context(place)? as u64 {
             0 => break,
-            LINE_LIMIT => {
-                return Err(failed("it is longer than 1 MiB; write one event per line".into()));
-            }
+            LINE_LIMIT => bail!("{}: it is longer than 1 MiB; write one event per line", place()),
             _ if bytes.trim_ascii().is_empty() => continue,
             _ => (),
         }
         let line = serde_json::from_slice(&bytes).map_err(|error| {
             let error = error.to_string().replace("line 1 ", "");
-            failed(format!("{error}; each line must be a JSON object such as {EXAMPLE}"))
+            anyhow!("{}: {error}; each line must be a JSON object such as {EXAMPLE}", place())
         })?;
-        reader.add(number, line, names).map_err(failed)?;
+        reader.add(number, line, names).with_context(place)?;
     }
     for index in reader.pending.into_values() {
         reader.file.history.operations[index].ended_us = reader.now_us;
@@ -99,12 +98,13 @@ pub fn read_history(
 }
 
 impl Reader {
-    fn add(&mut self, number: usize, line: Line, names: &[&'static str]) -> Result<(), String> {
+    fn add(&mut self, number: usize, line: Line, names: &[&'static str]) -> anyhow::Result<()> {
         let Line { process, kind, f, value, error, time } = line;
         if process == "nemesis" {
             return Ok(());
         }
-        let client = process.as_u64().ok_or("\"process\" must be a whole number or \"nemesis\"")?;
+        let client =
+            process.as_u64().context("\"process\" must be a whole number or \"nemesis\"")?;
         let Some(name) = names.iter().find(|name| **name == f) else {
             self.file.other_names.extend((self.file.other_names.len() < NAMES_LIMIT).then_some(f));
             return Ok(());
@@ -121,7 +121,7 @@ impl Reader {
         };
         match (self.pending.remove(&client), kind == Kind::Invoke) {
             (None, true) if operations.len() == OPERATIONS_LIMIT => {
-                return Err(format!("there are more than {OPERATIONS_LIMIT} operations"));
+                bail!("there are more than {OPERATIONS_LIMIT} operations");
             }
             (None, true) => {
                 self.pending.insert(client, operations.len());
@@ -137,7 +137,7 @@ impl Reader {
                     outcome,
                 });
             }
-            (None, false) => return Err(format!("process {client} has invoked no {f} before")),
+            (None, false) => bail!("process {client} has invoked no {f} before"),
             (Some(index), false) if operations[index].name == f => {
                 operations[index].ended_us = now_us;
                 operations[index].outcome = outcome;
@@ -145,10 +145,10 @@ impl Reader {
             (Some(index), _) => {
                 let name = operations[index].name;
                 let line = lines[index];
-                return Err(format!(
+                bail!(
                     "process {client} has not completed its {name} of line {line}; a process has \
                      one operation at a time"
-                ));
+                );
             }
         }
         Ok(())

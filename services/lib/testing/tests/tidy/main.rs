@@ -35,6 +35,8 @@ const PROTOCOL_DEPENDENCIES: [&str; 10] = [
 ];
 /// What a model and the simulator may use in addition, beside the protocol of their system.
 const MODEL_DEPENDENCIES: [&str; 2] = ["anyhow", "serde_json"];
+/// Parts of the paths of the simulation's code, which still has `String` as the type of its errors.
+const STRING_ERRORS: &str = "simulat stepper/ mutation counterexample /bugs protocol/tests/ model/";
 /// Signs of code for one operating system.
 const PLATFORM_CODE: [&str; 5] = ["(unix)", "(windows)", "target_os", "std::os::", "\"/proc/"];
 
@@ -93,6 +95,31 @@ fn function_lines(lines: &[&str]) -> usize {
     lines.iter().position(is_end).map_or(0, |end| end + 1)
 }
 
+/// Splits text after the bracket that closes one which is already open.
+fn split_at_closing(text: &str, open: char, close: char) -> Option<(&str, &str)> {
+    let mut depth = 1;
+    let end = text.find(|character| {
+        depth += i32::from(character == open) - i32::from(character == close);
+        depth == 0
+    })?;
+    Some((&text[..end], &text[end + 1..]))
+}
+
+/// Whether the line names a `Result` whose error is a `String`.
+fn has_string_error(line: &str) -> bool {
+    line.match_indices("Result<").any(|(at, start)| {
+        let types = split_at_closing(&line[at + start.len()..], '<', '>');
+        types.is_some_and(|(types, _)| types.ends_with(", String"))
+    })
+}
+
+/// Whether the line builds a tuple only to take it apart, as in `let (a, b) = (x, y);`.
+fn is_tuple_assignment(line: &str) -> bool {
+    let statement = line.trim_start().strip_prefix("let (");
+    let Some((_, value)) = statement.and_then(|it| it.split_once(") = (")) else { return false };
+    split_at_closing(value, '(', ')').is_some_and(|(_, rest)| rest == ";")
+}
+
 /// What is wrong with a Rust file.
 fn violations(path: &str, text: &str) -> Vec<String> {
     let is_main_of_role = system_of(path).is_some() && path.contains("/src/bin/");
@@ -121,6 +148,12 @@ fn violations(path: &str, text: &str) -> Vec<String> {
         }
         if is_main_of_role && (line.contains("if ") || line.contains("match ")) {
             report(at, "the main of a role has no condition: move it to the library");
+        }
+        if has_string_error(line) && !STRING_ERRORS.split(' ').any(|part| path.contains(part)) {
+            report(at, "an error is not a String: use anyhow, or thiserror if a caller decides");
+        }
+        if is_tuple_assignment(line) {
+            report(at, "give each of these bindings its own statement");
         }
         must_be_portable &= *line != "mod tests {";
         if must_be_portable && PLATFORM_CODE.iter().any(|sign| line.contains(sign)) {
@@ -274,6 +307,10 @@ fn each_rule_finds_its_violation() {
     let library = format!("{system}/src/lib.rs");
     let service = format!("{system}/src/service.rs");
     for (path, text, expected) in [
+        ("lib.rs", format!("fn f() -> Result<Vec<u8>, {}>;", "String"), ":1: an error is not a"),
+        ("lib.rs", "fn f() -> Result<BTreeMap<u8, String>>;".into(), ""),
+        ("lib.rs", "let (a, b) = (f(x), y);".into(), ":1: give each of these bindings"),
+        ("lib.rs", "let (a, b) = (x * y).sin_cos();".into(), ""),
         ("lib.rs", function(68), ""),
         ("lib.rs", function(69), ":1: more than 70 lines in a function"),
         ("lib.rs", "// short\n".repeat(800), ""),

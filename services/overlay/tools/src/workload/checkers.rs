@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
+use anyhow::{Context as _, anyhow, bail};
 use fault_test::{CheckResult, Fault, History, Operation, Outcome, Violation};
 use overlay::TWO_HOSTS;
 use overlay::config::{Config, Process};
@@ -65,7 +66,7 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
         if response["result"] == expected {
             Ok(())
         } else {
-            Err(format!("{} instead of {expected:?}", response["result"]))
+            Err(anyhow!("{} instead of {expected:?}", response["result"]))
         }
     });
     vec![check_responded(history), missing, check_only_faulty_missing(history, &processes), results]
@@ -95,16 +96,16 @@ fn count(text: &str, response: &Value) -> String {
     format!("{lines} {} {}", sum(|part| part.split_ascii_whitespace().count()), sum(str::len))
 }
 
-fn check_complete(response: &Value, is_complete: bool) -> Result<(), String> {
+fn check_complete(response: &Value, is_complete: bool) -> anyhow::Result<()> {
     match (response["complete"] == true, is_complete) {
-        (true, false) => Err("the response lacks a part, but claims to be complete".to_owned()),
-        (false, true) => Err("the response is incomplete, but nothing is missing".to_owned()),
+        (true, false) => Err(anyhow!("the response lacks a part, but claims to be complete")),
+        (false, true) => Err(anyhow!("the response is incomplete, but nothing is missing")),
         (_, _) => Ok(()),
     }
 }
 
 /// Checks that each byte of a payload that was split is in one part, processed or missing.
-fn check_parts(text: &str, response: &Value) -> Result<(), String> {
+fn check_parts(text: &str, response: &Value) -> anyhow::Result<()> {
     let missing = parts(response, "missing_parts");
     check_complete(response, missing.is_empty())?;
     let mut all = [parts(response, "parts"), missing].concat();
@@ -113,11 +114,9 @@ fn check_parts(text: &str, response: &Value) -> Result<(), String> {
     let mut covered = 0;
     for (start, end) in all {
         if start < covered {
-            return Err(format!("byte {start} is in two parts"));
+            bail!("byte {start} is in two parts");
         } else if covered < start {
-            return Err(format!(
-                "the bytes {covered} to {start} are neither processed nor missing"
-            ));
+            bail!("the bytes {covered} to {start} are neither processed nor missing");
         }
         covered = end;
     }
@@ -126,32 +125,32 @@ fn check_parts(text: &str, response: &Value) -> Result<(), String> {
 
 /// Checks that every process of the requested teams took part, is named as missing, or is behind a
 /// missing one.
-fn check_visits(processes: &Processes, input: &Value, response: &Value) -> Result<(), String> {
+fn check_visits(processes: &Processes, input: &Value, response: &Value) -> anyhow::Result<()> {
     let names = |field| strings(response, field).collect::<BTreeSet<_>>();
     let visits = names("visits");
     let missing = names("missing");
     let detours = names("detours");
     check_complete(response, missing.is_empty())?;
-    let root = response["visits"][0].as_str().ok_or("no process took part")?;
+    let root = response["visits"][0].as_str().context("no process took part")?;
     let expected = expected(processes, root, input["team"].as_str().unwrap_or_default());
     if let Some(process) = unreported(&expected, &visits, &missing) {
-        return Err(format!("{process} did not take part, and is not named as missing"));
+        bail!("{process} did not take part, and is not named as missing");
     }
     let is_expected = |name: &&str| {
         *name == root || detours.contains(*name) || expected.iter().any(|(it, _)| it == name)
     };
     if let Some(unexpected) = visits.iter().find(|name| !is_expected(name)) {
-        return Err(format!("{unexpected} took part, but should not have"));
+        bail!("{unexpected} took part, but should not have");
     }
     if let Some(process) = visits.intersection(&missing).next() {
-        return Err(format!("{process} took part, but is named as missing"));
+        bail!("{process} took part, but is named as missing");
     }
     let processed = response["result"].as_str().unwrap_or_default().split(['|', ';']);
     let processed: BTreeSet<_> =
         processed.filter_map(|part| part.strip_suffix("-processed")).collect();
     // The leader only forwards.
     match visits.iter().find(|name| !processed.contains(*name) && **name != LEADER) {
-        Some(process) => Err(format!("{process} took part, and its result is missing")),
+        Some(process) => Err(anyhow!("{process} took part, and its result is missing")),
         None => Ok(()),
     }
 }

@@ -121,7 +121,7 @@ async fn backup(
             }
         })?;
         let received = receive(session, chunks, &mut writer).await.map_err(file_failure(path))?;
-        let Err(problem) = received else { break writer };
+        let Transfer::Interrupted(problem) = received else { break writer };
         attempts += 1;
         if attempts == ATTEMPTS_LIMIT {
             let remedy = format!("{} is unchanged; retry", path.display());
@@ -137,21 +137,30 @@ async fn backup(
     Ok(())
 }
 
+/// How the stream of a backup has ended.
+enum Transfer {
+    Complete,
+    /// For this reason. Another node may be able to send the backup.
+    Interrupted(String),
+}
+
 /// Writes the chunks of one node. The outer error is the file's, and the inner one is the node's.
 async fn receive(
     session: &Session,
     mut chunks: client::BackupStream,
     writer: &mut Writer,
-) -> anyhow::Result<Result<(), String>> {
+) -> anyhow::Result<Transfer> {
     let mut progress = Progress::new(session);
     let mut total = None;
     loop {
         let response = match timeout(session.deadline(), chunks.message()).await {
             Ok(Ok(Some(response))) => response,
-            Ok(Ok(None)) if total == Some(writer.summary.keys) => return Ok(Ok(())),
-            Ok(Ok(None)) => return Ok(Err("the node has not sent all keys".into())),
-            Ok(Err(status)) => return Ok(Err(reason(&status))),
-            Err(_) => return Ok(Err("the node has stopped sending".into())),
+            Ok(Ok(None)) if total == Some(writer.summary.keys) => return Ok(Transfer::Complete),
+            Ok(Ok(None)) => {
+                return Ok(Transfer::Interrupted("the node has not sent all keys".into()));
+            }
+            Ok(Err(status)) => return Ok(Transfer::Interrupted(reason(&status))),
+            Err(_) => return Ok(Transfer::Interrupted("the node has stopped sending".into())),
         };
         total = Some(response.total_keys);
         writer.summary.revision = response.revision;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use anyhow::{Context as _, anyhow, bail};
 use command::{Failure, File, Session};
 use fuzzing::FuzzTarget;
 use jiff::tz::TimeZone;
@@ -112,7 +113,7 @@ impl Crontab {
             if line.is_empty() || line.starts_with(b"#") {
                 continue;
             }
-            let line = str::from_utf8(line).map_err(|_| "it is not UTF-8 text".to_owned());
+            let line = str::from_utf8(line).ok().context("it is not UTF-8 text");
             let read = line.and_then(|line| match assignment(line) {
                 Some((name, value)) => {
                     self.assign(number, name, value);
@@ -120,7 +121,7 @@ impl Crontab {
                 }
                 None => self.job(number, line).map(|schedule| self.schedules.push(schedule)),
             });
-            self.errors.extend(read.err().map(|reason| format!("line {number}: {reason}")));
+            self.errors.extend(read.err().map(|reason| format!("line {number}: {reason:#}")));
         }
     }
 
@@ -137,7 +138,7 @@ impl Crontab {
         }
     }
 
-    fn job(&mut self, number: usize, line: &str) -> Result<Schedule, String> {
+    fn job(&mut self, number: usize, line: &str) -> anyhow::Result<Schedule> {
         let fields = match first_word(line).0 {
             "@every" => 2,
             word if word.starts_with('@') => 1,
@@ -153,10 +154,10 @@ impl Crontab {
         }
         let (word, after) = first_word(rest);
         if fields == 5 && is_time_field(word) {
-            return Err(format!(
+            bail!(
                 "`{word}` looks like a sixth time field; cron has five, so write the seconds or \
                  the year with `schedule add`"
-            ));
+            );
         }
         if self.has_users {
             target.insert("user".into(), word.into());
@@ -165,14 +166,14 @@ impl Crontab {
             self.check_no_user(number, word, first_word(after).0)?;
         }
         if rest.is_empty() {
-            return Err("it is neither a variable nor a time with a command".into());
+            bail!("it is neither a variable nor a time with a command");
         }
         let cron = time.join(" ");
         let context = format!("{cron}\n{}\n{}", self.time_zone, label_text(&target));
         let name = self.new_name(rest, &context);
         let (command, input) = split_input(rest);
         if command.trim_end().strip_suffix('&').is_some_and(|it| !it.ends_with('\\')) {
-            return Err("no process outlives its job, so remove the `&` at the end".into());
+            bail!("no process outlives its job, so remove the `&` at the end");
         }
         let (cmd, argv) = match self.variables.get("SHELL").filter(|shell| *shell != DEFAULT_SHELL)
         {
@@ -195,13 +196,13 @@ impl Crontab {
         let missed = Missed::Skip;
         let spec = Some(spec);
         let schedule = Schedule { name, cron, time_zone, missed, spec, ..Schedule::default() };
-        schedule.check(now_ms()).map_err(|error| error.to_string())?;
+        schedule.check(now_ms()).map_err(|error| anyhow!("{error}"))?;
         Ok(schedule)
     }
 
     /// Checks that a command that begins with these two words does not begin with a user, as the
     /// lines of `/etc/crontab` do.
-    fn check_no_user(&mut self, number: usize, first: &str, second: &str) -> Result<(), String> {
+    fn check_no_user(&mut self, number: usize, first: &str, second: &str) -> anyhow::Result<()> {
         let is_name = first.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
         if !is_name || second.is_empty() {
             return Ok(());
@@ -214,9 +215,7 @@ impl Crontab {
             !is_command && self.is_command(second)
         };
         if has_user {
-            return Err(format!(
-                "`{first}` looks like a user; use --system, or write the program with its path"
-            ));
+            bail!("`{first}` looks like a user; use --system, or write the program with its path");
         }
         if !is_command {
             let advice = "if it is a user, use --system";

@@ -1,13 +1,14 @@
 //! Options that several commands share.
 
+use anyhow::Context as _;
 use command::{Failure, File, Session};
 use jiff::{SignedDuration, Timestamp};
 use tasks::task::{Filter, Labels, Spec, Target};
 
 use super::State;
 
-pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("give NAME=VALUE")?;
+pub(super) fn parse_label(text: &str) -> anyhow::Result<(String, String)> {
+    let (name, value) = text.split_once('=').context("give NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -23,21 +24,21 @@ pub(super) fn unique(option: &str, pairs: Vec<(String, String)>) -> Result<Label
 }
 
 /// Parses a duration such as `1h 30m` into milliseconds.
-pub(super) fn parse_duration(text: &str) -> Result<u64, String> {
+pub(super) fn parse_duration(text: &str) -> anyhow::Result<u64> {
     let duration: SignedDuration =
-        text.parse().map_err(|_| "give a duration such as 90s, 5m or `1h 30m`")?;
+        text.parse().ok().context("give a duration such as 90s, 5m or `1h 30m`")?;
     let milliseconds = u64::try_from(duration.as_millis()).ok().filter(|&it| it > 0);
-    milliseconds.ok_or_else(|| "it must be 1ms or more".to_owned())
+    milliseconds.context("it must be 1ms or more")
 }
 
 /// Parses a time, or a duration from now.
-fn parse_time(text: &str) -> Result<Timestamp, String> {
+fn parse_time(text: &str) -> anyhow::Result<Timestamp> {
     if let Ok(time) = text.parse() {
         return Ok(time);
     }
     let duration = text.parse::<SignedDuration>().ok();
     let time = duration.and_then(|duration| Timestamp::now().checked_add(duration).ok());
-    time.ok_or_else(|| "give a time such as 2027-01-31T12:00:00Z, or 30m from now".to_owned())
+    time.context("give a time such as 2027-01-31T12:00:00Z, or 30m from now")
 }
 
 /// The options that specify a task.
