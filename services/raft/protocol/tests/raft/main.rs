@@ -3,7 +3,6 @@
 mod clients;
 mod history;
 mod invariants;
-mod linearizable_store;
 mod observer;
 mod scenarios;
 mod scripts;

@@ -1,49 +1,55 @@
-//! Compares the linearizability checker's model of a store with the real store.
+//! Tests the model of a store on hand-written histories, and on those of a sequential store. Short
+//! ones are compared with a search that tries every order.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use linearizability::store::{Bytes, Condition, Input, Item, Output};
-use raft_protocol::store::{Head, Key, Store, StoreChunk};
-use raft_protocol::{Index, StateMachine as _, Time};
+use linearizability::store::{self, Bytes, Condition, Input, Item, KeyedOperation, Output};
+use linearizability::{Operation, Outcome};
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
 
-use crate::history::{History, OperationId, operation, output};
+/// Returns how many unknown operations took effect, or the operations and the explanation of a
+/// violation.
+fn check(history: &[KeyedOperation]) -> Result<usize, (Vec<usize>, String)> {
+    match store::check(history) {
+        Outcome::Linearizable { unknown_taken } => Ok(unknown_taken),
+        Outcome::Violated { operations, explanation } => Err((operations, explanation)),
+        Outcome::Inconclusive => panic!("the search for an order gave up"),
+    }
+}
 
+/// Writes a history of the key `k`.
 #[derive(Default)]
 struct Recorder {
-    history: History,
+    history: Vec<KeyedOperation>,
     now: u64,
 }
 
 impl Recorder {
-    fn tick(&mut self) -> Duration {
+    fn write(&mut self, input: Input) -> usize {
         self.now += 1;
-        Duration::from_millis(self.now)
+        let operation = Operation { input, invoked: self.now, response: None };
+        self.history.push(("k".as_bytes().into(), operation));
+        self.history.len() - 1
     }
 
-    fn write(&mut self, input: Input) -> OperationId {
-        let at = self.tick();
-        self.history.invoke(1, at, "k".into(), input)
-    }
-
-    fn respond(&mut self, id: OperationId, output: Output) {
-        self.history.complete(id, output);
+    fn respond(&mut self, index: usize, output: Output) {
+        self.now += 1;
+        self.history[index].1.response = Some((self.now, output));
     }
 
     fn complete(&mut self, input: Input, output: Output) {
-        let id = self.write(input);
-        self.respond(id, output);
+        let index = self.write(input);
+        self.respond(index, output);
     }
 
     fn read(&mut self, item: Option<Item>) {
         self.complete(Input::Get, Output::Found(item));
     }
 
-    fn expect_violation(&self) -> String {
-        self.history.check().expect_err("this cannot be explained")
+    fn expect_violation(&self) -> (Vec<usize>, String) {
+        check(&self.history).expect_err("this cannot be explained")
     }
 }
 
@@ -59,20 +65,15 @@ fn item(value: &str, version: u64, created: u64) -> Option<Item> {
     Some(Item { value: value.as_bytes().into(), version, created })
 }
 
-/// The times of the operations in a counterexample.
-fn invocations(explanation: &str) -> Vec<&str> {
-    explanation.lines().skip(1).filter_map(|line| line.split(' ').next()).collect()
-}
-
 #[test]
 fn stale_read_is_detected() {
     let mut recorder = Recorder::default();
     recorder.complete(put("a"), set(1, None));
     recorder.complete(put("b"), set(2, 1));
     recorder.read(item("a", 1, 1));
-    let explanation = recorder.expect_violation();
-    assert!(explanation.starts_with("the other operations leave the key k at b of version 2\n"));
-    assert_eq!(invocations(&explanation), ["2ms", "3ms"]);
+    let (operations, explanation) = recorder.expect_violation();
+    assert_eq!(explanation, "the other operations leave the key k at b of version 2");
+    assert_eq!(operations, [1, 2]);
 }
 
 #[test]
@@ -84,16 +85,14 @@ fn first_of_several_violations_is_minimized() {
         // The item was lost.
         recorder.complete(put("b"), set(version, None));
     }
-    assert_eq!(invocations(&recorder.expect_violation()), ["2ms", "3ms"]);
+    assert_eq!(recorder.expect_violation().0, [1, 2]);
 }
 
 #[test]
-fn read_of_a_rejected_write_is_detected() {
+fn read_of_a_value_that_no_client_has_written_is_detected() {
     let mut recorder = Recorder::default();
-    let rejected = recorder.write(put("a"));
-    recorder.history.reject(rejected);
     recorder.read(None);
-    recorder.history.check().expect("this can be explained");
+    check(&recorder.history).expect("this can be explained");
     recorder.read(item("a", 1, 1));
     recorder.expect_violation();
 }
@@ -103,13 +102,13 @@ fn versions_that_contradict_real_time_are_detected() {
     let mut recorder = Recorder::default();
     recorder.complete(put("a"), set(5, None));
     recorder.complete(put("b"), set(4, None));
-    assert!(recorder.expect_violation().contains("real-time order"));
+    assert!(recorder.expect_violation().1.contains("real-time order"));
 
     let mut recorder = Recorder::default();
     let [first, second] = [recorder.write(put("a")), recorder.write(put("b"))];
     recorder.respond(first, set(5, None));
     recorder.respond(second, set(5, None));
-    assert!(recorder.expect_violation().contains("the same version"));
+    assert!(recorder.expect_violation().1.contains("the same version"));
 }
 
 #[test]
@@ -119,7 +118,7 @@ fn wrong_creation_version_is_detected() {
         recorder.complete(put("a"), set(1, None));
         recorder.complete(put("b"), set(3, 1));
         recorder.read(item("b", version, created));
-        assert_eq!(recorder.history.check().is_ok(), created == 1);
+        assert_eq!(check(&recorder.history).is_ok(), created == 1);
     }
 }
 
@@ -135,7 +134,7 @@ fn deletion_of_nothing_needs_an_absent_key_and_a_true_condition() {
     let mut recorder = Recorder::default();
     recorder.complete(Input::Delete(Condition::Absent), Output::Found(None));
     recorder.complete(put("a"), set(1, None));
-    recorder.history.check().expect("this can be explained");
+    check(&recorder.history).expect("this can be explained");
     recorder.complete(Input::Delete(Condition::Always), Output::Found(None));
     recorder.expect_violation();
 
@@ -156,24 +155,42 @@ struct Parameters {
 /// A store that executes one operation at a time.
 #[derive(Clone, Default)]
 struct SequentialStore {
-    store: Store,
+    items: BTreeMap<Bytes, Item>,
+    /// The version of the last change.
     version: u64,
 }
 
-type Request = (Key, Input);
-
 impl SequentialStore {
-    /// Executes a request as if the last change had had `self.version`.
-    fn execute(&mut self, (key, input): &Request) -> Output {
-        let head = Head { revision: self.version.cast_signed(), ..Head::default() };
-        self.store.add_chunk(StoreChunk::Head(head)).expect("any head is valid");
-        let applied = self.store.apply(Index(1), Time(0), Some(&operation(key, input).into()));
-        self.version = self.store.revision().cast_unsigned();
-        output(&applied.response.expect("a command has a response"))
+    fn execute(&mut self, (key, operation): &KeyedOperation) -> Output {
+        let item = self.items.get(key).cloned();
+        let (value, condition) = match &operation.input {
+            Input::Get => return Output::Found(item),
+            Input::Put(value, condition) => (Some(value.clone()), condition),
+            Input::Delete(condition) => (None, condition),
+        };
+        let previous = item.as_ref().map(|item| item.version);
+        let holds = match condition {
+            Condition::Always => true,
+            Condition::Absent => item.is_none(),
+            Condition::Version(version) => previous == Some(*version),
+            Condition::Value(value) => item.as_ref().is_some_and(|item| item.value == *value),
+        };
+        if !holds {
+            return Output::ConditionFailed(item);
+        }
+        let version = self.version + 1;
+        if let Some(value) = value {
+            let created = item.map_or(version, |item| item.created);
+            self.items.insert(key.clone(), Item { value, version, created });
+        } else if self.items.remove(key).is_none() {
+            return Output::Found(None);
+        }
+        self.version = version;
+        Output::Changed { version, previous }
     }
 }
 
-fn random_request(random: &mut StdRng, parameters: &Parameters, newest: u64) -> Request {
+fn random_request(random: &mut StdRng, parameters: &Parameters, newest: u64) -> (Bytes, Input) {
     let key = random.random_range(0..parameters.keys).to_string().into_bytes().into();
     let value = |random: &mut StdRng| -> Bytes {
         random.random_range(0..parameters.values).to_string().into_bytes().into()
@@ -191,17 +208,10 @@ fn random_request(random: &mut StdRng, parameters: &Parameters, newest: u64) -> 
     }
 }
 
-/// An operation, and the times of its invocation and its response.
-struct Operation {
-    request: Request,
-    invoked: usize,
-    completed: Option<(usize, Output)>,
-}
-
 /// Simulates concurrent clients of a correct store.
-fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<Operation> {
+fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<KeyedOperation> {
     let mut store = SequentialStore::default();
-    let mut operations: Vec<Operation> = Vec::new();
+    let mut operations: Vec<KeyedOperation> = Vec::new();
     let mut now = 0;
     // The pending operation of each client, and its response once executed.
     let mut waiting: Vec<Option<(usize, Option<Output>)>> = vec![None; parameters.clients];
@@ -209,14 +219,14 @@ fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<Operation> {
     while operations.len() < parameters.operations || waiting.iter().any(Option::is_some) {
         if !given_up.is_empty() && random.random_bool(0.2) {
             let late: usize = given_up.swap_remove(random.random_range(0..given_up.len()));
-            store.execute(&operations[late].request);
+            store.execute(&operations[late]);
         }
         let client = random.random_range(0..parameters.clients);
         waiting[client] = match waiting[client].take() {
             None if operations.len() == parameters.operations => None,
             None => {
-                let request = random_request(random, parameters, store.version);
-                operations.push(Operation { request, invoked: now, completed: None });
+                let (key, input) = random_request(random, parameters, store.version);
+                operations.push((key, Operation { input, invoked: now, response: None }));
                 now += 1;
                 Some((operations.len() - 1, None))
             }
@@ -227,11 +237,11 @@ fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<Operation> {
                 None
             }
             Some((number, None)) => {
-                let response = store.execute(&operations[number].request);
+                let response = store.execute(&operations[number]);
                 Some((number, Some(response)))
             }
             Some((number, Some(response))) => {
-                operations[number].completed = Some((now, response));
+                operations[number].1.response = Some((now, response));
                 now += 1;
                 None
             }
@@ -240,32 +250,10 @@ fn simulate(random: &mut StdRng, parameters: &Parameters) -> Vec<Operation> {
     operations
 }
 
-fn history_of(operations: &[Operation]) -> History {
-    let mut events = BTreeMap::new();
-    for (number, operation) in operations.iter().enumerate() {
-        events.insert(operation.invoked, (number, None));
-        if let Some((at, response)) = &operation.completed {
-            events.insert(*at, (number, Some(response)));
-        }
-    }
-    let mut history = History::default();
-    for (at, (number, response)) in events {
-        let at = Duration::from_millis(at as u64);
-        if let Some(response) = response {
-            history.complete(OperationId(number), response.clone());
-            continue;
-        }
-        let (key, input) = operations[number].request.clone();
-        let id = history.invoke(1, at, key, input);
-        assert_eq!(id, OperationId(number));
-    }
-    history
-}
-
 /// Changes one response at random. Returns false if it stayed the same.
-fn corrupt(random: &mut StdRng, operations: &mut [Operation]) -> bool {
-    let responses = operations.iter().enumerate().filter_map(|(number, operation)| {
-        let (at, response) = operation.completed.clone()?;
+fn corrupt(random: &mut StdRng, operations: &mut [KeyedOperation]) -> bool {
+    let responses = operations.iter().enumerate().filter_map(|(number, (_, operation))| {
+        let (at, response) = operation.response.clone()?;
         Some((at, number, response))
     });
     let mut responses = responses.collect::<Vec<_>>();
@@ -284,7 +272,7 @@ fn corrupt(random: &mut StdRng, operations: &mut [Operation]) -> bool {
         others.collect::<Vec<_>>().choose(random).map_or(before.clone(), |other| (*other).clone())
     };
     let is_changed = before != after;
-    operations[number].completed = Some((at, after));
+    operations[number].1.response = Some((at, after));
     is_changed
 }
 
@@ -303,13 +291,13 @@ fn correct_histories_pass_and_corrupted_ones_fail() {
             given_up: [0.0, 0.05, 0.2][random.random_range(0..3)],
         };
         let mut operations = simulate(random, &parameters);
-        match history_of(&operations).check() {
+        match check(&operations) {
             Ok(count) => took_effect += count,
-            Err(reason) => panic!("seed {seed}: {reason}"),
+            Err(reason) => panic!("seed {seed}: {reason:?}"),
         }
         if corrupt(random, &mut operations) {
             corrupted += 1;
-            failed += usize::from(history_of(&operations).check().is_err());
+            failed += usize::from(check(&operations).is_err());
         }
     }
     assert!(100 < took_effect, "{took_effect} unknown operations took effect");
@@ -320,13 +308,13 @@ fn correct_histories_pass_and_corrupted_ones_fail() {
 
 /// Checks a history of one key by trying every order and every version.
 struct BruteForce<'a> {
-    operations: &'a [Operation],
+    operations: &'a [KeyedOperation],
     ceiling: u64,
 }
 
 impl<'a> BruteForce<'a> {
-    fn new(operations: &'a [Operation]) -> Self {
-        let highest = operations.iter().filter_map(|operation| match operation.completed {
+    fn new(operations: &'a [KeyedOperation]) -> Self {
+        let highest = operations.iter().filter_map(|(_, operation)| match operation.response {
             Some((
                 _,
                 Output::Changed { version, .. } | Output::Found(Some(Item { version, .. })),
@@ -343,10 +331,11 @@ impl<'a> BruteForce<'a> {
 
     fn can_complete(&self, done: &mut Vec<bool>, store: &SequentialStore) -> bool {
         let pending = self.operations.iter().zip(done.iter()).filter(|(_, done)| !**done);
-        let deadlines = pending.filter_map(|(operation, _)| Some(operation.completed.as_ref()?.0));
+        let deadlines = pending.filter_map(|(operation, _)| Some(operation.1.response.as_ref()?.0));
         let Some(deadline) = deadlines.min() else { return true };
         (0..done.len()).any(|next| {
-            let Operation { request, invoked, completed } = &self.operations[next];
+            let request = &self.operations[next];
+            let Operation { invoked, response: completed, .. } = &request.1;
             if done[next] || deadline < *invoked {
                 return false;
             }
@@ -393,7 +382,7 @@ fn short_histories_match_a_brute_force_search() {
         for _ in 0..random.random_range(0..3) {
             corrupt(random, &mut operations);
         }
-        let result = history_of(&operations).check();
+        let result = check(&operations);
         let is_linearizable = BruteForce::new(&operations).is_linearizable();
         assert!(result.is_ok() || !is_linearizable, "seed {seed}: {result:?}");
         missed += usize::from(result.is_ok() && !is_linearizable);
@@ -410,8 +399,8 @@ fn long_history_with_unknown_operations_is_checked() {
     let parameters =
         Parameters { clients: 16, keys: 1, values: 1_000, operations: 20_000, given_up: 0.02 };
     let mut operations = simulate(random, &parameters);
-    let took_effect = history_of(&operations).check().expect("the history is linearizable");
+    let took_effect = check(&operations).expect("the history is linearizable");
     assert!(50 < took_effect, "{took_effect} unknown operations took effect");
     while !corrupt(random, &mut operations) {}
-    history_of(&operations).check().expect_err("the history is corrupted");
+    check(&operations).expect_err("the history is corrupted");
 }
