@@ -42,7 +42,7 @@
 //!
 //! # Verification
 //!
-//! `tests/raft` runs this same code in `simulator`, with thousands of random fault schedules. It
+//! The crate `raft-model` runs this same code in `simulator`, with hundreds of fault schedules. It
 //! checks the five properties of the Raft paper after each step, and the clients' history for
 //! linearizability. `scripts/soak` runs more seeds for as long as you like.
 //!

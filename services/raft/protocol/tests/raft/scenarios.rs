@@ -15,8 +15,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use simulator::{FaultProfile, Simulator};
 
-use crate::ms;
-use crate::simulation::initial_members;
+use crate::{initial_members, ms};
 
 mod slow_links;
 
@@ -251,7 +250,8 @@ fn new_cluster_forms_although_it_restarts_during_its_first_election() {
         cluster.simulator.partition(cluster.leader().map(|(leader, _)| leader));
         cluster.run(ms(10));
         (1..=3).for_each(|id| cluster.simulator.crash(NodeId(id)));
-        cluster.simulator.heal();
+        cluster.simulator.heal_all_links();
+        (1..=3).for_each(|id| cluster.simulator.start(NodeId(id)));
         cluster.elect();
     }
 }
@@ -300,7 +300,7 @@ fn restart_of_all_servers_extends_a_lease_only_since_its_last_checkpoint() {
     let granted_at = cluster.grant(ttl);
     cluster.run(ttl - ms(1_000));
     (1..=3).for_each(|id| cluster.simulator.crash(NodeId(id)));
-    cluster.simulator.heal();
+    (1..=3).for_each(|id| cluster.simulator.start(NodeId(id)));
     let without_leader = cluster.run_until(|cluster| cluster.holders("leased").len() == 3);
     cluster.run_until(|cluster| cluster.holders("leased").is_empty());
     let lasted = cluster.simulator.now() - granted_at;

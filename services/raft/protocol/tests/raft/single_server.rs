@@ -4,17 +4,19 @@ use std::sync::Arc;
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol as _};
 use raft_protocol::{
-    AppendEntries, Config, Entry, EntryId, Index, Message, Payload, Raft, RequestVoteResponse,
-    Term, Time, Timer,
+    AppendEntries, Config, Entry, EntryId, Index, Message, Payload, Raft, RequestVote,
+    RequestVoteResponse, Term, Time, Timer,
 };
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use crate::ms;
-use crate::simulation::initial_members;
+use crate::{initial_members, ms};
 
 fn start() -> Raft {
-    let config = Config::new(NodeId(1));
+    start_with(Config::new(NodeId(1)))
+}
+
+fn start_with(config: Config) -> Raft {
     let random = StdRng::seed_from_u64(1);
     let mut raft = Raft::new(config, initial_members(3), Vec::new(), random);
     step(&mut raft, 0, Input::Start);
@@ -108,5 +110,20 @@ fn new_leader_continues_only_the_clock_of_the_leader_of_its_last_entry() {
         }
         win_election(&mut raft, 600);
         assert_eq!(raft.entry(Index(2)).map(|entry| entry.time), Some(Time(expected)));
+    }
+}
+
+#[test]
+fn restarted_server_respects_a_possible_lease() {
+    for (lease_reads, now_ms, votes) in [(false, 1, true), (true, 149, false), (true, 150, true)] {
+        let mut raft = start_with(Config { lease_reads, ..Config::new(NodeId(1)) });
+        let last_log = EntryId::default();
+        let request = RequestVote { term: Term(1), last_log, pre_vote: true, transfer: false };
+        let input = Input::Message(NodeId(2), Message::RequestVote(request));
+        let has_voted = step(&mut raft, now_ms, input).iter().any(|effect| {
+            let Effect::Send(NodeId(2), message) = effect else { return false };
+            matches!(message, Message::RequestVoteResponse(it) if it.vote_granted)
+        });
+        assert_eq!(has_voted, votes, "after {now_ms} ms");
     }
 }

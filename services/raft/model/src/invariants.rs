@@ -1,0 +1,478 @@
+//! The invariants, and the checks of the logs and the votes.
+//!
+//! The checks use durable records and delivered messages, because a crash may erase a node's memory
+//! before it has any effect. Each check covers only what the last step has added.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use protocol::{Effect, NodeId};
+use raft_protocol::{
+    Config, Entry, EntryId, Index, Message, Notification, Payload, Raft, Record, RequestVote,
+    RequestVoteResponse, ServerEvent, Stats, Term,
+};
+use simulator::{EventCounts, Invariant, Observation, Transition, Trigger, Violation, require};
+
+// The five properties of Figure 3 of the paper.
+const ELECTION_SAFETY: Invariant =
+    Invariant::new("Election Safety", "A term has at most one leader.");
+const APPEND_ONLY: Invariant = Invariant::new(
+    "Leader Append-Only",
+    "A leader never removes or replaces an entry of its own log.",
+);
+const LOG_MATCHING: Invariant = Invariant::new(
+    "Log Matching",
+    "Two logs that have an entry with the same index and term are equal up to it.",
+);
+const COMPLETENESS: Invariant = Invariant::new(
+    "Leader Completeness",
+    "A leader has every entry that was committed in an earlier term.",
+);
+pub(crate) const STATE_MACHINE_SAFETY: Invariant = Invariant::new(
+    "State Machine Safety",
+    "All nodes commit the same entry at an index, keep it, and report the same changes in order.",
+);
+
+// The rules of a node.
+const PERSISTENCE: Invariant = Invariant::new(
+    "Persistence",
+    "A node stores its term and its vote before it sends them, and an entry before it applies it. \
+     Its term never decreases, and it votes once in a term.",
+);
+const SINGLE_CHANGE: Invariant = Invariant::new(
+    "One Change at a Time",
+    "A leader changes the members only after it has committed an entry of its term, and all \
+     earlier changes.",
+);
+const BOUNDED_MEMORY: Invariant = Invariant::new(
+    "Bounded Memory",
+    "The log and the pending requests of a node stay within their limits.",
+);
+
+// What clients see. `clients.rs` and `recovery.rs` check these.
+pub(crate) const FRESH_READS: Invariant = Invariant::new(
+    "No Stale Reads",
+    "A read sees every write that was acknowledged before the read began.",
+);
+pub(crate) const LINEARIZABILITY: Invariant = Invariant::new(
+    "Linearizability",
+    "Each request takes effect at one instant before its response, and a rejected one never does.",
+);
+pub(crate) const AT_MOST_ONCE: Invariant = Invariant::new(
+    "At Most Once",
+    "A put runs at most once, even if a message is duplicated or its session retries it.",
+);
+pub(crate) const LEASE_DURATION: Invariant = Invariant::new(
+    "Lease Duration",
+    "A lease lasts for its time to live after its last renewal, unless it is revoked.",
+);
+pub(crate) const RECOVERY: Invariant = Invariant::new(
+    "Recovery",
+    "When the faults end, and messages are faster than the timeouts, all members follow one \
+     leader, serve requests, and have the same store.",
+);
+
+pub(crate) const ALL: &[Invariant] = &[
+    ELECTION_SAFETY,
+    APPEND_ONLY,
+    LOG_MATCHING,
+    COMPLETENESS,
+    STATE_MACHINE_SAFETY,
+    PERSISTENCE,
+    SINGLE_CHANGE,
+    BOUNDED_MEMORY,
+    FRESH_READS,
+    LINEARIZABILITY,
+    AT_MOST_ONCE,
+    LEASE_DURATION,
+    RECOVERY,
+];
+
+/// The largest entry of a run, with its condition. A leader may exceed its limit by one entry.
+const ENTRY_BYTES_LIMIT: usize = 128 << 10;
+
+pub(crate) type Step<'a> = Observation<'a, Raft>;
+
+/// A fact, and the node and the event that have shown it first.
+#[derive(Clone)]
+pub(crate) struct Evidence<T> {
+    pub(crate) fact: T,
+    pub(crate) node: NodeId,
+    pub(crate) event: usize,
+}
+
+impl<T> Evidence<T> {
+    pub(crate) fn new(step: &Step, fact: T) -> Self {
+        Self { fact, node: step.node, event: step.event }
+    }
+
+    /// The violation of a step that contradicts this fact.
+    pub(crate) fn contradicted(&self, invariant: Invariant, reason: String) -> Violation {
+        invariant.violated(reason).contradicts(self.event)
+    }
+}
+
+/// An entry and a term, which its user explains.
+type EntryAndTerm = Evidence<(Arc<Entry>, Term)>;
+
+#[derive(Default)]
+pub(crate) struct Invariants {
+    checks_persistence: bool,
+    disks: BTreeMap<NodeId, Disk>,
+    /// The running nodes.
+    memories: BTreeMap<NodeId, Memory>,
+    /// Every durable vote: voter, term and candidate.
+    votes: BTreeSet<(NodeId, Term, NodeId)>,
+    leaders: BTreeMap<Term, Evidence<()>>,
+    /// Every entry that was ever durable, with the term of the entry before it.
+    entries: BTreeMap<EntryId, EntryAndTerm>,
+    /// The committed entries, each with the lowest term in which a node knew it to be committed.
+    committed: BTreeMap<Index, EntryAndTerm>,
+    /// The entries that a node has overwritten.
+    overwritten: BTreeSet<EntryId>,
+    pub(crate) counts: EventCounts,
+}
+
+/// The durable state of a node.
+#[derive(Default)]
+struct Disk {
+    /// How many of its records have been checked.
+    records: usize,
+    term: Term,
+    vote: Option<NodeId>,
+    /// The last entry of the installed snapshot, and the entries after it.
+    base: EntryId,
+    log: BTreeMap<Index, Arc<Entry>>,
+    /// The commits that wait for records, oldest first.
+    commits: VecDeque<Commit>,
+}
+
+impl Disk {
+    fn last(&self) -> EntryId {
+        self.log.last_key_value().map_or(self.base, |(_, entry)| entry.id())
+    }
+
+    fn has(&self, id: EntryId) -> bool {
+        id == self.base || self.log.get(&id.index).is_some_and(|entry| entry.term == id.term)
+    }
+}
+
+/// Entries that a node has applied in memory. That counts only when its disk has caught up.
+struct Commit {
+    indexes: RangeInclusive<u64>,
+    /// The node's term at that time.
+    term: Term,
+    /// The number of records that the node had written by then.
+    records: usize,
+}
+
+/// A running node after its last step.
+struct Memory {
+    stats: Stats,
+    /// The number of its records, durable or not.
+    records: usize,
+    /// Its last entry, if it leads.
+    last_as_leader: Option<Entry>,
+}
+
+/// The checks of one step in memory.
+impl Invariants {
+    pub(crate) fn new(checks_persistence: bool) -> Self {
+        Self { checks_persistence, ..Self::default() }
+    }
+
+    pub(crate) fn durable_records(&self, node: NodeId) -> usize {
+        self.disks.get(&node).map_or(0, |disk| disk.records)
+    }
+
+    pub(crate) fn on_down(&mut self, node: NodeId) {
+        self.memories.remove(&node);
+    }
+
+    pub(crate) fn check_transition(
+        &mut self,
+        step: &Transition<'_, Raft>,
+        config: &Config,
+    ) -> Result<(), Violation> {
+        let Transition { node, protocol: raft, .. } = *step;
+        if let Trigger::Message(from, message) = step.trigger
+            && self.checks_persistence
+        {
+            self.check_message(*from, node, message)?;
+        }
+        let stats = raft.stats();
+        check_limits(node, stats, config)?;
+        let Some(memory) = self.memories.get_mut(&node) else { return Ok(()) };
+        let before = std::mem::replace(&mut memory.stats, stats);
+        require!(before.term <= stats.term, PERSISTENCE, "{node} returns to an earlier term");
+        require!(before.applied <= stats.applied, STATE_MACHINE_SAFETY, "{node} undoes a commit");
+
+        let still_leads = stats.is_leader && before.term == stats.term;
+        if let Some(last) = memory.last_as_leader.as_ref().filter(|_| still_leads) {
+            let is_kept = last.index < stats.first || raft.entry(last.index) == Some(last);
+            require!(is_kept, APPEND_ONLY, "{node} leads, and removes {}", describe(last));
+        }
+        if !still_leads || !before.is_leader || before.last != stats.last {
+            memory.last_as_leader = raft.entry(stats.last).filter(|_| stats.is_leader).cloned();
+        }
+
+        memory.records += step.effects.iter().filter(|it| matches!(it, Effect::Persist(_))).count();
+        if before.applied < stats.applied {
+            let indexes = before.applied.0 + 1..=stats.applied.0;
+            let commit = Commit { indexes, term: stats.term, records: memory.records };
+            self.disk(node).commits.push_back(commit);
+        }
+        Ok(())
+    }
+
+    fn check_message(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        message: &Message,
+    ) -> Result<(), Violation> {
+        if let Message::RequestVote(RequestVote { pre_vote: true, .. })
+        | Message::RequestVoteResponse(RequestVoteResponse {
+            pre_vote: true,
+            vote_granted: true,
+            ..
+        }) = message
+        {
+            // Its term is only proposed: no node has entered it.
+            return Ok(());
+        }
+        let Some(term) = message.term() else { return Ok(()) };
+        let is_stored = term <= self.disk(from).term;
+        require!(is_stored, PERSISTENCE, "{from} has sent term {} before storing it", term.0);
+        let is_stored = granted_vote(message).is_none() || self.votes.contains(&(from, term, to));
+        require!(is_stored, PERSISTENCE, "{from} has sent its vote for {to} before storing it");
+        Ok(())
+    }
+
+    fn disk(&mut self, node: NodeId) -> &mut Disk {
+        self.disks.entry(node).or_default()
+    }
+}
+
+/// The checks of what a step has made durable, or has reported.
+impl Invariants {
+    pub(crate) fn check(&mut self, step: &Step) -> Result<(), Violation> {
+        let node = step.node;
+        let records = step.cluster.records(node);
+        self.check_durable_commits(step)?;
+        while let Some(record) = records.get(self.disk(node).records) {
+            self.disk(node).records += 1;
+            self.check_record(step, record)?;
+            self.check_durable_commits(step)?;
+        }
+        if let Some(raft) = step.protocol.filter(|_| !self.memories.contains_key(&node)) {
+            // The node has just started, and the crash before has erased its waiting commits.
+            self.disk(node).commits.clear();
+            let stats = raft.stats();
+            require!(self.disk(node).term <= stats.term, PERSISTENCE, "{node} forgets its term");
+            let memory = Memory { stats, records: records.len(), last_as_leader: None };
+            self.memories.insert(node, memory);
+        }
+        for notification in step.notifications {
+            if let Notification::Event(ServerEvent::BecameLeader(term)) = notification {
+                self.check_election(step, *term)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_election(&mut self, step: &Step, term: Term) -> Result<(), Violation> {
+        let node = step.node;
+        self.counts.count("elections");
+        let first = self.leaders.entry(term).or_insert_with(|| Evidence::new(step, ()));
+        if first.node != node {
+            let reason = format!("{} and {node} both lead in term {}", first.node, term.0);
+            return Err(first.contradicted(ELECTION_SAFETY, reason));
+        }
+        let Some(raft) = step.protocol else { return Ok(()) };
+        self.committed.values().try_for_each(|entry| check_completeness(node, raft, entry))
+    }
+
+    fn check_record(&mut self, step: &Step, record: &Record) -> Result<(), Violation> {
+        let node = step.node;
+        let disk = self.disks.entry(node).or_default();
+        match record {
+            Record::HardState(term, vote) => {
+                require!(disk.term <= *term, PERSISTENCE, "{node} stores an earlier term");
+                let is_second = disk.term == *term && disk.vote.is_some() && disk.vote != *vote;
+                let is_valid = !is_second || !self.checks_persistence;
+                require!(is_valid, PERSISTENCE, "{node} changes its vote in term {}", term.0);
+                disk.term = *term;
+                disk.vote = *vote;
+                self.votes.extend(vote.map(|vote| (node, *term, vote)));
+            }
+            Record::Append(entries) => {
+                let first = entries.first().map_or(Index(0), |entry| entry.index);
+                self.check_truncation(node, first)?;
+                entries.iter().try_for_each(|entry| self.check_entry(step, entry))?;
+            }
+            Record::Compact(snapshot) => {
+                self.counts.count("snapshots");
+                let is_stored = disk.has(snapshot.last);
+                require!(is_stored, PERSISTENCE, "{node} compacts entries that it has not stored");
+            }
+            Record::Install(snapshot) => {
+                self.counts.count("installed snapshots");
+                let last = snapshot.last;
+                require!(
+                    self.committed.get(&last.index).is_some_and(|it| it.fact.0.id() == last),
+                    STATE_MACHINE_SAFETY,
+                    "{node} installs a snapshot whose entry {} is not committed",
+                    last.index
+                );
+                let continues = disk.has(last);
+                disk.log.retain(|index, _| continues && last.index < *index);
+                disk.base = last;
+            }
+        }
+        Ok(())
+    }
+
+    /// A record removes the entries from its `first` one on.
+    fn check_truncation(&mut self, node: NodeId, first: Index) -> Result<(), Violation> {
+        let disk = self.disks.entry(node).or_default();
+        let leads = self.leaders.get(&disk.term).is_some_and(|leader| leader.node == node);
+        for (index, entry) in disk.log.split_off(&first) {
+            self.counts.count("overwritten entries");
+            self.overwritten.insert(entry.id());
+            require!(!leads, APPEND_ONLY, "{node} leads, and overwrites {}", describe(&entry));
+            if let Some(committed) = self.committed.get(&index).filter(|it| it.fact.0 == entry) {
+                let by = committed.node;
+                let reason =
+                    format!("{node} overwrites {}, which {by} has committed", describe(&entry));
+                return Err(committed.contradicted(STATE_MACHINE_SAFETY, reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Log Matching holds by induction if an index and a term identify an entry and the one before.
+    fn check_entry(&mut self, step: &Step, entry: &Arc<Entry>) -> Result<(), Violation> {
+        let node = step.node;
+        let before = self.disk(node).last();
+        let EntryId { index, term } = entry.id();
+        require!(index == before.index.next(), LOG_MATCHING, "{node} has a gap at entry {index}");
+        let fact = (entry.clone(), before.term);
+        let first = self.entries.entry(entry.id());
+        let first = first.or_insert_with(|| Evidence::new(step, fact.clone()));
+        if first.fact != fact {
+            let other = first.node;
+            let reason = format!("the logs of {other} and {node} differ up to {}", describe(entry));
+            return Err(first.contradicted(LOG_MATCHING, reason));
+        }
+        // The commits of the leader itself may still wait for this record.
+        if is_change(entry) && self.leaders.get(&term).is_some_and(|leader| leader.node != node) {
+            self.check_single_change(node, entry)?;
+        }
+        self.disk(node).log.insert(index, entry.clone());
+        Ok(())
+    }
+
+    fn check_single_change(&self, node: NodeId, change: &Entry) -> Result<(), Violation> {
+        let is_settled = self.committed.values().any(|it| it.fact.0.term == change.term);
+        let change = describe(change);
+        require!(is_settled, SINGLE_CHANGE, "{change} precedes the first commit of its term");
+        let mut log = self.disks[&node].log.values();
+        let pending = log.find(|it| is_change(it) && !self.committed.contains_key(&it.index));
+        let Some(pending) = pending.map(|entry| describe(entry)) else { return Ok(()) };
+        Err(SINGLE_CHANGE.violated(format!("{change} follows the uncommitted {pending}")))
+    }
+
+    /// Checks the commits whose records are durable by now.
+    fn check_durable_commits(&mut self, step: &Step) -> Result<(), Violation> {
+        let node = step.node;
+        loop {
+            let disk = self.disk(node);
+            let Some(commit) = disk.commits.pop_front_if(|it| it.records <= disk.records) else {
+                return Ok(());
+            };
+            let base = disk.base.index;
+            // A crash may have torn the last record.
+            let has_crashed = step.protocol.is_none() || !self.memories.contains_key(&node);
+            for index in commit.indexes.map(Index).filter(|index| base < *index) {
+                let Some(entry) = self.disk(node).log.get(&index).cloned() else {
+                    require!(has_crashed, PERSISTENCE, "{node} applies the unstored entry {index}");
+                    break;
+                };
+                self.check_commit(step, entry, commit.term)?;
+            }
+        }
+    }
+
+    fn check_commit(
+        &mut self,
+        step: &Step,
+        entry: Arc<Entry>,
+        term: Term,
+    ) -> Result<(), Violation> {
+        let first = self.committed.entry(entry.index).or_insert_with(|| {
+            self.counts.add("committed configurations", is_change(&entry).into());
+            // As in Figure 8 of the paper.
+            let was_overwritten = self.overwritten.contains(&entry.id());
+            self.counts.add("overwritten entries that were committed", was_overwritten.into());
+            Evidence::new(step, (entry.clone(), term))
+        });
+        // Log Matching has compared the contents.
+        if first.fact.0.term != entry.term {
+            let own = describe(&entry);
+            let other = describe(&first.fact.0);
+            let reason =
+                format!("{} commits {own}, but {} has committed {other}", step.node, first.node);
+            return Err(first.contradicted(STATE_MACHINE_SAFETY, reason));
+        }
+        first.fact.1 = term.min(first.fact.1);
+        step.cluster.nodes().try_for_each(|(node, raft)| check_completeness(node, raft, first))
+    }
+}
+
+fn check_completeness(
+    node: NodeId,
+    raft: &Raft,
+    committed: &EntryAndTerm,
+) -> Result<(), Violation> {
+    let (entry, commit_term) = &committed.fact;
+    let Stats { is_leader, term, first, .. } = raft.stats();
+    // The entries before `first` are in its snapshot.
+    let needs_entry = is_leader && *commit_term <= term && first <= entry.index;
+    let is_same = |own: &Entry| std::ptr::eq(own, &**entry) || *own == **entry;
+    if !needs_entry || raft.entry(entry.index).is_some_and(is_same) {
+        return Ok(());
+    }
+    let entry = describe(entry);
+    let by = committed.node;
+    let reason =
+        format!("{node} leads in term {} without {entry}, which {by} has committed", term.0);
+    Err(committed.contradicted(COMPLETENESS, reason))
+}
+
+fn check_limits(node: NodeId, stats: Stats, config: &Config) -> Result<(), Violation> {
+    let Stats { pending, uncommitted, log_bytes, .. } = stats;
+    // Forwarded commands, changes and reads each have the limit, and are counted together.
+    let is_within = pending.iter().all(|count| *count <= 3 * config.pending_limit);
+    require!(is_within, BOUNDED_MEMORY, "{node} has {pending:?} pending requests");
+    let limit = config.uncommitted_bytes + ENTRY_BYTES_LIMIT;
+    require!(uncommitted <= limit, BOUNDED_MEMORY, "{node} has {uncommitted} uncommitted bytes");
+    let limit = config.log_bytes + 3 * limit;
+    require!(log_bytes <= limit, BOUNDED_MEMORY, "the log of {node} has {log_bytes} bytes");
+    Ok(())
+}
+
+/// Returns the term if the message grants a vote.
+pub(crate) fn granted_vote(message: &Message) -> Option<Term> {
+    let Message::RequestVoteResponse(response) = message else { return None };
+    (response.vote_granted && !response.pre_vote).then_some(response.term)
+}
+
+fn is_change(entry: &Entry) -> bool {
+    matches!(entry.payload, Payload::Configuration(_))
+}
+
+fn describe(entry: &Entry) -> String {
+    format!("entry {} of term {} ({})", entry.index, entry.term.0, entry.summary())
+}

@@ -1,0 +1,167 @@
+//! Nodes, requests and messages in words. Fields have the names of Figure 2 of the paper.
+
+use protocol::Protocol as _;
+use raft_protocol::{
+    AppendEntries, AppendEntriesResponse, ConfChange, Entry, Index, InstallSnapshot, MemberRole,
+    Message, Raft, Request, RequestVote, RequestVoteResponse, View,
+};
+use simulator::{Label, list};
+
+type Fields = Vec<(&'static str, String)>;
+
+/// The role, and the terms of the entries in memory. A bar follows the last applied entry.
+pub(crate) fn describe_node(raft: &Raft) -> String {
+    let View { role, term, first, last, applied, .. } = raft.view();
+    let mut text = format!("{role} in term {}, with", term.0);
+    if Index(1) < first {
+        text += &format!(" a snapshot up to entry {} and", first.previous());
+    }
+    let log = (first.0..=last.0).filter_map(|index| raft.entry(Index(index)));
+    let log = log.map(|it| format!("{:?}{}", it.term, if it.index == applied { " |" } else { "" }));
+    format!("{text} the log [{}]", log.collect::<Vec<_>>().join(" "))
+}
+
+pub(crate) fn describe_request(request: &Request) -> String {
+    match request {
+        Request::Propose(_, command, _) => format!("{:?}", command.action),
+        Request::Read(_, query, _) | Request::StaleRead(_, query) => format!("{query:?}"),
+        Request::ConfChange(_, change, _) => describe_change(change),
+        Request::Compact(_) => "take a snapshot".to_owned(),
+        Request::Bootstrap | Request::Cancel(_) => format!("{request:?}"),
+    }
+}
+
+pub(crate) fn describe_change(change: &ConfChange) -> String {
+    match change {
+        ConfChange::Add(node, _, MemberRole::Learner) => format!("add {node} as a learner"),
+        ConfChange::Add(node, ..) => format!("add {node}"),
+        ConfChange::SetAddress(node, _) => format!("update the address of {node}"),
+        ConfChange::Promote(node) => format!("promote {node}"),
+        ConfChange::Remove(node) => format!("remove {node}"),
+        ConfChange::Transfer(Some(node)) => format!("make {node} the leader"),
+        ConfChange::Transfer(None) => "transfer the leadership".to_owned(),
+    }
+}
+
+/// Such as `entry 4` or `entries 4 to 6`.
+pub(crate) fn entries(first: u64, last: u64) -> String {
+    match last.saturating_sub(first) {
+        0 => format!("entry {last}"),
+        1 => format!("entries {first} and {last}"),
+        _ => format!("entries {first} to {last}"),
+    }
+}
+
+pub(crate) fn label(message: &Message) -> Label {
+    match message {
+        Message::RequestVote(RequestVote { term, last_log, pre_vote, .. }) => {
+            let fields = numbers([
+                ("term", term.0),
+                ("lastLogIndex", last_log.index.0),
+                ("lastLogTerm", last_log.term.0),
+            ]);
+            if *pre_vote {
+                request("PreVote", 4, "pre-vote?", fields)
+            } else {
+                request("RequestVote", 3, "vote?", fields)
+            }
+        }
+        Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }) => {
+            let fields =
+                vec![("term", term.0.to_string()), ("voteGranted", vote_granted.to_string())];
+            let (kind, colour) =
+                if *pre_vote { ("PreVote response", 4) } else { ("RequestVote response", 3) };
+            response(kind, colour, if *vote_granted { "yes" } else { "no" }, fields)
+        }
+        Message::AppendEntries(append) => match (append.entries.first(), append.entries.last()) {
+            (Some(first), Some(last)) => request(
+                "AppendEntries",
+                0,
+                &entries(first.index.0, last.index.0),
+                append_fields(append),
+            ),
+            _ => Label { is_routine: true, ..request("Heartbeat", 6, "", append_fields(append)) },
+        },
+        Message::AppendEntriesResponse(it) => append_response(it),
+        Message::InstallSnapshot(InstallSnapshot {
+            term,
+            last_included,
+            chunk_index,
+            done,
+            ..
+        }) => {
+            let index = last_included.index.0;
+            let last_term = last_included.term.0;
+            let mut fields = numbers([
+                ("term", term.0),
+                ("lastIncludedIndex", index),
+                ("lastIncludedTerm", last_term),
+                ("chunk", *chunk_index),
+            ]);
+            fields.push(("done", done.to_string()));
+            request("InstallSnapshot", 2, "snapshot", fields)
+        }
+        Message::InstallSnapshotResponse(it) => response(
+            "InstallSnapshot response",
+            2,
+            "",
+            numbers([("term", it.term.0), ("nextChunk", it.next_chunk)]),
+        ),
+        Message::TimeoutNow { term } => {
+            request("TimeoutNow", 5, "take over", numbers([("term", term.0)]))
+        }
+        Message::Syncing { term } => {
+            Label { is_routine: true, ..request("Syncing", 6, "", numbers([("term", term.0)])) }
+        }
+        Message::Propose(..) | Message::ReadIndex(_) | Message::ConfChange(..) => {
+            request("Forwarded request", 1, "request", vec![("content", format!("{message:?}"))])
+        }
+        Message::ProposeRejected(..)
+        | Message::ReadIndexResponse(..)
+        | Message::ConfChangeResponse(..) => {
+            response("Forwarded response", 1, "response", vec![("content", format!("{message:?}"))])
+        }
+    }
+}
+
+fn request(kind: &str, colour: u8, text: &str, fields: Fields) -> Label {
+    Label { kind: kind.to_owned(), colour, text: text.to_owned(), fields, ..Label::default() }
+}
+
+fn response(kind: &str, colour: u8, text: &str, fields: Fields) -> Label {
+    Label { is_response: true, ..request(kind, colour, text, fields) }
+}
+
+fn append_response(AppendEntriesResponse { term, outcome, .. }: &AppendEntriesResponse) -> Label {
+    let mut fields = vec![("term", term.0.to_string()), ("success", outcome.is_ok().to_string())];
+    let text = match outcome {
+        Ok(matched) => {
+            fields.push(("matchIndex", matched.0.to_string()));
+            format!("✓ {}", matched.0)
+        }
+        Err(mismatch) => {
+            fields.extend(mismatch.conflict_term.map(|it| ("conflictTerm", it.0.to_string())));
+            fields.push(("conflictIndex", mismatch.conflict_index.0.to_string()));
+            "no".to_owned()
+        }
+    };
+    Label { is_routine: outcome.is_ok(), ..response("AppendEntries response", 0, &text, fields) }
+}
+
+fn append_fields(append: &AppendEntries) -> Fields {
+    let AppendEntries { term, prev_log, entries, leader_commit, .. } = append;
+    let describe =
+        |entry: &Entry| format!("{}: {} (term {})", entry.index.0, entry.summary(), entry.term.0);
+    let mut fields = numbers([
+        ("term", term.0),
+        ("prevLogIndex", prev_log.index.0),
+        ("prevLogTerm", prev_log.term.0),
+    ]);
+    fields.push(("entries", list(entries.iter().map(|entry| describe(entry)))));
+    fields.push(("leaderCommit", leader_commit.0.to_string()));
+    fields
+}
+
+fn numbers<const N: usize>(fields: [(&'static str, u64); N]) -> Fields {
+    fields.into_iter().map(|(name, number)| (name, number.to_string())).collect()
+}

@@ -1,0 +1,234 @@
+//! Raft in the simulator: one model for the lessons, the page, the scripts and the random tests.
+//!
+//! | file | what it contains |
+//! |---|---|
+//! | `lib.rs` | the parameters, and how a node is created |
+//! | `invariants.rs` | all invariants, and the checks of the logs and the votes |
+//! | `clients.rs` | the requests, and the checks of their responses |
+//! | `clients/history.rs` | the history for the linearizability checker |
+//! | `clients/watcher.rs` | the checks of the changes that the stores report |
+//! | `recovery.rs` | the checks of progress after the faults have ended |
+//! | `bugs.rs` | the injected bugs |
+//! | `random_tests.rs` | the random settings, faults and adversaries |
+//! | `random_tests/workload.rs` | the random requests |
+//! | `sentences.rs`, `labels.rs` | steps and messages in words |
+//! | `../lessons`, `../scripts` | single runs with their sentences |
+
+mod bugs;
+mod clients;
+mod invariants;
+mod labels;
+mod random_tests;
+mod recovery;
+mod sentences;
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use protocol::{NodeId, Protocol as _};
+use raft_protocol::{
+    ConfChange, Config, Configuration, Member, MemberRole, Message, Raft, Record, Request, Route,
+    Timer, View,
+};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use simulator::{
+    Bug, Call, EventCounts, Invariant, Label, Model, NarratedStep, Observation, Parameter,
+    RandomTest, Run, Sentence, Setup, Simulation, Simulator, Stop, Transition, Violation,
+};
+
+use self::clients::Clients;
+use self::invariants::Invariants;
+
+/// Raft in the simulator.
+pub static SIMULATION: Simulation = Simulation::of::<RaftModel>();
+
+const NODES_LIMIT: u64 = 9;
+
+/// The model of Raft and its store.
+pub struct RaftModel {
+    nodes: u64,
+    /// The settings of every node, except for its id.
+    config: Config,
+    invariants: Invariants,
+    clients: Clients,
+    /// Whether a node has been wiped. It may then vote twice, and Raft guarantees nothing.
+    has_lost_disk: bool,
+}
+
+impl Model for RaftModel {
+    type Protocol = Raft;
+    type State = View;
+
+    const NAME: &str = "raft";
+    const TITLE: &str = "Raft";
+    const PARAMETERS: &[Parameter] = &[
+        Parameter::new("nodes", "Nodes", [1, 5, NODES_LIMIT]),
+        Parameter::new("election_min", "Shortest election timeout, ms", [10, 150, 60_000]),
+        Parameter::new("election_max", "Longest election timeout, ms", [10, 300, 60_000]),
+        Parameter::new("heartbeat", "Time between heartbeats, ms", [5, 50, 60_000]),
+        Parameter::new("batching", "Several entries in one message, 0 or 1", [0, 1, 1]),
+        Parameter::advanced("doublings", "How often the election timeout may double", [0, 4, 4]),
+        Parameter::advanced("successor", "The leader's successor times out first", [0, 0, 1]),
+        Parameter::advanced("lease_reads", "Reads trust the clocks and timers, 0 or 1", [0, 0, 1]),
+        Parameter::advanced("log_bytes", "Largest log before a snapshot", [1, 64 << 20, 64 << 20]),
+        Parameter::advanced("uncommitted_bytes", "Uncommitted entries", [1, 16 << 20, 16 << 20]),
+        Parameter::advanced("message_bytes", "Entries in one message", [1, 1 << 20, 1 << 20]),
+        Parameter::advanced("in_flight_bytes", "Unacknowledged entries", [1, 8 << 20, 8 << 20]),
+        Parameter::advanced("pending_limit", "Pending requests at a node", [2, 10_000, 10_000]),
+        Parameter::advanced("value_bytes", "Size to which values are padded", [0, 0, 100_000]),
+        Parameter::advanced("strict", "Check Persistence despite a bug, 0 or 1", [0, 0, 1]),
+    ];
+    const LATENCY_MS: u64 = 15;
+    const REQUESTS: &[&str] = &["put x 1", "get x", "delete x", "snapshot", "transfer n1"];
+    const INVARIANTS: &[Invariant] = invariants::ALL;
+    const TESTS: &[RandomTest<Self>] = random_tests::ALL;
+    const BUGS: &[Bug<Raft>] = bugs::ALL;
+    const LESSONS: &[(&str, &str)] = simulator::lessons![
+        "election",
+        "split-vote",
+        "log-repair",
+        "minority-leader",
+        "figure-8",
+        "snapshot",
+        "membership",
+        "forgotten-vote",
+    ];
+
+    fn new(setup: &Setup) -> Result<Self> {
+        let election_timeout = setup.duration("election_min")..=setup.duration("election_max");
+        ensure!(!election_timeout.is_empty(), "election_max must be at least election_min");
+        let size = |name| setup.number(name) as usize;
+        let config = Config {
+            election_timeout,
+            election_doublings: setup.number("doublings") as u32,
+            prefers_successor: setup.is_on("successor"),
+            heartbeat_interval: setup.duration("heartbeat"),
+            lease_reads: setup.is_on("lease_reads"),
+            log_bytes: size("log_bytes"),
+            uncommitted_bytes: size("uncommitted_bytes"),
+            // A message has at least one entry.
+            message_bytes: if setup.is_on("batching") { size("message_bytes") } else { 1 },
+            in_flight_bytes: size("in_flight_bytes"),
+            pending_limit: size("pending_limit"),
+            ..Config::new(NodeId(1))
+        };
+        // A run with a bug continues until the bug does harm, which shows why the rule exists.
+        let checks_persistence = setup.bug.is_none() || setup.is_on("strict");
+        Ok(Self {
+            nodes: setup.number("nodes"),
+            config,
+            invariants: Invariants::new(checks_persistence),
+            clients: Clients::new(size("value_bytes")),
+            has_lost_disk: false,
+        })
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        (1..=self.nodes).map(NodeId).collect()
+    }
+
+    fn spare_nodes(&self) -> Vec<NodeId> {
+        (self.nodes + 1..=NODES_LIMIT).map(NodeId).collect()
+    }
+
+    fn create(&mut self, me: NodeId, records: Vec<Record>, seed: u64) -> Raft {
+        self.has_lost_disk |= records.len() < self.invariants.durable_records(me);
+        // A node that is added later learns the members from the leader.
+        let initial = if me.0 <= self.nodes { self.nodes() } else { Vec::new() };
+        let voter =
+            |id: NodeId| (id, Member { address: id.to_string().into(), role: MemberRole::Voter });
+        let members = Configuration { members: initial.into_iter().map(voter).collect() };
+        let config = Config { me, ..self.config.clone() };
+        let raft: Raft = Raft::new(config, members, records, StdRng::seed_from_u64(seed));
+        self.clients.watcher.on_start(me, raft.state().revision());
+        raft
+    }
+
+    fn request(&mut self, call: Call, words: &[&str]) -> Result<Request> {
+        self.clients.request(call, words)
+    }
+
+    fn join(&mut self, call: Call, cluster: &Simulator<Raft>) -> Option<(NodeId, Request)> {
+        self.change_members(call, clients::add(call.node, MemberRole::Joining), cluster)
+    }
+
+    fn leave(&mut self, call: Call, cluster: &Simulator<Raft>) -> Option<(NodeId, Request)> {
+        self.change_members(call, ConfChange::Remove(call.node), cluster)
+    }
+
+    fn check_transition(&mut self, step: &Transition<'_, Raft>) -> Result<(), Violation> {
+        let result = self.invariants.check_transition(step, &self.config);
+        if self.has_lost_disk { Ok(()) } else { result }
+    }
+
+    fn check(&mut self, step: &Observation<'_, Raft>) -> Result<(), Violation> {
+        let result = self.invariants.check(step).and(self.clients.check(step));
+        if self.has_lost_disk { Ok(()) } else { result }
+    }
+
+    fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
+        recovery::recover(run)
+    }
+
+    fn on_down(&mut self, node: NodeId, _now: Duration) {
+        self.invariants.on_down(node);
+        self.clients.on_down(node);
+    }
+
+    fn counts(&self) -> EventCounts {
+        let mut counts = self.invariants.counts.clone();
+        counts.merge(&self.clients.counts);
+        counts.add("expired leases", self.clients.watcher.expired_leases());
+        counts
+    }
+
+    /// Keeps some of the first entries of a record.
+    fn tear(record: &Record, random: &mut StdRng) -> Option<Record> {
+        let Record::Append(entries) = record else { return None };
+        let count = entries.len() as u64;
+        let kept = (1 < count).then(|| random.random_range(1..count))?;
+        Some(Record::Append(entries[..kept as usize].to_vec()))
+    }
+
+    fn state(raft: &Raft) -> View {
+        // The page draws the timers of the simulator, so the view need not change with time.
+        let mut view = View { election: None, ..raft.view_at(Duration::ZERO) };
+        view.members.iter_mut().for_each(|member| member.rounded_silent_ms = None);
+        view
+    }
+
+    fn explain(&self, step: &NarratedStep<'_, Self>) -> Sentence {
+        sentences::explain(step)
+    }
+
+    fn describe_request(request: &Request) -> String {
+        labels::describe_request(request)
+    }
+
+    fn describe_node(raft: &Raft) -> String {
+        labels::describe_node(raft)
+    }
+
+    fn label(message: &Message) -> Label {
+        labels::label(message)
+    }
+
+    fn is_drawn(timer: Timer) -> bool {
+        timer == Timer::Election
+    }
+}
+
+impl RaftModel {
+    /// Sends a change to the newest leader, or else to a node that will reject it.
+    fn change_members(
+        &mut self,
+        call: Call,
+        change: ConfChange,
+        cluster: &Simulator<Raft>,
+    ) -> Option<(NodeId, Request)> {
+        let stats = cluster.nodes().map(|(node, raft)| (node, raft.stats()));
+        let (node, _) = stats.max_by_key(|(_, stats)| (stats.is_leader, stats.term))?;
+        Some((node, self.clients.change(Call { node, ..call }, change, Route::Forward)))
+    }
+}

@@ -1,0 +1,131 @@
+//! The command `recover`: checks progress after the faults have ended, and the whole history.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use protocol::{NodeId, Protocol as _};
+use raft_protocol::{Config, Error, MemberRole, Notification, Raft, View};
+use simulator::{FaultProfile, Run, Simulator, Stop, Violation, list, require};
+
+use crate::RaftModel;
+use crate::clients::Clients;
+use crate::invariants::RECOVERY;
+
+/// The longest election timeout for which the times below hold. They grow with a longer one.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
+/// The time after which a healthy cluster has a leader and no member lags, if the election timeout
+/// doubles at most twice.
+const RECOVERY_TIME: Duration = Duration::from_secs(3);
+const RESPONSE_TIME: Duration = Duration::from_millis(800);
+/// The largest drift of the clocks that lease reads tolerate.
+pub(crate) const DRIFT_LIMIT_PPM: u32 = 45_000;
+
+pub(crate) fn recover(run: &mut Run<RaftModel>) -> Result<(), Stop> {
+    let config = run.model().config.clone();
+    let network = run.cluster().fault_profile().clone();
+    let healthy = FaultProfile {
+        spike_probability: 0.0,
+        stall_probability: 0.0,
+        hint: 0.0,
+        ..network.clone()
+    };
+    run.cluster_mut().set_fault_profile(healthy);
+    run.start_all();
+    let scale = config.election_timeout.end().as_millis().div_ceil(ELECTION_TIMEOUT.as_millis());
+    let scale = scale as u32;
+    let backoff = 1 << config.election_doublings.saturating_sub(2);
+    // The delayed messages arrive first.
+    run.run_for(network.max_latency + RECOVERY_TIME * scale * backoff)?;
+    if run.model().has_lost_disk {
+        return Ok(());
+    }
+    if is_timely(&config, &network) {
+        cancel_pending_requests(run)?;
+        check_members_respond(run, scale)?;
+        check_convergence(run.cluster())?;
+    }
+    let Clients { history, counts, .. } = &mut run.model_mut().clients;
+    Ok(history.check(counts)?)
+}
+
+/// The timing that progress needs (§5.6 of the paper): a round trip and a heartbeat are shorter
+/// than the election timeout, whose range is wide enough to end split votes.
+fn is_timely(config: &Config, network: &FaultProfile) -> bool {
+    let (min, max) = config.election_timeout.clone().into_inner();
+    *network.latency.end() * 2 + *network.sync.end() <= min
+        && config.heartbeat_interval * 3 <= min
+        && min + min / 5 <= max
+        && network.drift_ppm <= DRIFT_LIMIT_PPM
+}
+
+/// Their responses may have been lost.
+fn cancel_pending_requests(run: &mut Run<RaftModel>) -> Result<(), Stop> {
+    let calls: Vec<_> = run.model().clients.pending.values().map(|(call, _)| *call).collect();
+    for call in calls {
+        run.request(call.node, &format!("cancel {}", call.id.0))?;
+    }
+    run.run_for(Duration::ZERO)
+}
+
+/// Sends a put and a get to each member.
+fn check_members_respond(run: &mut Run<RaftModel>, scale: u32) -> Result<(), Stop> {
+    let mut pending = BTreeMap::new();
+    for member in leader(run.cluster())?.members {
+        // An operator can add a node that has never been started.
+        if run.cluster().is_up(member.id) {
+            for words in [&format!("put k0 probe-{}", member.id), "get k0"] {
+                pending.insert(run.request(member.id, words)?, member.id);
+            }
+        }
+    }
+    let may_be_busy = run.model().config.pending_limit < 16;
+    // A snapshot hides the entries of the commands that a node has forwarded, so a node that does
+    // not know an outcome must install one.
+    let mut unexplained = BTreeSet::new();
+    // In the second period, a heartbeat distributes the final commit index.
+    for period in [RESPONSE_TIME, ELECTION_TIMEOUT] {
+        run.run_for(period * scale)?;
+        for (node, notification) in run.notifications() {
+            if let Notification::Response(id, ..) = notification {
+                pending.remove(id);
+            } else if let Notification::StateReplaced(_) = notification {
+                unexplained.remove(node);
+            } else if let Notification::Failed(id, error) = notification
+                && pending.remove(id).is_some()
+            {
+                let is_allowed = *error == Error::Unknown || may_be_busy && *error == Error::Busy;
+                require!(is_allowed, RECOVERY, "{node} rejects a request with {error:?}");
+                unexplained.extend((*error == Error::Unknown).then_some(*node));
+            }
+        }
+        let silent: BTreeSet<_> = pending.values().collect();
+        require!(silent.is_empty(), RECOVERY, "no response comes from {}", list(silent));
+    }
+    require!(unexplained.is_empty(), RECOVERY, "an outcome is unknown to {}", list(unexplained));
+    Ok(())
+}
+
+fn check_convergence(cluster: &Simulator<Raft>) -> Result<(), Violation> {
+    let View { id: leader, term, applied, members, change_pending, .. } = leader(cluster)?;
+    require!(!change_pending, RECOVERY, "{leader} does not complete a change of the members");
+    let store = cluster.node(leader).map(Raft::state);
+    for member in members {
+        let node = member.id;
+        let Some(raft) = cluster.node(node) else { continue };
+        let view = raft.view();
+        require!(member.role != MemberRole::Joining, RECOVERY, "{node} is still joining");
+        let follows = view.leader == Some(leader) && view.term == term;
+        require!(follows, RECOVERY, "{node} does not follow {leader}");
+        let is_equal = view.applied == applied && Some(raft.state()) == store;
+        require!(is_equal, RECOVERY, "{node} has another store than {leader}");
+        require!(raft.stats().pending == [0; 3], RECOVERY, "{node} still has pending requests");
+    }
+    Ok(())
+}
+
+/// The view of the only leader.
+fn leader(cluster: &Simulator<Raft>) -> Result<View, Violation> {
+    let leaders: Vec<(NodeId, _)> = cluster.nodes().filter(|it| it.1.stats().is_leader).collect();
+    require!(leaders.len() == 1, RECOVERY, "{} nodes lead", leaders.len());
+    Ok(leaders[0].1.view())
+}
