@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::{Effect, NodeId};
-use simulator::{EventCounts, Invariant, Run, Setup, Stop, Transition, Violation, require};
+use simulator::{
+    EventCounts, Invariant, Observation, Run, Setup, Stop, Transition, Trigger, Violation, require,
+};
 use transfer_protocol::{Message, ServerHello};
 
-use crate::disk::{Content, JobId, Record};
+use crate::disk::{JobId, Record};
 use crate::node::{Job, Node, Outcome, Report};
 use crate::{SERVER, SIZE_LIMIT, TransferModel};
 
@@ -44,6 +46,8 @@ pub(crate) struct Checker {
     durable: usize,
     /// The uploads that have been durable.
     stored: BTreeSet<JobId>,
+    /// Whether the last step was a restart of the server.
+    is_server_restart: bool,
     pub(crate) counts: EventCounts,
 }
 
@@ -57,9 +61,8 @@ struct Attempt {
 }
 
 impl Checker {
-    /// The server starts without a stored file: for the first time, or after a wipe.
-    pub(crate) fn on_first_file(&mut self, file: Option<&Content>) {
-        self.versions.push(file.and_then(Content::upload));
+    pub(crate) fn new(first_file: Option<JobId>) -> Self {
+        Self { versions: vec![first_file], ..Self::default() }
     }
 
     pub(crate) fn on_begin(&mut self, client: NodeId, job: Job) {
@@ -91,6 +94,7 @@ impl Checker {
     }
 
     pub(crate) fn on_transition(&mut self, step: &Transition<'_, Node>) {
+        self.is_server_restart = step.node == SERVER && matches!(step.trigger, Trigger::Restart);
         for effect in step.effects {
             // The record may survive a crash even if the server never reports it.
             if let Effect::Persist(Record::Store(content)) = effect {
@@ -106,7 +110,17 @@ impl Checker {
         }
     }
 
-    pub(crate) fn check(&mut self, node: NodeId, report: &Report) -> Result<(), Violation> {
+    pub(crate) fn check(&mut self, step: &Observation<'_, Node>) -> Result<(), Violation> {
+        let has_file =
+            || step.cluster.records(SERVER).iter().any(|it| matches!(it, Record::Store(_)));
+        // No file outlasts a wipe of the disk.
+        if self.is_server_restart && !has_file() {
+            self.versions.push(self.versions[0]);
+        }
+        step.notifications.iter().try_for_each(|report| self.check_report(step.node, report))
+    }
+
+    fn check_report(&mut self, node: NodeId, report: &Report) -> Result<(), Violation> {
         match *report {
             Report::Ended(job, ref outcome) => return self.check_outcome(node, job, outcome),
             Report::Stored(upload) => {

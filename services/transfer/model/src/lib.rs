@@ -42,6 +42,8 @@ use self::state::State;
 pub static SIMULATION: Simulation = Simulation::of::<TransferModel>();
 
 const SERVER: NodeId = NodeId(1);
+/// The upload that the parameter `file` stands for.
+const FIRST_FILE: JobId = JobId(0);
 /// The largest file that the page can draw, in kB, and the most transfers of a run.
 const SIZE_LIMIT: u64 = 300;
 const TRANSFERS_LIMIT: u64 = 50;
@@ -91,7 +93,7 @@ impl Model for TransferModel {
             starts: BTreeMap::new(),
             mtus: BTreeMap::new(),
             last_job: 0,
-            checker: Checker::default(),
+            checker: Checker::new(setup.is_on("file").then_some(FIRST_FILE)),
         })
     }
 
@@ -103,8 +105,7 @@ impl Model for TransferModel {
         let bytes = |name| Some(1_000 * self.setup.number(name)).filter(|bytes| 0 < *bytes);
         let mut disk = Disk::recover(records, self.setup.number("lost_writes"), seed);
         if me == SERVER && disk.file.is_none() {
-            disk.file = bytes("file").map(|size| Content::of_upload(JobId(0), size));
-            self.checker.on_first_file(disk.file.as_ref());
+            disk.file = bytes("file").map(|size| Content::of_upload(FIRST_FILE, size));
         }
         let rate = bytes("bottleneck").filter(|_| me == SERVER);
         let overhead = self.setup.number("overhead");
@@ -160,7 +161,7 @@ impl Model for TransferModel {
     }
 
     fn check(&mut self, step: &Observation<'_, Node>) -> Result<(), Violation> {
-        step.notifications.iter().try_for_each(|report| self.checker.check(step.node, report))
+        self.checker.check(step)
     }
 
     fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
