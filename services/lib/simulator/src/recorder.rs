@@ -106,6 +106,8 @@ pub(crate) struct Recorder<M: Model> {
     last_steps: BTreeMap<NodeId, usize>,
     /// Whether changes are collected for one event, instead of one event for each step.
     pub(crate) is_skipping: bool,
+    /// What the injected bug has last done in a step that has no event of its own.
+    skipped_bug: Option<String>,
     pub(crate) detail: Detail,
     position: Position,
     /// The sentence of the last step.
@@ -128,6 +130,7 @@ impl<M: Model> Recorder<M> {
             continuations: BTreeMap::new(),
             last_steps: BTreeMap::new(),
             is_skipping: false,
+            skipped_bug: None,
             position: Position::default(),
             last_text: String::new(),
         }
@@ -169,6 +172,15 @@ impl<M: Model> Recorder<M> {
         let command = self.position.command;
         self.position = Position { command, done: command + 1, steps: 0 };
         self.add_action(now, journal, text);
+    }
+
+    /// Shows a bug at the last event if it has struck only in skipped steps, as during `recover`.
+    pub(crate) fn reveal_skipped_bug(&mut self) {
+        if self.outlines.iter().all(|outline| !outline.has_bug)
+            && let Some(event) = self.events.last_mut()
+        {
+            event.bug = self.skipped_bug.take();
+        }
     }
 
     /// Adds one event that is no step.
@@ -312,6 +324,7 @@ impl<M: Model> Recorder<M> {
         cause: Option<usize>,
     ) {
         if self.is_skipping {
+            self.skipped_bug = bug.or(self.skipped_bug.take());
             return;
         }
         let changes = std::mem::take(&mut self.changes);

@@ -312,6 +312,9 @@ impl<M: Model> Run<M> {
             Err(Stop::Invalid(_) | Stop::Enough) => return result.map(drop),
         };
         self.finish_command(text);
+        if let (Some(recorder), Err(Stop::Violated(_))) = (&mut self.recorder, &result) {
+            recorder.reveal_skipped_bug();
+        }
         result.map(drop)
     }
 
