@@ -1,22 +1,6 @@
-//! Runs protocols in virtual time with simulated faults. All randomness comes from one seed.
-//!
-//! ```
-//! # use protocol::{NodeId, Protocol};
-//! # use simulator::{Simulator, FaultProfile};
-//! # use std::time::Duration;
-//! # fn survives<P: Protocol>(seed: u64, make: fn(NodeId, Vec<P::Record>, u64) -> P) {
-//! let mut simulator = Simulator::new(seed, (1..=3).map(NodeId), make);
-//! simulator.set_fault_profile(FaultProfile::harsh());
-//! while let Some(step) = simulator.step_until(Duration::from_secs(10)) {
-//!     // Handle `step.notifications`, send requests with `simulator.request(..)`, and check the
-//!     // invariants of all `simulator.nodes()`.
-//! }
-//! simulator.heal();
-//! while let Some(step) = simulator.step_until(Duration::from_secs(20)) {
-//!     // All requests must be completed by then.
-//! }
-//! # }
-//! ```
+//! A simulated cluster: nodes, their clocks and disks, and the network, in virtual time. All
+//! randomness comes from one seed. A [`Run`](crate::Run) drives it, and so can a test of a protocol
+//! that needs no invariants.
 //!
 //! # Guarantees
 //!
@@ -74,7 +58,7 @@ mod faults;
 mod journal;
 mod member;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -86,11 +70,10 @@ use self::bandwidth::Bandwidth;
 use self::clock::Clock;
 pub use self::counts::Counts;
 pub use self::envelope::{Envelope, MessageId};
-pub use self::fault_profile::{FaultProfile, FaultRate};
-use self::faults::Fault;
+pub use self::fault_profile::FaultProfile;
 pub use self::journal::{Change, DropReason, NodeStatus};
 pub use self::member::CrashPoint;
-use self::member::{Arrival, Crash, Incarnation, Member};
+use self::member::{Arrival, Incarnation, Member};
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace};
 
 /// Detects protocols that arm zero-delay timers forever.
@@ -112,10 +95,8 @@ pub struct Simulator<P: Protocol> {
     create: Box<Factory<P>>,
     step_function: Box<StepFunction<P>>,
     profile: FaultProfile,
-    /// Incremented with each fault profile. Scheduled faults of an older profile are ignored.
-    profile_number: u64,
-    /// Partitioned links as `(from, to)`, with the serial number of the partition.
-    partitions: BTreeMap<(NodeId, NodeId), u64>,
+    /// Partitioned links as `(from, to)`.
+    partitions: BTreeSet<(NodeId, NodeId)>,
     bandwidth: Option<Bandwidth<P>>,
     counts: Counts,
     tear: Option<TornWrite<P>>,
@@ -151,12 +132,6 @@ enum Event<P: Protocol> {
     Arrive(NodeId, Arrival<P>),
     /// A node starts, if its state has not changed since.
     Start(NodeId, u64),
-    /// A paused node resumes, if its state has not changed since.
-    Resume(NodeId, u64),
-    /// The partition with this serial number heals.
-    Heal(u64),
-    /// A random fault happens, if the fault profile has not changed since.
-    Fault(Fault, u64),
 }
 
 /// The result of one input or of a completed sync.
@@ -194,8 +169,7 @@ impl<P: Protocol> Simulator<P> {
             create: Box::new(create),
             step_function: Box::new(|step| step.protocol.step(step.clock, step.input, step.outbox)),
             profile: FaultProfile::reliable(),
-            profile_number: 0,
-            partitions: BTreeMap::new(),
+            partitions: BTreeSet::new(),
             bandwidth: None,
             counts: Counts::default(),
             tear: None,
@@ -322,9 +296,6 @@ impl<P: Protocol> Simulator<P> {
             let step = match event {
                 Event::Arrive(node, arrival) => self.arrive(node, arrival),
                 Event::Start(node, epoch) => self.start_incarnation(node, epoch),
-                Event::Resume(node, epoch) => self.resume_scheduled(node, epoch),
-                Event::Heal(serial) => self.heal_scheduled(serial),
-                Event::Fault(fault, profile_number) => self.inject_fault(fault, profile_number),
             };
             if step.is_some() {
                 return step;
@@ -372,7 +343,7 @@ impl<P: Protocol> Simulator<P> {
                 Input::Timeout(timer)
             }
             Arrival::Message(Envelope { id, from, message, .. }) => {
-                if self.partitions.contains_key(&(from, node)) {
+                if self.partitions.contains(&(from, node)) {
                     self.record(|| Change::Dropped(id, DropReason::Partition));
                     self.drop_on_partition(from, node, &message);
                     return None;
@@ -455,33 +426,32 @@ impl<P: Protocol> Simulator<P> {
             outbox: &mut outbox,
         });
 
-        let crash = self.crash_within(node, &outbox);
+        let crash_after = self.crash_within(node, &outbox);
         let total = outbox.effects().len();
-        let kept = crash.map_or(total, |crash| crash.kept);
         let mut notifications = Vec::new();
-        for effect in outbox.drain().take(kept) {
+        for effect in outbox.drain().take(crash_after.unwrap_or(total)) {
             self.perform_or_queue(node, effect, &mut notifications);
         }
         self.outbox = outbox;
-        self.finish_step(node, notifications, total, crash)
+        self.finish_step(node, notifications, total, crash_after)
     }
 
-    /// Applies the crash, or starts a sync if there is none.
+    /// Applies the crash after this number of effects, or starts a sync if there is none.
     fn finish_step(
         &mut self,
         node: NodeId,
         notifications: Vec<P::Notification>,
         total: usize,
-        crash: Option<Crash>,
+        crash_after: Option<usize>,
     ) -> Step<P> {
-        match crash {
-            Some(Crash { kept, downtime }) => {
+        match crash_after {
+            Some(kept) => {
                 self.trace_fault(node, format_args!("crashed after {kept} of {total} effects"));
-                self.apply_crash(node, downtime);
+                self.apply_crash(node);
             }
             None => self.begin_sync(node),
         }
-        Step { now: self.now, node, notifications, crashed: crash.is_some() }
+        Step { now: self.now, node, notifications, crashed: crash_after.is_some() }
     }
 
     fn perform(
@@ -517,7 +487,7 @@ impl<P: Protocol> Simulator<P> {
     }
 
     fn send(&mut self, from: NodeId, to: NodeId, message: P::Message) {
-        if self.partitions.contains_key(&(from, to)) {
+        if self.partitions.contains(&(from, to)) {
             self.drop_on_partition(from, to, &message);
             return self.record_lost(from, to, message, DropReason::Partition);
         }

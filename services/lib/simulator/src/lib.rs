@@ -28,7 +28,6 @@
 mod bug;
 mod cluster;
 mod event;
-pub mod golden;
 mod invariant;
 mod lesson;
 mod nemesis;
@@ -53,13 +52,13 @@ use serde::Serialize;
 
 pub use self::bug::{Bug, Mutation, persist_last};
 pub use self::cluster::{
-    Change, Counts, CrashPoint, DropReason, Envelope, FaultProfile, FaultRate, MessageId,
-    NodeStatus, Simulator, Step,
+    Change, Counts, CrashPoint, DropReason, Envelope, FaultProfile, MessageId, NodeStatus,
+    Simulator, Step,
 };
 pub use self::event::{Event, Recording, ViolationReport};
 pub use self::invariant::{Invariant, Observation, Transition, Violation};
 pub use self::lesson::{Chapter, Lesson};
-pub use self::nemesis::Nemesis;
+pub use self::nemesis::{FaultRate, Nemesis};
 pub use self::random_test::{EventCounts, Generator, RandomTest};
 pub use self::run::{Run, Stop};
 pub use self::sentence::{Label, NarratedStep, Sentence, Trigger};

@@ -9,7 +9,27 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 use crate::Model;
-use crate::cluster::{FaultRate, Simulator};
+use crate::cluster::Simulator;
+
+/// The frequency of a random fault in the whole system, and its duration. Each time is between zero
+/// and twice its mean.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FaultRate {
+    /// The mean time between two faults.
+    pub interval: Duration,
+    /// The mean duration of a fault.
+    pub duration: Duration,
+}
+
+impl FaultRate {
+    /// A rate with its mean interval and its mean duration in milliseconds.
+    pub const fn ms(interval: u64, duration: u64) -> Self {
+        Self {
+            interval: Duration::from_millis(interval),
+            duration: Duration::from_millis(duration),
+        }
+    }
+}
 
 /// How often each kind of fault hits a random node, and how long it lasts.
 #[derive(Clone, Copy, Debug, Default)]

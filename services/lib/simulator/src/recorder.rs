@@ -1,18 +1,16 @@
 //! Turns the journal of the simulator into events, and remembers which event has caused which.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::discriminant;
 use std::ops::Range;
 use std::time::Duration;
 
-use protocol::{NodeId, Protocol};
+use protocol::NodeId;
 use serde_json::value::to_raw_value;
 
 use crate::cluster::{Change, DropReason, Envelope, MessageId, NodeStatus};
 use crate::event::{Event, Position, SentMessage, TimerChange};
 use crate::script::Detail;
 use crate::sentence::Sentence;
-use crate::words::list;
 use crate::{Message, Model, Timer};
 
 /// The maximum number of events of a run, which the page keeps in memory.
@@ -200,13 +198,7 @@ impl<M: Model> Recorder<M> {
         let mut step_index = self.len();
         while let Some((at, change)) = journal.next() {
             let Change::Step(node, message) = change else {
-                // The links of one partition change together.
-                let is_same_fault = |(time, next): &(_, Change<_>)| {
-                    *time == at && is_link(&change) && discriminant(next) == discriminant(&change)
-                };
-                let more: Vec<_> = std::iter::from_fn(|| journal.next_if(is_same_fault)).collect();
-                let changes: Vec<_> = [(at, change)].into_iter().chain(more).collect();
-                self.add_fault(at, changes);
+                self.add_fault(at, change);
                 continue;
             };
             let cause = match (message, journal.peek()) {
@@ -239,39 +231,19 @@ impl<M: Model> Recorder<M> {
         step_index
     }
 
-    /// Adds an event for changes outside a step: of one message, one node, or several links.
-    fn add_fault(&mut self, at: Duration, changes: Journal<M>) {
-        let links = || {
-            list(changes.iter().filter_map(|(_, change)| {
-                let (Change::Partitioned(from, to) | Change::Healed(from, to)) = change else {
-                    return None;
-                };
-                Some(format!("{} → {}", M::name(*from), M::name(*to)))
-            }))
+    /// Adds an event for a change outside a step: the loss of a message, or a kill in a step.
+    fn add_fault(&mut self, at: Duration, change: Change<M::Protocol>) {
+        let sentence = if let Change::Dropped(id, reason) = &change {
+            let (from, to, _) = self.messages[id];
+            let link = format!("from {} to {}", M::name(from), M::name(to));
+            Sentence::routine(format!("A message {link} is dropped: {}", describe(*reason)), "")
+        } else if let Change::Status(node, NodeStatus::Down) = &change {
+            Sentence::new(format!("{} is killed", M::name(*node)), "")
+        } else {
+            // A model has changed the cluster in one of its commands, which has the sentence.
+            return self.collect(at, change);
         };
-        let sentence = match &changes[0].1 {
-            Change::Dropped(id, reason) => {
-                let (from, to, _) = self.messages[id];
-                let from = M::name(from);
-                let to = M::name(to);
-                let reason = describe(*reason);
-                Sentence::routine(format!("A message from {from} to {to} is dropped: {reason}"), "")
-            }
-            Change::Status(node, status) => {
-                let verb = match status {
-                    NodeStatus::Up => "is resumed",
-                    NodeStatus::Paused => "is paused",
-                    NodeStatus::Down => "is killed",
-                };
-                Sentence::new(format!("{} {verb}", M::name(*node)), "")
-            }
-            Change::Partitioned(..) => Sentence::new(format!("A partition blocks {}", links()), ""),
-            Change::Healed(..) => Sentence::new(format!("The network heals {}", links()), ""),
-            Change::Step(..) | Change::Sent(..) | Change::Rescheduled(..) | Change::Timer(..) => {
-                unreachable!("only steps and actions have these changes")
-            }
-        };
-        changes.into_iter().for_each(|(at, change)| self.collect(at, change));
+        self.collect(at, change);
         self.emit(at, None, sentence.into(), None);
     }
 
@@ -416,10 +388,6 @@ impl<M: Model> From<Changes<M>> for Event {
             ..Self::default()
         }
     }
-}
-
-fn is_link<P: Protocol>(change: &Change<P>) -> bool {
-    matches!(change, Change::Partitioned(..) | Change::Healed(..))
 }
 
 fn describe(reason: DropReason) -> &'static str {

@@ -172,7 +172,6 @@ impl Setup {
             sync: Duration::ZERO..=self.duration("sync"),
             stall_probability: probability("stalls"),
             max_sync: self.duration("sync").max(self.duration("stall_max")),
-            ..FaultProfile::reliable()
         }
     }
 }

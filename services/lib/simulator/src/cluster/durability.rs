@@ -5,7 +5,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::disk::{Disk, Sync};
-use super::member::{Arrival, Crash, CrashPoint, ScheduledCrash};
+use super::member::{Arrival, CrashPoint};
 use super::{Change, Event, Simulator, Step};
 
 impl<P: Protocol> Simulator<P> {
@@ -60,21 +60,20 @@ impl<P: Protocol> Simulator<P> {
             self.perform(node, Effect::Persist(record), &mut notifications);
         }
         let total = effects.len();
-        let crash = self.crash_after_sync(node, total);
-        let kept = crash.map_or(total, |crash| crash.kept);
-        for effect in effects.into_iter().take(kept) {
+        let crash_after = self.crash_after_sync(node, total);
+        for effect in effects.into_iter().take(crash_after.unwrap_or(total)) {
             self.perform(node, effect, &mut notifications);
         }
-        self.finish_step(node, notifications, total, crash)
+        self.finish_step(node, notifications, total, crash_after)
     }
 
-    /// Returns the crash if one is scheduled for the end of this sync.
-    fn crash_after_sync(&mut self, node: NodeId, released: usize) -> Option<Crash> {
-        let ScheduledCrash { point, downtime } = self.incarnation(node).scheduled_crash?;
-        match point {
+    /// Returns how many of the released effects are performed, if a crash is scheduled for the end
+    /// of this sync.
+    fn crash_after_sync(&mut self, node: NodeId, released: usize) -> Option<usize> {
+        match self.incarnation(node).scheduled_crash? {
             CrashPoint::After(_) => None,
             CrashPoint::Any | CrashPoint::Persisting | CrashPoint::Synced => {
-                Some(Crash { kept: self.random.random_range(0..=released), downtime })
+                Some(self.random.random_range(0..=released))
             }
         }
     }

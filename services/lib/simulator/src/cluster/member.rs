@@ -1,7 +1,6 @@
 //! The state of a simulated node.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::clock::Clock;
 use super::disk::Disk;
@@ -14,8 +13,7 @@ pub(super) struct Member<P: Protocol> {
     pub(super) incarnation: Option<Incarnation<P>>,
     /// The durable records.
     pub(super) records: Vec<P::Record>,
-    /// Incremented when the node starts, crashes, pauses or resumes, so that older scheduled events
-    /// are ignored.
+    /// Incremented when the node starts or crashes, so that an older scheduled start is ignored.
     pub(super) epoch: u64,
 }
 
@@ -34,7 +32,7 @@ pub(super) struct Incarnation<P: Protocol> {
     pub(super) disk: Disk<P>,
     /// Arrivals since the node was paused. `None` if it is not paused.
     pub(super) waiting: Option<Vec<Arrival<P>>>,
-    pub(super) scheduled_crash: Option<ScheduledCrash>,
+    pub(super) scheduled_crash: Option<CrashPoint>,
 }
 
 impl<P: Protocol> Incarnation<P> {
@@ -69,23 +67,6 @@ pub(super) enum Arrival<P: Protocol> {
     Transferring(NodeId),
     /// The end of the sync with this serial number.
     Synced(u64),
-}
-
-/// A crash in the current step.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Crash {
-    /// The number of effects that are performed first.
-    pub(super) kept: usize,
-    /// Time until the restart. `None` if the node stays down.
-    pub(super) downtime: Option<Duration>,
-}
-
-/// A crash in a future step.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ScheduledCrash {
-    pub(super) point: CrashPoint,
-    /// Time until the restart. `None` if the node stays down.
-    pub(super) downtime: Option<Duration>,
 }
 
 /// When a scheduled crash happens.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocol::Outbox;
-use simulator::{FaultProfile, FaultRate, Simulator};
+use simulator::{CrashPoint, FaultProfile, Simulator};
 
 use crate::stub::Stub;
 use crate::{N1, N2, inputs, ms};
@@ -197,33 +197,24 @@ fn crash_scheduled_for_a_step_does_not_happen_at_the_end_of_a_sync() {
     assert!(!simulator.is_up(N1));
 }
 
-/// Returns the numbers of durable records and notifications after random crashes that happen on
-/// average every `before` milliseconds.
-fn crash_outcomes(before: u64) -> BTreeSet<(usize, usize)> {
-    let mut crash_outcomes = BTreeSet::new();
-    for seed in 0..500 {
+#[test]
+fn crash_in_a_write_happens_before_its_sync_or_between_the_released_effects() {
+    let outcome = |seed| {
         let mut simulator = stubs(seed, 10);
-        let crashes = Some(FaultRate { interval: ms(before), duration: ms(1_000_000) });
-        simulator.set_fault_profile(FaultProfile { crashes, ..slow(10) });
-        run(&mut simulator, before);
+        run(&mut simulator, 0);
+        simulator.crash_at(N1, CrashPoint::Persisting);
+        simulator.request(N1, |out| out.notify(0));
         simulator.request(N1, |out| {
             out.persist(1);
             out.notify(1);
             out.notify(2);
         });
-        let notifications = run(&mut simulator, before + 30).len();
-        if !simulator.is_up(N1) {
-            crash_outcomes.insert((simulator.records(N1).len(), notifications));
-        }
-    }
-    crash_outcomes
-}
-
-#[test]
-fn random_crashes_happen_during_a_sync_and_between_released_effects() {
-    let all = BTreeSet::from([(0, 0), (1, 0), (1, 1), (1, 2)]);
-    assert_eq!(crash_outcomes(20), all, "a crash during the sync");
-    assert_eq!(crash_outcomes(100_000), all, "a crash before the sync");
+        let notifications = run(&mut simulator, 30).len();
+        assert!(!simulator.is_up(N1));
+        (simulator.records(N1).len(), notifications)
+    };
+    let outcomes: BTreeSet<_> = (0..100).map(outcome).collect();
+    assert_eq!(outcomes, [(0, 1), (1, 1), (1, 2), (1, 3)].into());
 }
 
 #[test]

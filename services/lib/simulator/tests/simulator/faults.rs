@@ -1,10 +1,10 @@
 //! Tests of single faults.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::NodeId;
-use simulator::{FaultProfile, FaultRate, Simulator, Step};
+use simulator::{CrashPoint, FaultProfile, Simulator, Step};
 
 use crate::stub::Stub;
 use crate::{N1, N2, N3, inputs, ms};
@@ -244,109 +244,17 @@ fn repeated_start_has_no_effect() {
 }
 
 #[test]
-fn heal_ends_all_faults() {
-    let mut simulator = stubs();
-    simulator.request_at(ms(200), N3, |out| out.persist(1));
-    run(&mut simulator, 10);
-    simulator.crash(N1);
-    simulator.pause(N2);
-    simulator.crash_after(N3, 0);
-    simulator.partition_one_way(N2, N3);
-    simulator.partition([N1]);
-    simulator.set_fault_profile(FaultProfile { loss: 1.0, ..FaultProfile::reliable() });
-    run(&mut simulator, 100);
-    simulator.heal();
-    run(&mut simulator, 100);
-    assert!(simulator.is_up(N1) && !simulator.is_paused(N2) && !simulator.is_partitioned(N2, N3));
-    simulator.request(N2, |out| {
-        out.send(N1, 2);
-        out.send(N3, 3);
-    });
-    run(&mut simulator, 300);
-    assert_eq!(inputs(&simulator, N1), ["1 from n2 2"]);
-    assert_eq!(inputs(&simulator, N3), ["101 from n2 3"]);
-    assert_eq!(simulator.records(N3), [1]);
-}
-
-/// Faults about every millisecond.
-fn often(duration: u64) -> Option<FaultRate> {
-    Some(FaultRate { interval: ms(1), duration: ms(duration) })
-}
-
-#[test]
-fn random_crashes_happen_between_any_two_effects() {
-    let mut kept = BTreeMap::new();
-    for seed in 0..200 {
+fn crash_in_a_step_happens_between_any_two_effects() {
+    let kept = |seed| {
         let mut simulator = Simulator::new(seed, [N1], Stub::new);
-        simulator
-            .set_fault_profile(FaultProfile { crashes: often(10), ..FaultProfile::reliable() });
-        run(&mut simulator, 100);
-        simulator.request(N1, |out| {
-            out.persist(1);
-            out.persist(2);
-            out.persist(3);
-        });
-        run(&mut simulator, 100);
-        if !simulator.is_up(N1) {
-            *kept.entry(simulator.records(N1).len()).or_insert(0) += 1;
-        }
-    }
-    assert_eq!(kept.keys().copied().collect::<Vec<_>>(), [0, 1, 2, 3], "{kept:?}");
-}
-
-#[test]
-fn new_profile_cancels_scheduled_faults() {
-    let mut simulator = stubs();
-    run(&mut simulator, 0);
-    for _ in 0..100 {
-        let profile =
-            FaultProfile { crashes: often(1), pauses: often(1), ..FaultProfile::reliable() };
-        simulator.set_fault_profile(profile);
-    }
-    run(&mut simulator, 100);
-    assert!(simulator.counts().pauses < 200, "{:?}", simulator.counts());
-    simulator.set_fault_profile(FaultProfile::reliable());
-    run(&mut simulator, 200);
-    let before = simulator.counts();
-    for node in [N1, N2, N3] {
-        simulator.request(node, |out| out.persist(1));
-    }
-    run(&mut simulator, 300);
-    let after = simulator.counts();
-    assert_eq!((after.crashes, after.pauses), (before.crashes, before.pauses));
-    assert_eq!(after.steps, before.steps + 3);
-}
-
-#[test]
-fn random_faults_do_not_undo_manual_ones() {
-    let mut simulator = stubs();
-    run(&mut simulator, 0);
-    simulator.partition_one_way(N1, N2);
-    simulator.crash_after(N3, 2);
-    simulator.set_fault_profile(FaultProfile {
-        partitions: often(5),
-        crashes: often(5),
-        ..FaultProfile::reliable()
-    });
-    simulator.request_at(ms(500), N3, |out| {
-        out.persist(1);
-        out.persist(2);
-        out.persist(3);
-    });
-    while simulator.step_until(ms(1_000)).is_some() {
-        assert!(simulator.is_partitioned(N1, N2));
-    }
-    assert_eq!(simulator.records(N3), [1, 2]);
-    assert!(!simulator.is_up(N3));
-
-    simulator.set_fault_profile(FaultProfile { pauses: often(1_000), ..FaultProfile::reliable() });
-    run(&mut simulator, 1_020);
-    simulator.set_fault_profile(FaultProfile::reliable());
-    assert!(simulator.is_paused(N1));
-    simulator.resume(N1);
-    simulator.pause(N1);
-    run(&mut simulator, 5_000);
-    assert!(simulator.is_paused(N1) && !simulator.is_paused(N2));
+        run(&mut simulator, 0);
+        simulator.crash_at(N1, CrashPoint::Any);
+        simulator.request(N1, |out| (1..=3).for_each(|record| out.persist(record)));
+        run(&mut simulator, 0);
+        assert!(!simulator.is_up(N1));
+        simulator.records(N1).len()
+    };
+    assert_eq!((0..50).map(kept).collect::<BTreeSet<_>>(), [0, 1, 2, 3].into());
 }
 
 #[test]

@@ -1,10 +1,8 @@
-//! Runs with random faults.
-
-use std::collections::BTreeSet;
+//! Runs with the random faults of a fault profile.
 
 use protocol::NodeId;
 use rand::Rng;
-use simulator::{FaultProfile, FaultRate, Simulator};
+use simulator::{FaultProfile, Simulator};
 
 use crate::stub::Stub;
 use crate::{N1, N2, N3, inputs, ms};
@@ -30,49 +28,17 @@ fn trace(seed: u64, profile: FaultProfile) -> String {
 }
 
 #[test]
-fn same_seed_repeats_its_trace_and_other_seeds_differ() {
-    let mut traces = BTreeSet::new();
-    for seed in 0..20 {
-        let first = trace(seed, FaultProfile::harsh());
-        assert_eq!(first, trace(seed, FaultProfile::harsh()));
-        traces.insert(first);
-    }
-    assert_eq!(traces.len(), 20);
-}
-
-#[test]
 fn each_setting_causes_only_its_own_fault() {
     let reliable = FaultProfile::reliable;
-    let rate = Some(FaultRate { interval: ms(100), duration: ms(100) });
-    let faults = [
-        "lost to",
-        "duplicated",
-        "partitioned",
-        "unreachable",
-        "paused",
-        "crashed",
-        "syncs",
-        "unsynced",
-    ];
     for (profile, expected) in [
         (reliable(), &[][..]),
         (FaultProfile { loss: 0.2, ..reliable() }, &["lost to"]),
         (FaultProfile { duplication: 0.2, ..reliable() }, &["duplicated"]),
-        (FaultProfile { partitions: rate, ..reliable() }, &["partitioned"]),
-        (
-            FaultProfile { partitions: rate, hint: 0.5, ..reliable() },
-            &["partitioned", "unreachable"],
-        ),
-        (FaultProfile { pauses: rate, ..reliable() }, &["paused"]),
-        (FaultProfile { crashes: rate, ..reliable() }, &["crashed"]),
         (FaultProfile { sync: ms(1)..=ms(50), ..reliable() }, &["syncs"]),
-        (
-            FaultProfile { sync: ms(1)..=ms(50), crashes: rate, ..reliable() },
-            &["crashed", "syncs", "unsynced"],
-        ),
     ] {
         let trace = trace(5, profile.clone());
-        let found: Vec<_> = faults.into_iter().filter(|fault| trace.contains(*fault)).collect();
+        let faults = ["lost to", "duplicated", "syncs"].into_iter();
+        let found: Vec<_> = faults.filter(|fault| trace.contains(*fault)).collect();
         assert_eq!(found, expected, "{profile:?}");
     }
 }
