@@ -3,12 +3,14 @@
 mod model;
 mod node;
 
+use std::process::ExitCode;
+
 use simulator::Simulation;
 
 static SIMULATION: Simulation = Simulation::of::<model::TwoPhaseCommit>();
 
-fn main() {
-    println!("{SIMULATION:?}");
+fn main() -> ExitCode {
+    simulate::main(&SIMULATION)
 }
 
 simulator::model_tests!(SIMULATION);

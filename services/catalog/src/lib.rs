@@ -9,7 +9,7 @@ use chassis::Role;
 use command::{Commands, Leader, Panel};
 use fault_test::Workload;
 use fuzzing::FuzzTarget;
-use stepper::Simulation;
+use simulator::Simulation;
 use system::{ClientVariables, Warnings};
 
 /// Returns the simulations of the systems that have one.

@@ -1,7 +1,7 @@
 //! Runs a broadcast of your own in the simulator, against the checkers of `ensemble maelstrom`.
 //!
-//! Time and the network are simulated, so a seed repeats a run exactly. This shows a seed with
-//! which a broadcast without retries loses a value, and that none of the seeds does with retries:
+//! Time and the network are simulated, so a seed repeats a run exactly. This shows a short run
+//! in which a broadcast without retries loses a value, and that no seed does with retries:
 //!
 //! ```text
 //! cargo run -p maelstrom --example simulated_broadcast
@@ -10,13 +10,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use anyhow::{Result, ensure};
 use clap::Parser;
-use fault_test::{CheckResult, History, Model, Mutation, Outcome, Verdict, simulate};
+use fault_test::{History, Operation, Outcome};
 use maelstrom::Options;
 use maelstrom::workload::{Request, Workload};
-use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
-use rand::rngs::StdRng;
+use protocol::{Input, NodeId, Outbox, Protocol};
+use rand::Rng as _;
 use serde_json::{Value, json};
+use simulator::{
+    Call, Generator, HARSH_NETWORK, Invariant, Model, Nemesis, Observation, Parameter, RandomTest,
+    Run, Setup, Simulation, Stop, Violation,
+};
 
 const NODES: u64 = 3;
 const SEEDS: u64 = 20;
@@ -38,7 +43,7 @@ struct Broadcast {
 }
 
 impl Broadcast {
-    /// Stores a value before it is acknowledged, because the simulator also crashes nodes.
+    /// Stores a value before it is acknowledged, because the simulator also kills nodes.
     fn store(&mut self, value: u64, out: &mut Outbox<Self>) {
         if self.values.insert(value) {
             out.persist(value);
@@ -56,8 +61,8 @@ impl Broadcast {
 impl Protocol for Broadcast {
     type Message = Message;
     type Timer = ();
-    type Request = (RequestId, u64);
-    type Notification = RequestId;
+    type Request = u64;
+    type Notification = u64;
     type Record = u64;
     type View = BTreeSet<u64>;
 
@@ -68,10 +73,10 @@ impl Protocol for Broadcast {
                 self.values.clone().into_iter().for_each(|value| self.spread(value, out));
                 out.arm((), RETRY_INTERVAL);
             }
-            Input::Request((request_id, value)) => {
+            Input::Request(value) => {
                 self.store(value, out);
                 self.spread(value, out);
-                out.notify(request_id);
+                out.notify(value);
             }
             Input::Message(from, Message::Gossip(value)) => {
                 self.store(value, out);
@@ -95,41 +100,118 @@ impl Protocol for Broadcast {
     }
 }
 
-/// The clients. They record their operations as the broadcast workload does.
-#[derive(Default)]
-struct Clients<const HAS_RETRIES: bool>;
+static SIMULATION: Simulation = Simulation::of::<Clients>();
 
-impl<const HAS_RETRIES: bool> Model for Clients<HAS_RETRIES> {
+const CHECKERS: Invariant =
+    Invariant::new("Broadcast", "The history passes the checkers of the workload.");
+
+/// The model. It records the operations of its clients as the broadcast workload does.
+struct Clients {
+    has_retries: bool,
+    history: History,
+}
+
+impl Model for Clients {
     type Protocol = Broadcast;
+    type State = BTreeSet<u64>;
 
-    const NODES: u64 = NODES;
-    const SETTLE_TIME: Duration = Duration::from_secs(1);
+    const NAME: &str = "broadcast";
+    const TITLE: &str = "Broadcast";
+    const PARAMETERS: &[Parameter] = &[
+        Parameter::new("nodes", "Nodes", [NODES; 3]),
+        Parameter::new("retries", "Repeat unacknowledged messages, 0 or 1", [0, 1, 1]),
+    ];
+    const REQUESTS: &[&str] = &["broadcast"];
+    const INVARIANTS: &[Invariant] = &[CHECKERS];
+    const TESTS: &[RandomTest<Self>] = &[
+        RandomTest {
+            name: "without-retries",
+            seeds: SEEDS,
+            setup: |_| format!("retries=0 {HARSH_NETWORK}"),
+            generate,
+            covers: &[],
+        },
+        RandomTest {
+            name: "with-retries",
+            seeds: SEEDS,
+            setup: |_| HARSH_NETWORK.to_owned(),
+            generate,
+            covers: &[],
+        },
+    ];
 
-    fn node(me: NodeId, records: Vec<u64>, _seed: u64) -> Broadcast {
+    fn new(setup: &Setup) -> Result<Self> {
+        Ok(Self { has_retries: setup.is_on("retries"), history: History::default() })
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        (1..=NODES).map(NodeId).collect()
+    }
+
+    fn create(&mut self, me: NodeId, records: Vec<u64>, _seed: u64) -> Broadcast {
         let values = records.into_iter().collect();
-        let unacknowledged = BTreeSet::new();
-        Broadcast { me, has_retries: HAS_RETRIES, values, unacknowledged }
+        Broadcast { me, has_retries: self.has_retries, values, unacknowledged: BTreeSet::new() }
     }
 
-    fn request(
-        &mut self,
-        id: RequestId,
-        _: &mut StdRng,
-    ) -> (&'static str, Value, (RequestId, u64)) {
-        ("broadcast", json!({"message": id.0}), (id, id.0))
+    /// The value of a broadcast is the index of its operation.
+    fn request(&mut self, call: Call, words: &[&str]) -> Result<u64> {
+        ensure!(words == ["broadcast"], "write broadcast");
+        let value = self.history.operations.len() as u64;
+        let input = json!({"message": value, "node": call.node.to_string()});
+        self.record("broadcast", input, call.now, Outcome::Unknown("no response".to_owned()));
+        Ok(value)
     }
 
-    fn outcome(request_id: &RequestId) -> Option<(RequestId, Outcome)> {
-        Some((*request_id, Outcome::Succeeded(Value::Null)))
+    fn state(node: &Broadcast) -> BTreeSet<u64> {
+        node.view()
     }
 
-    fn read(&self, node: NodeId, protocol: &Broadcast) -> Vec<(&'static str, Value, Value)> {
+    fn check(&mut self, step: &Observation<'_, Broadcast>) -> Result<(), Violation> {
+        for value in step.notifications {
+            let operation = &mut self.history.operations[*value as usize];
+            operation.ended_us = step.now.as_micros() as u64;
+            operation.outcome = Outcome::Succeeded(Value::Null);
+        }
+        Ok(())
+    }
+
+    /// Reads from all nodes, and checks the history.
+    fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
+        run.start_all();
+        run.run_for(Duration::from_secs(5))?;
         let request = Request { name: "read", fields: json!({}) };
-        // The workload converts the body of a response to what its checkers expect.
-        let response = workload().response(0, &request, json!({"messages": protocol.values}));
-        let input = json!({"node": node.to_string(), "final": true});
-        vec![(request.name, input, response.expect("a list is well-formed"))]
+        for (id, node) in run.cluster().nodes() {
+            // The workload converts the body of a response to what its checkers expect.
+            let response = workload().response(0, &request, json!({"messages": node.values}));
+            let outcome = Outcome::Succeeded(response.expect("a list is well-formed"));
+            let input = json!({"node": id.to_string(), "final": true});
+            run.model_mut().record(request.name, input, run.now(), outcome);
+        }
+        let results = workload().check(&run.model().history).results;
+        match results.into_iter().find_map(|result| result.violation) {
+            Some(violation) => Err(CHECKERS.violated(violation.reason).into()),
+            None => Ok(()),
+        }
     }
+}
+
+impl Clients {
+    fn record(&mut self, name: &'static str, input: Value, now: Duration, outcome: Outcome) {
+        let at = now.as_micros() as u64;
+        let operation = Operation { client: 0, name, input, began_us: at, ended_us: at, outcome };
+        self.history.operations.push(operation);
+    }
+}
+
+/// Broadcasts through random nodes for three seconds, under random faults.
+fn generate(test: &mut Generator<Clients>) -> Result<(), Stop> {
+    test.set_nemesis(Nemesis::HARSH);
+    for _ in 0..100 {
+        let node = NodeId(test.random().random_range(1..=NODES));
+        test.request(node, "broadcast")?;
+        test.run_for(Duration::from_millis(30))?;
+    }
+    test.recover()
 }
 
 fn workload() -> Box<dyn Workload> {
@@ -139,40 +221,20 @@ fn workload() -> Box<dyn Workload> {
     maelstrom::workload::new(&Options::parse_from(arguments.into_iter().chain(nodes)))
 }
 
-fn run<const HAS_RETRIES: bool>(seed: u64) -> History {
-    let run = simulate::<Clients<HAS_RETRIES>>(seed, Mutation::default());
-    assert_eq!(run.violation, None, "the protocol has panicked with seed {seed}");
-    run.history
-}
-
-/// Returns the first seed with which a check does not pass, and that check.
-fn first_failure(run: fn(u64) -> History) -> Option<(u64, CheckResult)> {
-    (0..SEEDS).find_map(|seed| {
-        let mut results = workload().check(&run(seed)).results.into_iter();
-        Some((seed, results.find(|result| result.verdict() != Verdict::Passed)?))
-    })
-}
-
-fn main() {
-    let versions = [("Without", first_failure(run::<false>)), ("With", first_failure(run::<true>))];
-    for (name, failure) in versions {
-        let Some((seed, result)) = failure else {
-            println!("{name} retries: {SEEDS} seeds passed");
-            continue;
-        };
-        let reason = result.violation.map(|it| it.reason).or(result.inconclusive_reason);
-        println!("{name} retries, seed {seed}: {}", reason.unwrap_or_default());
+fn main() -> Result<()> {
+    for test in SIMULATION.tests() {
+        match SIMULATION.test(test.name, 0..test.seeds)? {
+            Ok(_) => println!("{}: {} seeds passed", test.name, test.seeds),
+            Err(found) => println!("{}: {}\n  {}", test.name, found.reason, found.script),
+        }
     }
+    Ok(())
 }
 
 #[test]
-fn broadcast_without_retries_fails_and_its_seed_repeats_the_run() {
-    let (seed, result) = first_failure(run::<false>).expect("a seed that loses a value");
-    assert_eq!(result.verdict(), Verdict::Failed);
-    assert_eq!(run::<false>(seed).operations, run::<false>(seed).operations);
-}
-
-#[test]
-fn broadcast_with_retries_passes() {
-    assert_eq!(first_failure(run::<true>), None);
+fn only_the_broadcast_without_retries_loses_a_value() -> Result<()> {
+    let lost = SIMULATION.test("without-retries", 0..SEEDS)?.expect_err("a value is lost");
+    assert_eq!(lost.invariant, CHECKERS.name);
+    assert!(SIMULATION.test("with-retries", 0..SEEDS)?.is_ok());
+    Ok(())
 }

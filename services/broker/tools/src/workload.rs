@@ -55,7 +55,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
     in_kubernetes: InKubernetes::Unsupported {
         reason: "its clients use ZeroMQ ports that the test does not forward",
     },
-    bugs: &[],
 };
 
 /// Whether all workers are connected, and the broker has a healthy one for each service.

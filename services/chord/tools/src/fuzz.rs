@@ -1,14 +1,13 @@
 //! The fuzz target of the messages between nodes.
 
+use chord_model::ChordModel;
 use fuzzing::{FuzzTarget, Scenario};
 
-use crate::simulation::{SIMULATION, SimulatedChord};
-
-static SCENARIO: Scenario = Scenario { simulation: &SIMULATION, setup: &["nodes=3"], tick_ms: 100 };
+static SCENARIO: Scenario = Scenario { setup: &["nodes=3"], tick_ms: 100 };
 
 /// The fuzz targets of this system.
 pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget {
     name: "chord-peers",
-    run: |input| SCENARIO.run::<SimulatedChord>(input),
-    seeds: || SCENARIO.seeds::<SimulatedChord>(),
+    run: |input| SCENARIO.run::<ChordModel>(input),
+    seeds: || SCENARIO.seeds::<ChordModel>(),
 }];

@@ -1,7 +1,6 @@
 //! What `ensemble test chord` does: clients save, overwrite, remove and find the same keys through
 //! all nodes. Every value is unique, so a read names the write that it has seen.
 
-pub(crate) mod bugs;
 mod checkers;
 
 use std::collections::BTreeSet;
@@ -84,7 +83,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
         side_effects: "It leaves keys under a new prefix. All keys are in memory, so yours can be \
             lost if another pod fails during the test.",
     },
-    bugs: bugs::BUGS,
 };
 
 /// Draws the name of an operation, and its key. Only the keys `r…` are removed, because a removal

@@ -106,8 +106,9 @@ impl Arguments {
 impl Args for Arguments {
     fn augment_args(command: Command) -> Command {
         let system = |workload: &&'static Workload| {
-            let bugs = workload.bugs.iter();
-            let bugs = bugs.map(|bug| PossibleValue::new(bug.name).help(bug.about));
+            let bugs = bug::all(workload);
+            let has_bugs = !bugs.is_empty();
+            let bugs = bugs.into_iter().map(|bug| PossibleValue::new(bug.name).help(bug.about));
             let bugs = PossibleValuesParser::new(bugs);
             let kinds = workload.nemesis.kinds.iter().filter_map(ValueEnum::to_possible_value);
             let kinds = PossibleValuesParser::new(kinds);
@@ -115,7 +116,7 @@ impl Args for Arguments {
             let command = Options::augment_args(Command::new(workload.system));
             let command = command.about(workload.about);
             let command = command.mut_arg("faults", |faults| faults.value_parser(kinds));
-            command.mut_arg("bug", |bug| bug.value_parser(bugs).hide(workload.bugs.is_empty()))
+            command.mut_arg("bug", |bug| bug.value_parser(bugs).hide(!has_bugs))
         };
         command
             .subcommand_required(true)

@@ -114,7 +114,7 @@ fn injected_bug_prints_a_counterexample() {
     let output = sandbox.run(&["test", "raft", "--bug", "read-locally"]);
     assert_eq!(output.status.code(), Some(3));
     let text = String::from_utf8_lossy(&output.stdout);
-    assert!(text.contains("Violated: Reads and writes are linearizable"), "{text}");
+    assert!(text.contains("Violated: No Stale Reads"), "{text}");
     let report = fs::read_to_string(sandbox.path().join(".ensemble/test/raft/report.html"));
     assert!(report.expect("a report").contains(r#""verdict":"failed""#));
 }

@@ -39,10 +39,15 @@ fn printed_run_of_a_fault_test_ends_at_its_violation() {
     let sandbox = Sandbox::empty();
     let test = sandbox.run(&["test", "raft", "--bug", "vote-for-anyone"]);
     let text = String::from_utf8_lossy(&test.stdout);
-    let script =
-        text.split_once("#run=").and_then(|(_, rest)| rest.lines().next()).expect("a link");
-    let output = sandbox.run(&["simulate", "raft", "--print", "--run", &script.replace('+', " ")]);
+    let script = text.split_once("simulate raft --run '").and_then(|it| it.1.split('\'').next());
+    let output = sandbox.run(&["simulate", "raft", "--print", "--run", script.expect("a command")]);
     assert_eq!(output.status.code(), Some(3), "{output:?}");
+}
+
+#[test]
+fn seeds_of_the_random_tests_can_be_chosen() {
+    let text = Sandbox::empty().succeed(&["simulate", "raft", "--seeds", "7..9", "--test", "mild"]);
+    assert_eq!(text.trim(), "raft mild: seeds 7..9 passed");
 }
 
 #[test]
@@ -52,6 +57,8 @@ fn invalid_choice_names_the_remedy() {
     assert!(fail(&["text"], 2).contains("possible values"));
     assert!(fail(&["raft", "--lesson", "none"], 1).contains("the lessons are election"));
     assert!(fail(&["raft", "--run", "setup nodes=99"], 1).contains("nodes must be 1 to 9"));
+    assert!(fail(&["raft", "--seeds", "9..7"], 2).contains("such as 0..1000"));
+    assert!(fail(&["raft", "--seeds", "0..1", "--test", "x"], 1).contains("there is no test x"));
     assert!(fail(&["raft", "--from", "/dev/zero"], 1).contains("at most 1 MiB"));
 }
 
@@ -96,7 +103,7 @@ fn server_records_runs_and_rejects_other_sites() {
             &format!(r#"{{"script":"{script}","from":0,"to":99}}"#),
         )
     };
-    assert!(record(local, "setup;crash n9").starts_with("HTTP/1.1 422"));
+    assert!(record(local, "setup;kill n9").starts_with("HTTP/1.1 422"));
     assert!(record(local, "setup").contains("becomes leader of term"));
     assert!(record(foreign, "setup").starts_with("HTTP/1.1 403"));
     assert!(record("host: attacker.example", "setup").starts_with("HTTP/1.1 403"));

@@ -41,7 +41,7 @@ fn sentence(page: &Page) -> String {
 fn step_through_lesson(
     page: &Page,
     address: &str,
-    simulation: &stepper::Simulation,
+    simulation: &simulator::Simulation,
     problems: &mut String,
 ) {
     let system = simulation.system;
@@ -89,9 +89,9 @@ fn take_over(page: &Page, address: &str) {
     page.expect_gone(".wall");
     page.click("[data-action=kill]");
     page.expect("[data-actor=n1][data-status=down]");
-    page.wait_until("the address has the run", "return location.hash.includes('crash+n1');", &[]);
+    page.wait_until("the address has the run", "return location.hash.includes('kill+n1');", &[]);
     page.reload();
-    page.expect_text("#sentence", "n1 crashes");
+    page.expect_text("#sentence", "n1 is killed");
     page.post("/back", &json!({}));
     page.expect_text("#sentence", "All partitions heal");
     page.click("#open-setup");
@@ -105,7 +105,7 @@ fn open_failed_test(cluster: &Cluster, page: &Page, address: &str) {
     let text = String::from_utf8_lossy(&output.stdout);
     let fragment = text.split_once("/simulate/raft#").and_then(|(_, rest)| rest.lines().next());
     open(page, address, "raft", fragment.expect("the test prints a link"));
-    page.expect_text("#end", "Violated: Reads and writes are linearizable");
+    page.expect_text("#end", "Violated: No Stale Reads");
     page.expect_text("#recent", "serves a read alone");
 }
 

@@ -1,14 +1,13 @@
 //! The fuzz target of the messages between nodes.
 
 use fuzzing::{FuzzTarget, Scenario};
+use gossip_model::GossipModel;
 
-use crate::simulation::{SIMULATION, SimulatedGossip};
-
-static SCENARIO: Scenario = Scenario { simulation: &SIMULATION, setup: &["nodes=3"], tick_ms: 100 };
+static SCENARIO: Scenario = Scenario { setup: &["nodes=3"], tick_ms: 100 };
 
 /// The fuzz targets of this system.
 pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget {
     name: "gossip-peers",
-    run: |input| SCENARIO.run::<SimulatedGossip>(input),
-    seeds: || SCENARIO.seeds::<SimulatedGossip>(),
+    run: |input| SCENARIO.run::<GossipModel>(input),
+    seeds: || SCENARIO.seeds::<GossipModel>(),
 }];

@@ -2,7 +2,6 @@
 //! members. A monitor of each member (`monitor.rs`) records the texts that arrive there, and which
 //! members it declares down. `rumor_checkers.rs` and `membership_checkers.rs` check the history.
 
-pub(crate) mod bugs;
 mod membership_checkers;
 mod monitor;
 mod rumor_checkers;
@@ -93,7 +92,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
         side_effects: "It leaves keys under a new prefix, and sends texts that every watch \
             receives and that push yours out of the members' memory.",
     },
-    bugs: bugs::BUGS,
 };
 
 fn count_alive(view: &Value) -> usize {

@@ -1,5 +1,6 @@
 //! The history: every operation of every client, with its times and its outcome.
 
+use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -221,4 +222,40 @@ impl Recorder {
 
 pub(crate) fn microseconds(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Such as `client 2: put key=a value=7 → version=12`.
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { client, name, input, outcome, .. } = self;
+        write!(f, "client {client}: {name}")?;
+        if !input.is_null() {
+            write!(f, "{}", Fields(input))?;
+        }
+        match outcome {
+            Outcome::Succeeded(response) => write!(f, " →{}", Fields(response)),
+            Outcome::Failed(reason) => write!(f, " failed: {reason}"),
+            Outcome::Unknown(reason) => write!(f, " has an unknown outcome: {reason}"),
+        }
+    }
+}
+
+/// Formats JSON as `name=value` pairs. Starts with a space unless empty.
+struct Fields<'a>(&'a Value);
+
+impl fmt::Display for Fields<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(fields) = self.0.as_object() {
+            return fields.iter().try_for_each(|(name, value)| match (value, value.as_str()) {
+                (_, Some(text)) => write!(f, " {name}={text}"),
+                (Value::Null, _) => write!(f, " no {name}"),
+                (value, None) => write!(f, " {name}={value}"),
+            });
+        }
+        match (self.0, self.0.as_str()) {
+            (_, Some(text)) => write!(f, " {text}"),
+            (Value::Null, _) => write!(f, " nothing"),
+            (value, None) => write!(f, " {value}"),
+        }
+    }
 }

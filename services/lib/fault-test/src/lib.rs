@@ -6,51 +6,39 @@
 //! The guarantees of `ensemble SYSTEM check` are checked too. The [`Verdict`] is passed, failed or
 //! inconclusive.
 //!
-//! A test must be able to fail. An [`InjectedBug`] violates one rule of an algorithm in the
-//! simulator, and the same checkers have to find a [`Counterexample`].
-//!
 //! A system exports one static, its [`Workload`].
 
 mod check_result;
 mod client;
-mod counterexample;
 mod faults;
 mod history;
 mod history_file;
 mod load;
 mod models;
-mod mutation;
 mod nemesis;
 pub mod network;
 mod observer;
 mod report;
 mod run;
 mod schedule;
-mod simulation;
 mod test_run;
 
 use std::fmt::{self, Debug};
 use std::pin::Pin;
 
 pub use command::Failure;
-pub use simulator::{FaultProfile, FaultRate};
 
 pub use self::check_result::{CheckResult, Verdict, Violation};
 pub use self::client::{Client, PendingOperation};
-pub use self::counterexample::{Counterexample, InjectedBug, assert_no_false_alarm, find};
 pub use self::faults::{Fault, FaultKind, NemesisConfig, Timing};
 pub use self::history::{History, Operation, Outcome};
 pub use self::history_file::{HistoryFile, is_history, json_lines, read_history};
 pub use self::load::Load;
 pub use self::models::SequentialModel;
-pub use self::mutation::{
-    ChangeEffects, Mutated, Mutation, SharedObserver, StepObserver, catch_panic, persist_last,
-};
 pub use self::nemesis::Cluster;
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::report::{html, is_report};
 pub use self::run::{Options, Progress, run};
-pub use self::simulation::{Model, Run, Steppable, prepare, simulate};
 pub use self::test_run::{Figure, Message, NodeLog, Outage, TestRun};
 
 /// The work of one client, which ends when [`Client::next`] returns false.
@@ -75,9 +63,6 @@ pub struct Workload {
     pub nemesis: NemesisConfig,
     /// Whether the test can run against pods.
     pub in_kubernetes: InKubernetes,
-    /// The bugs that can be injected into the algorithm in the simulator. A system without a
-    /// distributed algorithm has none.
-    pub bugs: &'static [InjectedBug],
 }
 
 /// Whether a workload can run against pods, of which it reaches only the gRPC ports.

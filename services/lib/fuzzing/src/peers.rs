@@ -11,23 +11,21 @@ use chassis::peers::codec;
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stepper::{Algorithm, Setup, Simulation};
+use simulator::{Call, Model, Setup};
 
 /// The length of a run. The clients send their requests in its second half.
 const TICKS: u8 = 32;
 /// More steps in one tick mean that the nodes respond to each other forever.
 const STEPS_LIMIT: usize = 100_000;
 
-type Message<A> = <<A as Algorithm>::Protocol as Protocol>::Message;
+type Message<M> = <<M as Model>::Protocol as Protocol>::Message;
 /// A message with its tick, and the positions of its sender and its receiver.
-type Envelope<M> = ([u8; 3], M);
+type Envelope<T> = ([u8; 3], T);
 
-/// A short run of a simulation's nodes, with its example requests.
+/// A short run of a model's nodes, with its example requests.
 #[derive(Debug)]
 pub struct Scenario {
-    /// The simulation of the system.
-    pub simulation: &'static Simulation,
-    /// Its parameters, such as `nodes=3`.
+    /// The parameters of the model, such as `nodes=3`.
     pub setup: &'static [&'static str],
     /// The length of a tick. Timers fire only at ticks, and messages take no time.
     pub tick_ms: u64,
@@ -35,52 +33,53 @@ pub struct Scenario {
 
 impl Scenario {
     /// Runs with the forged messages of this input. Returns `None` if one cannot be decoded.
-    pub fn run<A: Algorithm>(&self, input: &[u8]) -> Option<()>
+    pub fn run<M: Model>(&self, input: &[u8]) -> Option<()>
     where
-        Message<A>: DeserializeOwned,
+        Message<M>: DeserializeOwned,
     {
         let forged = crate::parts(input).into_iter().map(|part| {
             let (header, message) = part.split_first_chunk()?;
             Some((*header, codec::decode(message).ok()?))
         });
-        self.simulate::<A>(forged.collect::<Option<_>>()?, &mut |_| ());
+        self.simulate::<M>(forged.collect::<Option<_>>()?, &mut |_| ());
         Some(())
     }
 
     /// Returns an input for each kind and length of message in a run.
-    pub fn seeds<A: Algorithm>(&self) -> Vec<Vec<u8>>
+    pub fn seeds<M: Model>(&self) -> Vec<Vec<u8>>
     where
-        Message<A>: Serialize,
+        Message<M>: Serialize,
     {
         let mut seeds = Vec::new();
         let mut seen = BTreeSet::new();
-        self.simulate::<A>(Vec::new(), &mut |(header, message)| {
+        self.simulate::<M>(Vec::new(), &mut |(header, message)| {
             let bytes = codec::encode(message).expect("the messages of a scenario are short");
-            if seen.insert((A::label(message).kind, bytes.len())) {
+            if seen.insert((M::label(message).kind, bytes.len())) {
                 seeds.push([&header[..], &bytes].concat());
             }
         });
         seeds
     }
 
-    fn simulate<A: Algorithm>(
+    fn simulate<M: Model>(
         &self,
-        mut forged: Vec<Envelope<Message<A>>>,
-        on_send: &mut dyn FnMut(Envelope<&Message<A>>),
+        mut forged: Vec<Envelope<Message<M>>>,
+        on_send: &mut dyn FnMut(Envelope<&Message<M>>),
     ) {
-        let algorithm = Setup::parse(self.simulation, self.setup).and_then(|it| A::new(&it));
-        let mut algorithm = algorithm.expect("the setup of a scenario is valid");
-        let ids = algorithm.nodes();
-        let mut nodes: Vec<_> = ids.iter().map(|id| algorithm.create(*id, vec![], id.0)).collect();
+        let model = Setup::parse::<M>(self.setup).and_then(|it| M::new(&it));
+        let mut model = model.expect("the setup of a scenario is valid");
+        let ids = model.nodes();
+        let mut nodes: Vec<_> = ids.iter().map(|id| model.create(*id, vec![], id.0)).collect();
         let mut inputs: VecDeque<_> = (0..ids.len()).map(|node| (node, Input::Start)).collect();
         let mut timers = BTreeMap::new();
         let mut out = Outbox::default();
-        let mut requests = self.simulation.requests.iter();
+        let mut requests = M::REQUESTS.iter();
         for tick in 0..TICKS {
             let now = Duration::from_millis(self.tick_ms) * tick.into();
             if let Some(request) = (TICKS / 2 <= tick).then(|| requests.next()).flatten() {
                 let words: Vec<_> = request.split(' ').collect();
-                let request = algorithm.request(RequestId(tick.into()), &words);
+                let call = Call { id: RequestId(tick.into()), node: ids[0], now };
+                let request = model.request(call, &words);
                 // An example that needs the response to an earlier one is left out.
                 inputs.extend(request.map(|request| (0, Input::Request(request))));
             }

@@ -51,7 +51,6 @@ export class App {
       .map((word) => word.split("="));
     const defaults = this.simulation.parameters.map((it) => [it.name, it.default]);
     this.setup = Object.fromEntries([...defaults, ...words]);
-    this.isTest = "test" in this.setup;
     const bug = this.simulation.bugs.find((it) => it.name === this.setup.bug);
     set(setText(byId("bug"), `Bug: ${bug?.name}`), { hidden: !bug, title: bug?.about });
     this.lesson = lesson;

@@ -72,7 +72,7 @@ export class Inspector {
     const all = (...statuses) => nodes.every((node) => statuses.includes(node.status));
     const actions = element(
       "div.row",
-      all("up", "paused") && this.button("Kill", `crash ${names}`),
+      all("up", "paused") && this.button("Kill", `kill ${names}`),
       all("down")
         ? this.button("Start", `restart ${names}`, "Start with what is on the disk")
         : this.button("Restart", `restart ${names}`, "Start again with what is on the disk"),

@@ -56,12 +56,8 @@ class Page {
     try {
       if (wanted.has("lesson") && !lesson)
         throw new Error(`There is no lesson ${wanted.get("lesson")}. Choose one from the list.`);
-      // The run of a fault test opens at its violation.
-      const isTest = commands[0]?.split(" ").includes("test") && commands.length === 1;
-      const at =
-        wanted.has("at") || !isTest
-          ? Math.max(0, Math.floor(Number(wanted.get("at"))) || 0)
-          : Infinity;
+      // A counterexample opens at its violation.
+      const at = wanted.get("at") === "end" ? Infinity : Math.max(0, Math.floor(Number(wanted.get("at"))) || 0);
       const hasLesson = () => !lesson || run.events.at(-1).command >= commands.length;
       await run.loadUntil(() => this.loading !== run || (at <= run.last && hasLesson()));
       if (this.loading !== run) return;

@@ -79,9 +79,7 @@ export class Narration {
     this.recent.show(listed.map((at) => [`${scene.runNumber} ${at}`, at]));
     const summary = byId("invariants").firstElementChild;
     set(summary, { "data-state": violation ? "failed" : "passed" });
-    const holds = this.app.isTest
-      ? "Checked by the fault test"
-      : `${this.app.simulation.invariants.length} invariants hold`;
+    const holds = `${this.app.simulation.invariants.length} invariants hold`;
     setText(summary, violation ? "Invariant violated" : holds);
     this.updateChapter();
   }

@@ -1,5 +1,5 @@
 // A run: its script, the events that were loaded so far, and the state of the system at each of
-// them. `services/lib/stepper/src/event.rs` defines the events. Times are microseconds.
+// them. `services/lib/simulator/src/event.rs` defines the events. Times are microseconds.
 
 /** How many events are loaded ahead of the one that is shown. */
 export const LOOK_AHEAD = 1500;

@@ -1,17 +1,18 @@
-//! The command `simulate`: serves the page of the simulator, or prints a run.
+//! The command `simulate`: serves the page of the simulator, prints a run, or runs random tests.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Error, Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
-use stepper::{Lesson, Simulation};
+use simulator::{Counterexample, Lesson, Simulation};
 
 use crate::entry::Entry;
-use crate::web::{link, routes};
+use crate::web::{link, link_to_violation, routes};
 
 /// The exit code for a violated invariant.
 const VIOLATED: u8 = 3;
@@ -24,13 +25,18 @@ The commands of a script, separated by lines or `;`:
   run 300ms | step 5 | until TEXT  advance by time, by steps, or to a sentence with TEXT
   skip 10s [TEXT]                  advance, and show this text instead of the steps
   request n1 WORDS                 send a request to a node
-  crash n1 | restart n1 | pause n1 | resume n1 | add | remove n1
-  crash n1 after 2                 crash in the next step, after two of its effects
-  partition n1 n2 | partition n1 to n2 | heal
+  kill n1 | start n1 | restart n1 | wipe n1 | pause n1 | resume n1 | add | remove n1
+  kill n1 after 2                  kill in the next step, after two of its effects
+  kill n1 in step | in write       kill at a random point of the next step, or of the next write
+  partition n1 n2 | partition n1 to n2 | heal | heal n1 n2 | heal n1 to n2
+  network loss=10 latency=50       change parameters of the network
+  recover                          end all faults, and check that the nodes recover
   fire n1 TIMER                    fire an armed timer now
   drop M | duplicate M | deliver M | delay M 50ms    M is a message (m12) or a link (n1 to n2)
+  view n1 | records n1             show the state of a node, or its disk
+  show actions | sentences | effects | routine       what --print shows of the next steps
 
-Exit codes with --print: 0 the invariants hold; 1 the script is invalid; 3 one is violated";
+Exit codes with --print, --seeds or --bug: 0 the invariants hold; 1 an error; 3 one is violated";
 
 /// Step through an algorithm in a web page, without starting any node
 ///
@@ -41,7 +47,7 @@ Exit codes with --print: 0 the invariants hold; 1 the script is invalid; 3 one i
 pub struct Arguments {
     /// The algorithm
     system: String,
-    /// List the lessons, the parameters and the requests
+    /// List the lessons, the parameters, the bugs, the requests and the random tests
     #[arg(long, conflicts_with_all = ["script", "port"])]
     lessons: bool,
     /// Open this lesson
@@ -59,6 +65,16 @@ pub struct Arguments {
     /// Also print routine steps, such as heartbeats
     #[arg(long, requires = "print")]
     all: bool,
+    /// Run the random tests with these seeds, such as 0..1000, and shrink the first that fails
+    #[arg(long, value_name = "FROM..TO", value_parser = seeds,
+        conflicts_with_all = ["script", "lessons", "port"])]
+    seeds: Option<Range<u64>>,
+    /// Run only this random test
+    #[arg(long, value_name = "NAME", requires = "seeds")]
+    test: Option<String>,
+    /// Inject this bug into a random test, and print a counterexample
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["script", "lessons", "port", "seeds"])]
+    bug: Option<String>,
     /// The port on 127.0.0.1 [default: 8080, or a free one if that is in use]
     #[arg(long)]
     port: Option<u16>,
@@ -75,37 +91,84 @@ pub async fn run(entries: &[Entry], arguments: &Arguments) -> Result<ExitCode> {
     if arguments.lessons {
         return list(simulation);
     }
+    if let Some(seeds) = &arguments.seeds {
+        return run_tests(simulation, arguments.test.as_deref(), seeds);
+    }
+    if let Some(bug) = &arguments.bug {
+        return print_counterexample(&simulation.catch_bug(bug, None)?);
+    }
     let lesson = read_lesson(simulation, arguments)?;
     if let Some(lesson) = lesson.as_ref().filter(|_| arguments.print) {
-        let (text, is_violated) =
-            lesson.transcript(simulation, arguments.all).map_err(Error::msg)?;
+        let (text, is_violated) = simulation.transcript(lesson, arguments.all)?;
         write!(io::stdout(), "{text}")?;
         return Ok(if is_violated { ExitCode::from(VIOLATED) } else { ExitCode::SUCCESS });
     }
-    let script = lesson.map(|lesson| lesson.script());
+    let script = lesson.as_ref().map(Lesson::script);
     if let Some(script) = &script {
-        simulation.record(script, 0..1).map_err(Error::msg)?;
+        simulation.record(script, 0..1, || false)?;
     }
-    let choice = arguments.lesson.as_deref().map(|name| ("lesson", name));
-    let choice = choice.or(script.as_deref().map(|script| ("run", script)));
+    let is_violated = |lesson| matches!(simulation.transcript(lesson, false), Ok((_, true)));
     let listener = page::listen(arguments.port).await?;
-    let link = link(listener.local_addr()?, simulation.system, choice);
+    let server = listener.local_addr()?;
+    let link = match (&arguments.lesson, &script) {
+        (Some(name), _) => link(server, simulation.system, Some(("lesson", name))),
+        (None, Some(script)) if lesson.as_ref().is_some_and(is_violated) => {
+            link_to_violation(server, simulation.system, script)
+        }
+        (None, Some(script)) => link(server, simulation.system, Some(("run", script))),
+        (None, None) => link(server, simulation.system, None),
+    };
     writeln!(io::stdout(), "{link}")?;
     eprintln!("Open this address in a browser; Ctrl-C stops the simulator");
     match page::serve(listener, routes(entries, simulation.system)).await {}
 }
 
+fn seeds(text: &str) -> Result<Range<u64>> {
+    let parse = |(from, to): (&str, &str)| Some(from.parse().ok()?..to.parse().ok()?);
+    let seeds = text.split_once("..").and_then(parse).filter(|seeds| !seeds.is_empty());
+    seeds.context("write the first seed and the one after the last, such as 0..1000")
+}
+
+fn run_tests(simulation: &Simulation, only: Option<&str>, seeds: &Range<u64>) -> Result<ExitCode> {
+    let all = || simulation.tests().iter().map(|test| test.name).collect();
+    for name in only.map_or_else(all, |name| vec![name]) {
+        if let Err(counterexample) = simulation.test(name, seeds.clone())? {
+            return print_counterexample(&counterexample);
+        }
+        writeln!(io::stdout(), "{} {name}: seeds {seeds:?} passed", simulation.system)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_counterexample(counterexample: &Counterexample) -> Result<ExitCode> {
+    let program = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
+    let command = format!("{} {}", program.display(), counterexample.open_arguments());
+    writeln!(io::stdout(), "{counterexample} To step through it:\n  {command}")?;
+    Ok(ExitCode::from(VIOLATED))
+}
+
 fn list(simulation: &Simulation) -> Result<ExitCode> {
     let lessons = simulation.all_lessons().map(|lesson| [lesson.name, lesson.title]);
     let lessons = table(["LESSON", "TITLE"], lessons);
-    let parameters = simulation.all_parameters().into_iter().map(|it| {
+    let parameters = simulation.parameters().into_iter().map(|it| {
         let range =
             if it.max == u64::MAX { "any".to_owned() } else { format!("{} to {}", it.min, it.max) };
         [it.name.to_owned(), it.default.to_string(), range, it.about.to_owned()]
     });
     let parameters = table(["PARAMETER", "DEFAULT", "RANGE", "MEANING"], parameters);
-    let requests = simulation.requests.join(" | ");
-    writeln!(io::stdout(), "{lessons}\n\n{parameters}\n\nRequests: {requests}")?;
+    let bugs = simulation.bugs().into_iter().map(|bug| [bug.name, bug.about].map(str::to_owned));
+    let bugs = table(["BUG", "WHAT THE NODES DO WRONG"], bugs);
+    writeln!(io::stdout(), "{lessons}\n\n{parameters}\n\n{bugs}\n")?;
+    let tests: Vec<_> = simulation.tests().iter().map(|test| test.name).collect();
+    for (title, items) in [
+        ("Requests", simulation.requests),
+        ("Further commands", simulation.actions),
+        ("Random tests", &tests),
+    ] {
+        if !items.is_empty() {
+            writeln!(io::stdout(), "{title}: {}", items.join(" | "))?;
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -128,11 +191,7 @@ fn read_lesson(simulation: &Simulation, arguments: &Arguments) -> Result<Option<
     let read =
         |path: &Path| read_file(path).with_context(|| format!("cannot read {}", path.display()));
     let text = arguments.from.as_deref().map(read).transpose()?.or(arguments.run.clone());
-    // The page plays the run of a fault test to its end, which is within this time.
-    let is_test =
-        |text: &str| !text.contains([';', '\n']) && text.split(' ').any(|it| it == "test");
-    let rest = |text: &str| if arguments.print && is_test(text.trim()) { "\nrun 30s" } else { "" };
-    Ok(text.map(|text| Lesson::parse("", &format!("{}{}", text.trim(), rest(&text)))))
+    Ok(text.map(|text| Lesson::parse("", text.trim())))
 }
 
 fn read_file(path: &Path) -> Result<String> {

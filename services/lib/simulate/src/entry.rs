@@ -1,7 +1,7 @@
 //! One of the simulations that the command and the page offer.
 
 use page::Files;
-use stepper::Simulation;
+use simulator::Simulation;
 
 /// A simulation with its drawing.
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@
 //! | file | content |
 //! |---|---|
 //! | `entry` | a simulation with its drawing |
-//! | `command` | the arguments; prints a run, or serves the page |
+//! | `command` | the arguments; prints a run, runs random tests, or serves the page |
 //! | `program` | the `main` of a project with one simulation |
 //! | `web` | the HTTP interface, with its limits |
 //! | `../page` | the page: `main.js` starts it, and `plain.js` is the default drawing |
@@ -25,4 +25,4 @@ pub use page::files;
 pub use self::command::{Arguments, SCRIPT_HELP, run};
 pub use self::entry::Entry;
 pub use self::program::{main, main_with_drawing};
-pub use self::web::{api, link, page_files, routes};
+pub use self::web::{api, link, link_to_violation, page_files, routes};

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Args as _, Command, FromArgMatches as _};
 use page::Files;
-use stepper::Simulation;
+use simulator::Simulation;
 use tokio::runtime;
 
 use crate::command::{Arguments, SCRIPT_HELP, run};

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, State};
@@ -12,7 +12,7 @@ use axum::response::{Redirect, Response};
 use axum::routing::{get, post};
 use page::{Files, Json, json_response, reject};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -23,7 +23,9 @@ use crate::entry::Entry;
 const SIMULATIONS_LIMIT: usize = 2;
 /// How long a script waits for others to finish.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
-const BODY_LIMIT: usize = 256 << 10;
+/// The longest time that the execution of one script may take.
+const COMPUTING_TIMEOUT: Duration = Duration::from_secs(30);
+const BODY_LIMIT: usize = 1 << 20;
 
 const FILES: Files = page::files![
     "page":
@@ -89,15 +91,15 @@ pub fn link(server: SocketAddr, system: &str, choice: Option<(&str, &str)>) -> S
     link
 }
 
+/// The address of a run in the page, which opens at its violation.
+pub fn link_to_violation(server: SocketAddr, system: &str, script: &str) -> String {
+    link(server, system, Some(("run", script))) + "&at=end"
+}
+
 /// `GET /simulations`: the algorithms with their parameters, bugs, lessons and drawings.
 async fn list(State(server): State<Arc<Server>>) -> Response {
     let describe = |Entry { simulation, drawing }: &Entry| {
-        let mut description = json!(simulation);
-        let bugs = simulation.workload.bugs.iter();
-        description["parameters"] = json!(simulation.all_parameters());
-        description["bugs"] =
-            bugs.map(|it| json!({ "name": it.name, "about": it.about })).collect();
-        description["lessons"] = simulation.all_lessons().map(|lesson| json!(lesson)).collect();
+        let mut description = simulation.describe();
         description["drawing"] = drawing.iter().map(|(name, _)| *name).collect();
         description
     };
@@ -119,7 +121,7 @@ async fn record(
     Json(RecordRequest { script, from, to }): Json<RecordRequest>,
 ) -> Response {
     let Some(Entry { simulation, .. }) = Entry::find(&server.entries, &system) else {
-        let systems = stepper::list(server.entries.iter().map(|it| it.simulation.system));
+        let systems = simulator::list(server.entries.iter().map(|it| it.simulation.system));
         return reject(StatusCode::NOT_FOUND, &format!("the simulator runs only {systems}"));
     };
     let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, server.permits.clone().acquire_owned()).await
@@ -130,9 +132,10 @@ async fn record(
     let work = spawn_blocking(move || {
         // The work continues if the browser closes the connection.
         let _permit = permit;
-        match simulation.record(&script, from..to) {
+        let deadline = Instant::now() + COMPUTING_TIMEOUT;
+        match simulation.record(&script, from..to, move || deadline <= Instant::now()) {
             Ok(recording) => json_response(&recording),
-            Err(reason) => reject(StatusCode::UNPROCESSABLE_ENTITY, &reason),
+            Err(error) => reject(StatusCode::UNPROCESSABLE_ENTITY, &format!("{error:#}")),
         }
     });
     work.await.expect("a simulation catches its panics")

@@ -7,7 +7,7 @@ use chassis::{Environment, Role};
 use command::{Commands, Leader, Panel};
 use fault_test::Workload;
 use fuzzing::FuzzTarget;
-use stepper::Simulation;
+use simulator::Simulation;
 
 /// A system. Declare it as a `const`, so that a program contains only the fields that it uses.
 #[derive(Debug)]

@@ -1,7 +1,6 @@
 //! The workload of `ensemble test multicast`: clients send texts, while a watch at each node
 //! records what that node delivers. `checkers.rs` compares the sequences.
 
-pub(crate) mod bugs;
 mod checkers;
 
 use std::time::Duration;
@@ -73,7 +72,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
         side_effects: "It sends texts that every client receives, and that push yours out of the \
             nodes' memory.",
     },
-    bugs: bugs::BUGS,
 };
 
 fn connect(

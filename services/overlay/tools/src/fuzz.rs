@@ -1,14 +1,13 @@
 //! The fuzz target of the messages between nodes.
 
 use fuzzing::{FuzzTarget, Scenario};
+use overlay_model::OverlayModel;
 
-use crate::simulation::{SIMULATION, SimulatedOverlay};
-
-static SCENARIO: Scenario = Scenario { simulation: &SIMULATION, setup: &[], tick_ms: 20 };
+static SCENARIO: Scenario = Scenario { setup: &[], tick_ms: 20 };
 
 /// The fuzz targets of this system.
 pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget {
     name: "overlay-peers",
-    run: |input| SCENARIO.run::<SimulatedOverlay>(input),
-    seeds: || SCENARIO.seeds::<SimulatedOverlay>(),
+    run: |input| SCENARIO.run::<OverlayModel>(input),
+    seeds: || SCENARIO.seeds::<OverlayModel>(),
 }];

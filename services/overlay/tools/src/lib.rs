@@ -6,7 +6,6 @@
 //! | `graph.rs` | draws a configuration as SVG |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test overlay`: its clients and its checkers |
-//! | `simulation.rs`, `../lessons/` | `ensemble simulate overlay` |
 //! | `fuzz.rs` | the fuzz targets |
 //! | `../panel/` | the drawing and the actions in the console |
 
@@ -14,7 +13,6 @@ mod checks;
 mod commands;
 mod fuzz;
 mod graph;
-mod simulation;
 mod workload;
 
 use command::{Leader, Panel};
@@ -23,12 +21,11 @@ use system::System;
 use self::checks::OverlayChecks;
 use self::commands::COMMANDS;
 use self::fuzz::FUZZ_TARGETS;
-use self::simulation::SIMULATION;
 use self::workload::WORKLOAD;
 
 /// The entry in the catalog.
 pub const SYSTEM: System = System {
-    simulation: Some(&SIMULATION),
+    simulation: Some(&overlay_model::SIMULATION),
     // `overlay:leader` is the process that receives the requests.
     leader: Some(Leader { role: "overlay-leader", term: None }),
     files: &[("services/overlay/two_hosts_config.json", overlay::TWO_HOSTS)],

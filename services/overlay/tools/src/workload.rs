@@ -1,9 +1,7 @@
 //! The workload of `ensemble test overlay`: clients send work to the leader. Each request must get
 //! a correct response, from which only faulty processes are missing.
 
-pub(crate) mod bugs;
 mod checkers;
-pub(crate) mod simulated;
 
 use std::time::Duration;
 
@@ -91,7 +89,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
         ..NemesisConfig::of_processes("overlay")
     },
     in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
-    bugs: bugs::BUGS,
 };
 
 fn reaches_all_neighbours(view: &Value) -> bool {

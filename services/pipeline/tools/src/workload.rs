@@ -90,7 +90,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
     in_kubernetes: InKubernetes::Unsupported {
         reason: "the masters must connect to a process that the test runs",
     },
-    bugs: &[],
 };
 
 /// Whether the registry counts all processes as alive, and one master reports in its epoch.

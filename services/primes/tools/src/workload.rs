@@ -41,7 +41,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
     in_kubernetes: InKubernetes::Unsupported {
         reason: "its clients use a TCP port that the test does not forward",
     },
-    bugs: &[],
 };
 
 async fn run_client(mut client: Client) -> Result<(), Failure> {

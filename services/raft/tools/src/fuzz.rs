@@ -1,17 +1,16 @@
 //! The fuzz targets: peers, the disk and the JSON gateway.
 
 use fuzzing::{FuzzTarget, Scenario, parts};
+use raft_model::RaftModel;
 
-use crate::simulation::{SIMULATION, SimulatedRaft};
-
-static SCENARIO: Scenario = Scenario { simulation: &SIMULATION, setup: &["nodes=3"], tick_ms: 25 };
+static SCENARIO: Scenario = Scenario { setup: &["nodes=3"], tick_ms: 25 };
 
 /// The fuzz targets of this system.
 pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "raft-peers",
-        run: |input| SCENARIO.run::<SimulatedRaft>(input),
-        seeds: || SCENARIO.seeds::<SimulatedRaft>(),
+        run: |input| SCENARIO.run::<RaftModel>(input),
+        seeds: || SCENARIO.seeds::<RaftModel>(),
     },
     FuzzTarget::new("raft-log", |input| raft::fuzz::log(&parts(input))),
     FuzzTarget::new("raft-snapshot", |input| raft::fuzz::snapshot(&parts(input))),

@@ -5,14 +5,12 @@
 //! | `commands.rs` | `ensemble raft …`, in the terminal, the shell and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test raft`: its clients and its checkers |
-//! | `simulation.rs`, `../lessons/` | `ensemble simulate raft` |
 //! | `fuzz.rs` | the fuzz targets |
 //! | `../panel/` | the drawing and the actions in the console |
 
 mod checks;
 mod commands;
 mod fuzz;
-mod simulation;
 mod workload;
 
 use std::path::Path;
@@ -23,12 +21,11 @@ use system::{ClientVariables, System, Variables};
 use self::checks::RaftChecks;
 use self::commands::COMMANDS;
 use self::fuzz::FUZZ_TARGETS;
-use self::simulation::SIMULATION;
 use self::workload::WORKLOAD;
 
 /// The entry in the catalog.
 pub const SYSTEM: System = System {
-    simulation: Some(&SIMULATION),
+    simulation: Some(&raft_model::SIMULATION),
     // `raft:leader` is the node that has won the latest election.
     leader: Some(Leader {
         role: "raft-node",

@@ -12,7 +12,6 @@
 //!
 //! The operations on the shared keys call a key's `mod_revision` its version, as their model does.
 
-pub(crate) mod bugs;
 mod calls;
 mod copies;
 #[cfg(test)]
@@ -118,7 +117,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
         side_effects: "It leaves keys under a new prefix, which count towards the quota and can \
             push old revisions out of the history. It removes members and adds them again.",
     },
-    bugs: bugs::BUGS,
 };
 
 /// Whether all members follow one leader. The workload may have removed a node.

@@ -9,10 +9,9 @@
 //! | `lease.rs` | the worker's side of a lease, and when it changes its master |
 //! | `detector.rs` | the master's side: when a lease has certainly ended |
 //! | `attempt.rs` | what happens to an attempt without a lease |
-//! | `node.rs`, `node/` | a whole system of these parts, for the simulator |
 //!
-//! The real processes run the first three files. In place of the others they have a queue in SQL,
-//! and commands under a shim.
+//! The real processes add a queue in SQL, and commands under a shim. The crate `tasks-model` adds
+//! simulated ones.
 //!
 //! # Guarantees
 //!
@@ -27,14 +26,7 @@
 mod attempt;
 mod detector;
 mod lease;
-mod node;
 
 pub use self::attempt::{AttemptId, Semantics};
 pub use self::detector::{FailureDetector, StoredSession, expiry_time};
 pub use self::lease::{Lease, heartbeat_interval};
-pub use self::node::master::{Change, MasterView, Row, SessionView, State, TaskView};
-pub use self::node::worker::WorkerView;
-pub use self::node::{
-    Config, Event, Heartbeat, MASTER, Message, Node, Notification, Outcome, Record, Request,
-    Session, Task, Timer, View,
-};

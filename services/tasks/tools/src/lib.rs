@@ -5,12 +5,10 @@
 //! | `commands.rs` | `ensemble tasks …`, in the terminal, the shell and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test tasks`: its clients and its checkers |
-//! | `simulation.rs`, `../lessons/` | `ensemble simulate tasks` |
 //! | `../panel/` | the drawing and the actions in the console |
 
 mod checks;
 mod commands;
-mod simulation;
 mod workload;
 
 use command::{Leader, Panel};
@@ -18,12 +16,11 @@ use system::System;
 
 use self::commands::COMMANDS;
 use self::commands::crontab::FUZZ_TARGETS;
-use self::simulation::SIMULATION;
 use self::workload::WORKLOAD;
 
 /// The entry in the catalog.
 pub const SYSTEM: System = System {
-    simulation: Some(&SIMULATION),
+    simulation: Some(&tasks_model::SIMULATION),
     // `tasks:leader` is the master, if there is only one.
     leader: Some(Leader { role: "task-master", term: None }),
     warnings: Some(tasks::warnings),

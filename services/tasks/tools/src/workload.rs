@@ -1,7 +1,6 @@
 //! The fault test `ensemble test tasks`: clients submit tasks and wait for them. The commands write
 //! a journal (`journal.rs`), which the checkers compare with the master's reports (`checkers.rs`).
 
-pub(crate) mod bugs;
 mod checkers;
 mod journal;
 
@@ -83,7 +82,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
     in_kubernetes: InKubernetes::Unsupported {
         reason: "the checkers read files that the workers' commands write",
     },
-    bugs: bugs::BUGS,
 };
 
 /// Whether each worker has a master, and the masters know as many workers.

@@ -44,7 +44,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
     ],
     nemesis: NemesisConfig::of_processes("text"),
     in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
-    bugs: &[],
 };
 
 /// Returns a random operation and its input, which includes the expected response.

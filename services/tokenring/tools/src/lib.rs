@@ -5,14 +5,12 @@
 //! | `commands.rs` | `ensemble tokenring …`, in the terminal, the shell and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test tokenring`: its clients and its checkers |
-//! | `simulation.rs`, `../lessons/` | `ensemble simulate tokenring` |
 //! | `fuzz.rs` | the fuzz targets |
 //! | `../panel/` | the drawing and the actions in the console |
 
 mod checks;
 mod commands;
 mod fuzz;
-mod simulation;
 mod workload;
 
 use command::Panel;
@@ -21,12 +19,11 @@ use system::System;
 use self::checks::LockChecks;
 use self::commands::COMMANDS;
 use self::fuzz::FUZZ_TARGETS;
-use self::simulation::SIMULATION;
 use self::workload::WORKLOAD;
 
 /// The entry in the catalog.
 pub const SYSTEM: System = System {
-    simulation: Some(&SIMULATION),
+    simulation: Some(&tokenring_model::SIMULATION),
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(tokenring::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

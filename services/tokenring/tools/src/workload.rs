@@ -1,7 +1,6 @@
 //! The workload of `ensemble test tokenring`: clients compete for the lock, and record for how long
 //! they believe that they hold it.
 
-pub(crate) mod bugs;
 mod checkers;
 mod wrapper;
 
@@ -95,7 +94,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
         side_effects: "It takes the lock again and again, so your clients wait, and may lose a \
             lock that they hold.",
     },
-    bugs: bugs::BUGS,
 };
 
 /// A client of the ring, and the service of its node if it knows only one.

@@ -5,14 +5,12 @@
 //! | `commands.rs` | `ensemble transfer …`, in the terminal, the shell and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test transfer`: its clients and its checkers |
-//! | `simulation.rs`, `../lessons/` | `ensemble simulate transfer` |
 //! | `fuzz.rs` | the fuzz targets |
 //! | `../panel/` | the drawing and the actions in the console |
 
 mod checks;
 mod commands;
 mod fuzz;
-mod simulation;
 mod workload;
 
 use command::Panel;
@@ -20,12 +18,11 @@ use system::System;
 
 use self::commands::COMMANDS;
 use self::fuzz::FUZZ_TARGETS;
-use self::simulation::SIMULATION;
 use self::workload::WORKLOAD;
 
 /// The entry in the catalog.
 pub const SYSTEM: System = System {
-    simulation: Some(&SIMULATION),
+    simulation: Some(&transfer_model::SIMULATION),
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(transfer::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

@@ -1,10 +1,8 @@
 //! The workload of `ensemble test transfer`: clients upload and download a few files, by both
 //! protocols, and interrupt and resume some of the transfers.
 
-pub(crate) mod bugs;
 pub(crate) mod checkers;
 mod legacy;
-pub(crate) mod simulated;
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -65,7 +63,6 @@ pub(crate) static WORKLOAD: Workload = Workload {
     in_kubernetes: InKubernetes::Unsupported {
         reason: "`kubectl port-forward` does not carry UDP",
     },
-    bugs: bugs::BUGS,
 };
 
 async fn run_client(client: fault_test::Client) -> Result<(), Failure> {

@@ -1,17 +1,22 @@
 //! `ensemble test SYSTEM --bug NAME`: injects a bug into an algorithm in the simulator, and prints
 //! a counterexample.
 
-use std::fmt::Write as _;
 use std::io::{self, Write as _};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use command::{Colour, VIOLATED, paint};
-use fault_test::{Counterexample, InjectedBug, Workload};
+use fault_test::{CheckResult, TestRun, Violation, Workload};
+use simulator::{BugSummary, Counterexample, Simulation};
 
 use super::output::Output;
-use crate::commands::simulate;
 use crate::terminal::palette::Palette;
+
+/// The bugs of a system. One without a distributed algorithm has none.
+pub(super) fn all(workload: &Workload) -> Vec<BugSummary> {
+    simulation(workload).map(Simulation::bugs).unwrap_or_default()
+}
 
 pub(super) fn run(
     workload: &Workload,
@@ -20,53 +25,50 @@ pub(super) fn run(
     output: &Output,
     palette: Palette,
 ) -> Result<ExitCode> {
-    let bug = workload.bugs.iter().find(|bug| bug.name == name);
-    let bug = bug.context("there is no such bug")?;
-    // A seed repeats one simulation. Without one, many seeds are tried for a short counterexample.
-    let (first, limit) = seed.map_or((0, u64::MAX), |seed| (seed, 1));
-    let Some(counterexample) = fault_test::find(workload, bug.run, first, limit) else {
-        match seed {
-            Some(seed) => bail!("{name} violates nothing with seed {seed}; try without --seed"),
-            None => bail!("{name} violated no guarantee in any simulation"),
-        }
-    };
+    let bug = all(workload).into_iter().find(|bug| bug.name == name);
+    let (simulation, bug) = simulation(workload).zip(bug).context("there is no such bug")?;
+    let found = simulation.catch_bug(name, seed)?;
     let system = workload.system;
-    let seed = counterexample.seed;
-    let command = format!("ensemble test {system} --bug {name} --seed {seed}");
+    let command = format!("ensemble test {system} --bug {name} --seed {}", found.seed);
     let about = format!("A simulation with an injected bug: {}.", bug.about);
-    output.write_history(&counterexample.test_run.history)?;
-    let report = output.write_report(system, &about, command, &counterexample.test_run)?;
-    let text = palette.apply(describe(workload, bug, &counterexample));
-    writeln!(io::stdout(), "{text}\nReport: {}", report.display())?;
-    if let Some(hint) = simulate::describe_test_run(system, name, seed) {
-        writeln!(io::stdout(), "{hint}")?;
+    let test_run = test_run(&found);
+    // The history of an earlier run would not belong to this report.
+    output.write_history(&test_run.history)?;
+    let report = output.write_report(system, &about, command.clone(), &test_run)?;
+    let server = SocketAddr::from((Ipv4Addr::LOCALHOST, page::DEFAULT_PORT));
+    let link = simulate::link_to_violation(server, system, &found.script);
+
+    let mut out = io::stdout().lock();
+    writeln!(out, "{system} with an injected bug: {}.\n\nCounterexample:", bug.about)?;
+    for (at, sentence) in &found.events {
+        let at = paint(Colour::BrightBlack, format!("{:8.3} s", at.as_secs_f64()));
+        writeln!(out, "{}  {sentence}", palette.apply(at))?;
     }
+    let violation = format!("Violated: {}. {}.", found.invariant, found.reason);
+    writeln!(out, "\n{}\n", palette.apply(paint(Colour::Red, violation)))?;
+    if 1 < found.attempts {
+        write!(out, "It took {} simulations to find a violation. ", found.attempts)?;
+    }
+    writeln!(out, "Repeat this one: {command}")?;
+    writeln!(out, "Report: {}", report.display())?;
+    writeln!(out, "Step through it: ensemble {}", found.open_arguments())?;
+    writeln!(out, "  or, while the console runs: {link}")?;
     Ok(ExitCode::from(VIOLATED))
 }
 
-fn describe(workload: &Workload, bug: &InjectedBug, counterexample: &Counterexample) -> String {
-    let system = workload.system;
-    let about = bug.about;
-    let mut text = format!("{system} with an injected bug: {about}.\n\nCounterexample:\n");
-    for (at, line) in &counterexample.events {
-        let at = paint(Colour::BrightBlack, format!("{:8.3} s", at.as_secs_f64()));
-        let _ = writeln!(text, "{at}  {line}");
+fn simulation(workload: &Workload) -> Option<&'static Simulation> {
+    catalog::simulations().find(|simulation| simulation.system == workload.system)
+}
+
+/// Converts a counterexample for the report.
+fn test_run(found: &Counterexample) -> TestRun {
+    let violation = Violation { reason: found.reason.clone(), operations: Vec::new() };
+    let events = found.events.iter().map(|(at, text)| (at.as_micros() as u64, text.clone()));
+    let counterexample: Vec<_> = events.collect();
+    TestRun {
+        results: vec![CheckResult::new("test/invariants", found.invariant, 1, Some(violation))],
+        ended_us: counterexample.last().map_or(0, |(at, _)| *at),
+        counterexample,
+        ..TestRun::default()
     }
-    let reason = counterexample.reason.trim_end();
-    let reason = match &counterexample.guarantee {
-        Some(guarantee) => format!("Violated: {guarantee}.\n{reason}"),
-        None => format!("Violated: {reason}."),
-    };
-    let _ = write!(text, "\n{}\n\n", paint(Colour::Red, reason));
-    let name = bug.name;
-    let seed = counterexample.seed;
-    let attempts = match counterexample.attempts {
-        1 => String::new(),
-        attempts => format!("It took {attempts} simulations to find a violation. "),
-    };
-    let _ = write!(
-        text,
-        "{attempts}Repeat this one: ensemble test {system} --bug {name} --seed {seed}"
-    );
-    text
 }

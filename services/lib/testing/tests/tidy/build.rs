@@ -49,7 +49,7 @@ fn build_has_all_systems_or_only_the_chosen_one() {
 /// The console is the exception, because it runs the commands and the simulations of all systems.
 #[test]
 fn roles_contain_no_tools() {
-    const TOOLS: [&str; 5] = ["command", "fault-test", "fuzzing", "simulator", "stepper"];
+    const TOOLS: [&str; 4] = ["command", "fault-test", "fuzzing", "simulator"];
     let mut violations = Vec::new();
     for package in PACKAGES.iter().filter(|package| package["name"] != "console") {
         let name = text(&package["name"]);

@@ -21,10 +21,9 @@ const COLUMNS: usize = 100;
 /// Names that do not tell what a module or a package contains.
 const VAGUE_NAMES: [&str; 7] = ["common", "helper", "helpers", "misc", "shared", "util", "utils"];
 /// The only dependencies of a protocol, so that it cannot use a clock, a socket or a task.
-const PROTOCOL_DEPENDENCIES: [&str; 10] = [
+const PROTOCOL_DEPENDENCIES: [&str; 9] = [
     "bytes",
     "foca",
-    "goldenscript",
     "linearizability",
     "protocol",
     "rand",
@@ -35,8 +34,6 @@ const PROTOCOL_DEPENDENCIES: [&str; 10] = [
 ];
 /// What a model and the simulator may use in addition, beside the protocol of their system.
 const MODEL_DEPENDENCIES: [&str; 2] = ["anyhow", "serde_json"];
-/// Parts of the paths of the simulation's code, which still has `String` as the type of its errors.
-const STRING_ERRORS: &str = "simulat stepper/ mutation counterexample /bugs protocol/tests/ model/";
 /// Signs of code for one operating system.
 const PLATFORM_CODE: [&str; 5] = ["(unix)", "(windows)", "target_os", "std::os::", "\"/proc/"];
 
@@ -149,7 +146,7 @@ fn violations(path: &str, text: &str) -> Vec<String> {
         if is_main_of_role && (line.contains("if ") || line.contains("match ")) {
             report(at, "the main of a role has no condition: move it to the library");
         }
-        if has_string_error(line) && !STRING_ERRORS.split(' ').any(|part| path.contains(part)) {
+        if has_string_error(line) {
             report(at, "an error is not a String: use anyhow, or thiserror if a caller decides");
         }
         if is_tuple_assignment(line) {
