@@ -95,8 +95,16 @@ impl TokenRing {
             self.recovery.rounds.insert(from, round);
         }
         let voters = self.recovery.rounds.keys().filter(|id| self.ring.contains_key(id));
-        // In a ring of two, the other node is part of every majority.
-        if majority(&self.ring).min(self.successors(self.me()).count()) <= voters.count() {
+        let needed = if self.newest_round == 0 {
+            // Half of the members share a node with every majority, so if they are in round 0, no
+            // token has ever existed. Without this rule, a new ring of four would never start if
+            // its first voter crashed after it had admitted only one other node.
+            self.ring.len().div_ceil(2)
+        } else {
+            // In a ring of two, the other node is part of every majority.
+            majority(&self.ring).min(self.successors(self.me()).count())
+        };
+        if needed <= voters.count() {
             self.become_voter(out);
         }
     }

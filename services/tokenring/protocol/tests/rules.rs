@@ -174,6 +174,20 @@ fn new_ring_starts_with_a_majority_only() {
     Ring::start(&[None; 3]).lock(1).unwrap();
 }
 
+/// Two empty disks of four are too few for a new ring, and two voters are no majority.
+#[test]
+fn half_of_a_ring_admits_the_other_half_only_before_the_first_round() {
+    for round in [0, 1] {
+        let make = move |me: NodeId, records: Vec<Record>, seed| {
+            let records = if me.0 <= 2 { vec![record(round)] } else { records };
+            TokenRing::new(config(me, 4), &records, seed)
+        };
+        let mut ring = Ring(Simulator::new(1, (1..=4).map(NodeId), make));
+        ring.run(ms(6_000));
+        assert_eq!(ring.lock(1).is_ok(), round == 0);
+    }
+}
+
 /// Nodes 1, 4 and 5 were the majority of round 7, and node 1 has lost its disk since.
 #[test]
 fn node_with_an_empty_disk_does_not_complete_a_majority() {
