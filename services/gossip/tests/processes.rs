@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use chassis::client::channel::Connector;
 use chassis::client::{AnyNode, CallError};
 use gossip::client::{Client, MemberState};
+use testing::cluster::Cluster;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 use testing::wait::until;
@@ -17,22 +18,19 @@ use tokio::process::Command;
 /// Longer than any of these tests takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Starts a node that knows the first one.
-fn start(id: usize, address: &str, first: &str) -> Process {
-    let variables = [
-        ("GOSSIP_ID", id.to_string()),
-        ("GOSSIP_ADDRESS", address.to_owned()),
-        ("GOSSIP_PEERS", format!("1={first}")),
-    ];
-    Process::start(env!("CARGO_BIN_EXE_gossip-node"), variables)
-}
-
-/// Starts a group, and waits until all members know each other.
-async fn start_all(addresses: &[String]) -> Vec<Process> {
-    let nodes = (1..).zip(addresses).map(|(id, address)| start(id, address, &addresses[0]));
-    let nodes = nodes.collect();
-    wait_for_members(addresses, MemberState::Alive, addresses.len()).await;
-    nodes
+/// Starts the nodes 1 to `count`, which know the first one. Waits until all know each other.
+async fn start(count: usize) -> Cluster<usize> {
+    let mut group = Cluster::new(|group, id: usize| {
+        let variables = vec![
+            ("GOSSIP_ID", id.to_string()),
+            ("GOSSIP_ADDRESS", group.address(id).to_owned()),
+            ("GOSSIP_PEERS", format!("1={}", group.address(1))),
+        ];
+        (env!("CARGO_BIN_EXE_gossip-node"), variables)
+    });
+    group.run_all(1..=count);
+    wait_for_members(&group.addresses(1..=count), MemberState::Alive, count).await;
+    group
 }
 
 fn client(address: &str) -> Client {
@@ -58,11 +56,10 @@ async fn wait_for_members(addresses: &[String], state: MemberState, count: usize
 
 #[tokio::test]
 async fn node_with_a_duplicate_id_exits_and_names_the_first() {
-    let addresses = [(); 3].map(|()| free_address());
-    let _nodes = start_all(&addresses[..2]).await;
-    let log = start(2, &addresses[2], &addresses[0]).expect_failure(DEADLINE).await;
-    assert!(log.contains(&addresses[1]), "{log}");
-    wait_for_members(&addresses[..2], MemberState::Alive, 2).await;
+    let group = start(2).await;
+    let log = group.spawn(2, &[("GOSSIP_ADDRESS", &free_address())]).expect_failure(DEADLINE).await;
+    assert!(log.contains(group.address(2)), "{log}");
+    wait_for_members(&group.addresses(1..=2), MemberState::Alive, 2).await;
 }
 
 #[tokio::test]
@@ -107,18 +104,18 @@ async fn invalid_input_is_rejected_with_a_reason() {
         let log = node.expect_failure(DEADLINE).await;
         assert!(log.contains(reason), "{log}");
     }
-    let address = free_address();
-    let _node = start(1, &address, &address);
-    let error = client(&address).publish(None, &"x".repeat(1_025)).await.expect_err("too long");
+    let group = start(1).await;
+    let address = group.address(1);
+    let error = client(address).publish(None, &"x".repeat(1_025)).await.expect_err("too long");
     let CallError::Rejected(status) = error else { panic!("{error}") };
     assert_eq!(status.message(), "text: 1025 bytes; at most 1024");
 }
 
 #[tokio::test]
 async fn full_map_names_its_limit() {
-    let address = free_address();
-    let _node = start(1, &address, &address);
-    let client = client(&address);
+    let group = start(1).await;
+    let address = group.address(1);
+    let client = client(address);
     let mut writes = tokio::task::JoinSet::new();
     for key in (0..1_000).map(|number| number.to_string()) {
         let client = client.clone();
@@ -128,19 +125,20 @@ async fn full_map_names_its_limit() {
         }
     }
     writes.join_all().await;
-    let error =
-        Shell::new(gossip_tools::SYSTEM.commands, &[address]).fail("set more text", 1).await;
+    let error = Shell::new(gossip_tools::SYSTEM.commands, &group.addresses([1]))
+        .fail("set more text", 1)
+        .await;
     assert!(error.contains("more: the map has reached its limit of 1000 keys"), "{error}");
 }
 
 #[tokio::test]
 async fn commands_use_any_node_or_the_one_that_is_named() {
-    let addresses = [(); 2].map(|()| free_address());
-    let nodes = start_all(&addresses).await;
+    let group = start(2).await;
+    let addresses = group.addresses(1..=2);
     let shell = Shell::new(gossip_tools::SYSTEM.commands, &addresses);
     let prints = async |line: &str, expected: &str| {
         let attempt = async || shell.run(line).await.text.contains(expected).then_some(());
-        until(&nodes[0], attempt).await;
+        until(&group[1], attempt).await;
     };
     prints("send hello to all", "all 2 members have it after ").await;
     shell.succeed("set motd hi\x07 --node 2").await;
@@ -170,7 +168,7 @@ async fn commands_use_any_node_or_the_one_that_is_named() {
     assert!(shell.fail("check --node 1", 2).await.starts_with("--node: "));
     prints("members", &format!("2     {}  alive", addresses[1])).await;
     let passed = async || shell.succeed("check --during 0.3").await.json[0][0]["passed"].as_bool();
-    assert!(until(&nodes[0], passed).await);
+    assert!(until(&group[1], passed).await);
 }
 
 #[tokio::test]

@@ -7,109 +7,106 @@ use chassis::client::{AnyNode, CallError};
 use multicast::client::Client;
 use multicast::client::pb::get_status_response::Phase;
 use rustix::process::Signal;
+use testing::cluster::Cluster;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
-use testing::wait::until;
+use testing::wait::{until, until_logged};
 
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
+/// No member is removed because the machine is busy.
+const LONG_TIMEOUT: (&str, &str) = ("MULTICAST_SUSPECT_MS", "10000");
 
-struct Group {
-    addresses: Vec<String>,
-    nodes: Vec<Process>,
+/// Nodes with these initial members. They do not run yet.
+fn nodes(initial_size: usize) -> Cluster<usize> {
+    Cluster::new(move |group, id: usize| {
+        let members = (1..=initial_size).map(|id| format!("{id}={}", group.address(id)));
+        let members = members.collect::<Vec<_>>().join(",");
+        let variables = vec![("MULTICAST_ID", id.to_string()), ("MULTICAST_NODES", members)];
+        (env!("CARGO_BIN_EXE_multicast-node"), variables)
+    })
 }
 
-impl Group {
-    async fn start() -> Self {
-        let addresses = [free_address(), free_address(), free_address()].to_vec();
-        // No member is removed because the machine is busy.
-        let long_timeout = [("MULTICAST_SUSPECT_MS", "10000")];
-        let nodes = (0..3).map(|node| start_node(node, &addresses, &long_timeout));
-        let group = Self { nodes: nodes.collect(), addresses };
-        for (index, node) in group.nodes.iter().enumerate() {
-            let client = group.client(index);
-            until(node, async || {
-                let status = client.status().await.ok()?;
-                let is_linked = node.log().matches("linked").count() >= 2;
-                (is_linked && status.phase() == Phase::Member).then_some(())
-            })
-            .await;
-        }
-        group
+/// Starts the nodes 1 to 3, and waits until they are members.
+async fn start() -> Cluster<usize> {
+    let mut group = nodes(3);
+    for id in 1..=3 {
+        group.run_with(id, &[LONG_TIMEOUT]);
     }
-
-    fn client(&self, node: usize) -> Client {
-        let address = std::slice::from_ref(&self.addresses[node]);
-        AnyNode::new(Connector::new(None), address, DEADLINE).map(Client).expect("an address")
+    for id in 1..=3 {
+        let client = client(&group, id);
+        until(&group[id], async || {
+            let status = client.status().await.ok()?;
+            let is_linked = group[id].log().matches("linked").count() >= 2;
+            (is_linked && status.phase() == Phase::Member).then_some(())
+        })
+        .await;
     }
+    group
 }
 
-/// Starts a node with these addresses of all nodes, and with additional settings.
-fn start_node(node: usize, addresses: &[String], overrides: &[(&str, &str)]) -> Process {
-    let nodes = (1..).zip(addresses).map(|(id, address)| format!("{id}={address}"));
-    let id = (node + 1).to_string();
-    let nodes = nodes.collect::<Vec<_>>().join(",");
-    let required = [("MULTICAST_ID", &*id), ("MULTICAST_NODES", &nodes)];
-    let variables = required.into_iter().chain(overrides.iter().copied());
-    Process::start(env!("CARGO_BIN_EXE_multicast-node"), variables)
+fn client(group: &Cluster<usize>, id: usize) -> Client {
+    let nodes = AnyNode::new(Connector::new(None), &group.addresses([id]), DEADLINE);
+    nodes.map(Client).expect("an address")
+}
+
+/// Starts a second process as node 1, at this address.
+fn start_duplicate(group: &Cluster<usize>, address: &str) -> Process {
+    let members = format!("1={address},2={},3={}", group.address(2), group.address(3));
+    group.spawn(1, &[("MULTICAST_NODES", &members)])
 }
 
 #[tokio::test]
 async fn duplicate_node_and_other_initial_members_are_rejected_with_the_reason() {
-    let group = Group::start().await;
-    let mut addresses = group.addresses.clone();
-    addresses[0] = free_address();
-    let duplicate = start_node(0, &addresses, &[]).expect_failure(DEADLINE).await;
-    assert!(
-        duplicate.contains(&format!("1 at {} claims to be node 1", addresses[0])),
-        "{duplicate}"
-    );
-    let fourth = start_node(3, &[group.addresses.clone(), vec![free_address()]].concat(), &[]);
+    let group = start().await;
+    let address = free_address();
+    let duplicate = start_duplicate(&group, &address).expect_failure(DEADLINE).await;
+    assert!(duplicate.contains(&format!("1 at {address} claims to be node 1")), "{duplicate}");
+    let members = (1..=4).map(|id| format!("{id}={}", group.address(id)));
+    let fourth = group.spawn(4, &[("MULTICAST_NODES", &members.collect::<Vec<_>>().join(","))]);
     let reason = "node 4 lists the initial members 1, 2, 3, 4, not 1, 2, 3";
-    until(&fourth, async || fourth.log().contains(reason).then_some(())).await;
+    until_logged(&fourth, reason).await;
 }
 
 #[tokio::test]
 async fn group_that_grows_and_shrinks_tolerates_a_failure() {
-    let mut group = Group::start().await;
-    group.client(0).author("ann").send(&["before".to_owned()]).await.expect("delivered");
-    for node in 3..7 {
-        group.addresses.push(free_address());
-        let settings =
-            [("MULTICAST_ADDRESS", &*group.addresses[node]), ("MULTICAST_SUSPECT_MS", "10000")];
-        group.nodes.push(start_node(node, &group.addresses[..3], &settings));
+    let mut group = start().await;
+    client(&group, 1).author("ann").send(&["before".to_owned()]).await.expect("delivered");
+    for id in 4..=7 {
+        group.run_with(id, &[("MULTICAST_ADDRESS", group.address(id)), LONG_TIMEOUT]);
     }
-    let shell = Shell::new(multicast_tools::SYSTEM.commands, &group.addresses[6..]);
-    until(&group.nodes[6], async || group.nodes[6].log().contains("is a member").then_some(()))
-        .await;
+    let shell = Shell::new(multicast_tools::SYSTEM.commands, &group.addresses([7]));
+    until_logged(&group[7], "is a member").await;
     assert!(shell.succeed("watch --count 1").await.text.ends_with("ann: before\n"));
-    until(&group.nodes[6], async || {
+    until(&group[7], async || {
         (shell.succeed("members").await.json[0][0]["nodes"] == 7).then_some(())
     })
     .await;
 
-    group.nodes[3..].iter().for_each(|node| node.signal(Signal::TERM));
-    for node in &mut group.nodes[3..] {
-        assert!(node.wait_for_exit(DEADLINE).await.success(), "{}", node.log());
+    (4..=7).for_each(|id| group[id].signal(Signal::TERM));
+    for id in 4..=7 {
+        assert!(group[id].wait_for_exit(DEADLINE).await.success(), "{}", group[id].log());
     }
-    group.nodes[0].signal(Signal::KILL);
-    group.client(1).author("ann").send(&["after".to_owned()]).await.expect("two of three suffice");
+    group[1].signal(Signal::KILL);
+    client(&group, 2)
+        .author("ann")
+        .send(&["after".to_owned()])
+        .await
+        .expect("two of three suffice");
 }
 
 #[tokio::test]
 async fn member_joins_again_after_another_process_has_run_in_its_place() {
-    let group = Group::start().await;
-    let member = &group.nodes[0];
-    let client = group.client(0);
+    let group = start().await;
+    let member = &group[1];
+    let client = client(&group, 1);
     client.author("ann").send(&["before".to_owned()]).await.expect("delivered");
     member.signal(Signal::STOP);
-    let mut addresses = group.addresses.clone();
-    addresses[0] = free_address();
-    let duplicate = start_node(0, &addresses, &[]);
-    until(&duplicate, async || duplicate.log().contains("is a member").then_some(())).await;
+    let duplicate = start_duplicate(&group, &free_address());
+    until_logged(&duplicate, "is a member").await;
     drop(duplicate);
     member.signal(Signal::CONT);
-    until(member, async || member.log().contains("has run as this node").then_some(())).await;
+    until_logged(member, "has run as this node").await;
     client.author("ann").send(&["after".to_owned()]).await.expect("delivered");
     let mut watch = client.watch(10);
     let mut texts = Vec::new();
@@ -122,12 +119,13 @@ async fn member_joins_again_after_another_process_has_run_in_its_place() {
 
 #[tokio::test]
 async fn watch_that_fails_over_before_its_first_batch_misses_nothing() {
-    let group = Group::start().await;
-    let any_node = AnyNode::new(Connector::new(None), &group.addresses, DEADLINE).map(Client);
+    let group = start().await;
+    let any_node =
+        AnyNode::new(Connector::new(None), &group.addresses(1..=3), DEADLINE).map(Client);
     let mut watch = any_node.expect("addresses").watch(0);
     watch.open().await.expect("it opens at the first node");
-    group.nodes[0].signal(Signal::KILL);
-    let mut author = group.client(1).author("ann");
+    group[1].signal(Signal::KILL);
+    let mut author = client(&group, 2).author("ann");
     author.send(&["during the failover".to_owned()]).await.expect("delivered");
     let first_text = async {
         loop {
@@ -142,21 +140,22 @@ async fn watch_that_fails_over_before_its_first_batch_misses_nothing() {
 
 #[tokio::test]
 async fn minority_stops_and_reports_the_reason() {
-    let mut group = Group::start().await;
-    group.nodes.truncate(1);
-    let alone = Client(group.client(0).0.with_deadline(Duration::from_millis(300)));
-    until(&group.nodes[0], async || {
+    let mut group = start().await;
+    group.kill(2);
+    group.kill(3);
+    let alone = Client(client(&group, 1).0.with_deadline(Duration::from_millis(300)));
+    until(&group[1], async || {
         let error = alone.author("ann").send(&["alone".to_owned()]).await.expect_err("it is alone");
         error.to_string().contains("cannot reach a majority").then_some(())
     })
     .await;
-    assert_eq!(group.client(0).status().await.expect("it responds").phase(), Phase::NoQuorum);
+    assert_eq!(client(&group, 1).status().await.expect("it responds").phase(), Phase::NoQuorum);
 }
 
 #[tokio::test]
 async fn commands_chat_and_check() {
-    let group = Group::start().await;
-    let shell = Shell::new(multicast_tools::SYSTEM.commands, &group.addresses);
+    let group = start().await;
+    let shell = Shell::new(multicast_tools::SYSTEM.commands, &group.addresses(1..=3));
     shell.set_input("one\n\ntwo");
     let chat = shell.succeed("chat ann").await;
     assert!(chat.text.ends_with("ann: one\nann: two\n"), "{chat:?}");
@@ -168,23 +167,23 @@ async fn commands_chat_and_check() {
     let members = shell.succeed("members").await;
     assert_eq!(members.json[0][2]["state"], "member", "{members:?}");
     let passed = async || shell.succeed("check --during 0.3").await.json[0][0]["passed"].as_bool();
-    assert!(until(&group.nodes[0], passed).await);
-    group.client(0).author("\x1b[2J").send(&["a\nbob: b".to_owned()]).await.expect("delivered");
+    assert!(until(&group[1], passed).await);
+    client(&group, 1).author("\x1b[2J").send(&["a\nbob: b".to_owned()]).await.expect("delivered");
     let forged = shell.succeed("watch --count 4").await.text;
     assert!(forged.ends_with("\\x1b[2J: a\\nbob: b\n"), "{forged}");
     shell.set_input(&"x".repeat(40_000));
     let endless = shell.fail("chat ann", 1).await;
     assert!(endless.contains("a line of the input is longer than"), "{endless}");
-    let error = group.client(0).author("ann").send(&["x".repeat(40_000)]).await;
+    let error = client(&group, 1).author("ann").send(&["x".repeat(40_000)]).await;
     let Err(CallError::Rejected(status)) = error else { panic!("{error:?}") };
     assert!(status.message().starts_with("texts: 40"), "{status}");
 }
 
 #[tokio::test]
 async fn node_generates_words() {
-    let addresses = [free_address()];
-    let _node = start_node(0, &addresses, &[("MULTICAST_WORD_MS", "10")]);
-    let shell = Shell::new(multicast_tools::SYSTEM.commands, &addresses);
+    let mut group = nodes(1);
+    group.run_with(1, &[("MULTICAST_WORD_MS", "10")]);
+    let shell = Shell::new(multicast_tools::SYSTEM.commands, &group.addresses([1]));
     let watched = tokio::time::timeout(DEADLINE, shell.succeed("watch --count 3")).await;
     let lines = watched.expect("words arrive").json;
     let is_word = |text: &str| !text.is_empty() && text.chars().all(char::is_alphabetic);
@@ -194,7 +193,7 @@ async fn node_generates_words() {
 
 #[tokio::test]
 async fn list_and_file_of_nodes_exclude_each_other() {
-    let node = start_node(0, &[free_address()], &[("MULTICAST_PEERS", "peers.json")]);
+    let node = nodes(1).spawn(1, &[("MULTICAST_PEERS", "peers.json")]);
     let log = node.expect_failure(DEADLINE).await;
     assert!(log.contains("MULTICAST_NODES and MULTICAST_PEERS both"), "{log}");
 }

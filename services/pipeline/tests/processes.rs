@@ -3,7 +3,6 @@
 
 use std::io::{self, Read, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
@@ -16,10 +15,10 @@ use pipeline::{Member, Square, State};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use tempfile::TempDir;
-use testing::commands::{CommandOutput, Shell};
+use testing::cluster::{Cluster, Variables};
+use testing::commands::Shell;
 use testing::process::{Process, free_address};
-use testing::wait::until;
+use testing::wait::{until, until_logged};
 
 const REGISTRY: &str = env!("CARGO_BIN_EXE_pipeline-registry");
 const SOURCE: &str = env!("CARGO_BIN_EXE_pipeline-source");
@@ -29,63 +28,56 @@ const MASTER: &str = env!("CARGO_BIN_EXE_pipeline-master");
 const DEADLINE: Duration = Duration::from_secs(60);
 /// An hour, so that no process counts as failed because the machine is busy.
 const TTL_MS: u32 = 3_600_000;
+/// The name of the port for gRPC. The main port is for legacy programs.
+const SIDE: &str = "side";
 
-/// A process and its ports.
-struct Node {
-    process: Process,
-    /// For legacy programs.
-    address: String,
-    tls_address: String,
-    /// For gRPC.
-    side: String,
+/// The id of a process names its role. Every other id is a worker.
+fn launch(nodes: &Cluster<&'static str>, id: &'static str) -> (&'static str, Variables) {
+    let mut variables = vec![("PIPELINE_SIDE_ADDRESS", nodes.named_address(id, SIDE).to_owned())];
+    if id == "registry" {
+        variables.push(("PIPELINE_DIRECTORY", nodes.directory().display().to_string()));
+    } else {
+        variables.push(("PIPELINE_ID", id.to_owned()));
+        variables.push(("PIPELINE_REGISTRY", nodes.named_address("registry", SIDE).to_owned()));
+        variables.push(("PIPELINE_TTL_MS", TTL_MS.to_string()));
+    }
+    if id == "master" {
+        variables.push(("PIPELINE_INTERVAL_MS", "10".to_owned()));
+    } else {
+        variables.push(("PIPELINE_ADDRESS", nodes.address(id).to_owned()));
+    }
+    if id == "source" {
+        variables.push(("PIPELINE_TLS_ADDRESS", nodes.named_address(id, "tls").to_owned()));
+    }
+    let binary = match id {
+        "registry" => REGISTRY,
+        "source" => SOURCE,
+        "master" => MASTER,
+        _ => WORKER,
+    };
+    (binary, variables)
 }
 
-impl Node {
-    /// Starts a process that registers at this address, or a registry that uses this directory.
-    fn start(binary: &str, id: &str, registry: &str, directory: &TempDir) -> Self {
-        let [address, tls_address, side] = [(); 3].map(|()| free_address());
-        let mut variables = vec![("PIPELINE_SIDE_ADDRESS", side.clone())];
-        if binary == REGISTRY {
-            variables.push(("PIPELINE_DIRECTORY", directory.path().display().to_string()));
-        } else {
-            variables.push(("PIPELINE_ID", id.to_owned()));
-            variables.push(("PIPELINE_REGISTRY", registry.to_owned()));
-            variables.push(("PIPELINE_TTL_MS", TTL_MS.to_string()));
-        }
-        variables.push(match binary {
-            MASTER => ("PIPELINE_INTERVAL_MS", "10".to_owned()),
-            _ => ("PIPELINE_ADDRESS", address.clone()),
-        });
-        if binary == SOURCE {
-            variables.push(("PIPELINE_TLS_ADDRESS", tls_address.clone()));
-        }
-        Self { process: Process::start(binary, variables), address, tls_address, side }
-    }
-
-    /// Runs a command against this process only.
-    async fn run(&self, line: &str) -> CommandOutput {
-        Shell::new(pipeline_tools::SYSTEM.commands, from_ref(&self.side)).succeed(line).await
-    }
-}
-
-/// A registry, and a client of it.
+/// The processes, and a client of their registry.
 struct Pipeline {
-    directory: TempDir,
-    registry: Node,
+    nodes: Cluster<&'static str>,
     client: Client,
 }
 
 impl Pipeline {
+    /// Starts the registry.
     fn start() -> Self {
-        let directory = tempfile::tempdir().expect("a directory");
-        let registry = Node::start(REGISTRY, "registry", "", &directory);
-        let client =
-            AnyNode::new(Connector::new(None), from_ref(&registry.side), DEADLINE).map(Client::new);
-        Self { directory, registry, client: client.expect("an address") }
+        let mut nodes = Cluster::new(launch);
+        nodes.run("registry");
+        let registry = [nodes.named_address("registry", SIDE).to_owned()];
+        let client = AnyNode::new(Connector::new(None), &registry, DEADLINE).map(Client::new);
+        Self { nodes, client: client.expect("an address") }
     }
 
-    fn add(&self, binary: &str, id: &str) -> Node {
-        Node::start(binary, id, &self.registry.side, &self.directory)
+    /// The commands, for these processes only.
+    fn shell(&self, ids: &[&'static str]) -> Shell {
+        let addresses = ids.iter().map(|id| self.nodes.named_address(id, SIDE).to_owned());
+        Shell::new(pipeline_tools::SYSTEM.commands, &addresses.collect::<Vec<_>>())
     }
 
     /// Registers a listener that the test itself serves.
@@ -112,14 +104,14 @@ impl Pipeline {
     /// Waits until the members meet the condition.
     async fn wait_for_members<A>(&self, condition: impl Fn(&[Member]) -> Option<A>) -> A {
         let poll = async || condition(&self.client.members().await.expect("it responds"));
-        until(&self.registry.process, poll).await
+        until(&self.nodes["registry"], poll).await
     }
 
     /// Waits until the results meet the condition.
     async fn wait_for_results(&self, condition: impl Fn(&[Square]) -> bool) {
         let poll =
             async || condition(&self.client.results().await.expect("it responds")).then_some(());
-        until(&self.registry.process, poll).await;
+        until(&self.nodes["registry"], poll).await;
     }
 }
 
@@ -156,52 +148,52 @@ fn is_number(text: &str) -> bool {
 
 #[tokio::test]
 async fn legacy_programs_and_commands_are_served() {
-    let pipeline = Pipeline::start();
-    let source = pipeline.add(SOURCE, "source");
-    let worker = pipeline.add(WORKER, "worker");
+    let mut pipeline = Pipeline::start();
+    pipeline.nodes.run_all(["source", "worker"]);
+    let [registry, source, worker] =
+        ["registry", "source", "worker"].map(|id| pipeline.nodes.address(id));
+    let source_tls = pipeline.nodes.named_address("source", "tls");
     pipeline.wait_for_members(|members| (members.len() == 2).then_some(())).await;
     for _ in 0..2 {
-        let mut node = TcpStream::connect(&pipeline.registry.address).expect("connected");
+        let mut node = TcpStream::connect(registry).expect("connected");
         node.write_all(b"Heartbeat").expect("sent");
     }
     let members =
         pipeline.wait_for_members(|members| (members.len() == 3).then(|| members.to_vec())).await;
     assert_eq!((&*members[0].id, members[0].state), ("127.0.0.1", State::Alive));
 
-    assert!(is_number(&receive(&mut TcpStream::connect(&source.address).expect("connected"))));
-    assert!(is_number(&source.run("receive").await.text));
+    assert!(is_number(&receive(&mut TcpStream::connect(source).expect("connected"))));
+    assert!(is_number(&pipeline.shell(&["source"]).succeed("receive").await.text));
     let certificate = &members[1].labels["certificate"];
-    assert!(is_number(&receive_by_tls(&source.tls_address, certificate).expect("received")));
-    let both = [pipeline.registry.side.clone(), source.side.clone()];
-    let shell = Shell::new(pipeline_tools::SYSTEM.commands, &both);
+    assert!(is_number(&receive_by_tls(source_tls, certificate).expect("received")));
+    let shell = pipeline.shell(&["registry", "source"]);
     assert!(is_number(&shell.succeed("receive --tls").await.text));
 
-    assert_eq!(assign(&worker.address, "5"), "25");
+    assert_eq!(assign(worker, "5"), "25");
     let error = "\"five\" is not a number: send decimal digits, such as 12\n";
-    assert_eq!(assign(&worker.address, "five"), error);
-    assert_eq!(worker.run("assign -12").await.text, "144\n");
+    assert_eq!(assign(worker, "five"), error);
+    assert_eq!(pipeline.shell(&["worker"]).succeed("assign -12").await.text, "144\n");
 
     let padded = format!("{}{}\n", " ".repeat(500), "7".repeat(300_000));
-    assert!(assign(&worker.address, &padded).contains("PIPELINE_MAX_DIGITS=100000"));
-    let wrong = shell.fail(&format!("assign 12 --at {}", source.address), 1).await;
-    assert!(wrong.starts_with(&source.address), "a random number is not the square: {wrong}");
+    assert!(assign(worker, &padded).contains("PIPELINE_MAX_DIGITS=100000"));
+    let wrong = shell.fail(&format!("assign 12 --at {}", source), 1).await;
+    assert!(wrong.starts_with(source), "a random number is not the square: {wrong}");
 
-    let file = pipeline.directory.path().join("server.crt");
-    let trusting = format!("receive --tls --at {} --trust {}", source.tls_address, file.display());
+    let file = pipeline.nodes.directory().join("server.crt");
+    let trusting = format!("receive --tls --at {} --trust {}", source_tls, file.display());
     fs::write(&file, certificate).expect("written");
     assert!(is_number(&shell.succeed(&trusting).await.text));
     let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("generated");
     fs::write(&file, other.cert.pem()).expect("written");
     assert!(shell.fail(&trusting, 1).await.contains("certificate"));
 
-    let master = pipeline.add(MASTER, "master");
+    pipeline.nodes.run("master");
     pipeline.wait_for_results(|results| !results.is_empty()).await;
-    let duplicate = pipeline.add(MASTER, "master").process;
-    until(&duplicate, async || duplicate.log().contains("set another PIPELINE_ID").then_some(()))
-        .await;
-    assert_eq!(pipeline.registry.run("members").await.json[0][1]["epoch"], 1);
-    assert!(pipeline.registry.run("results").await.text.starts_with("1: "));
-    let checked = master.run("check --during 0.5").await;
+    let duplicate = pipeline.nodes.spawn("master", &[("PIPELINE_SIDE_ADDRESS", &free_address())]);
+    until_logged(&duplicate, "set another PIPELINE_ID").await;
+    assert_eq!(pipeline.shell(&["registry"]).succeed("members").await.json[0][1]["epoch"], 1);
+    assert!(pipeline.shell(&["registry"]).succeed("results").await.text.starts_with("1: "));
+    let checked = pipeline.shell(&["master"]).succeed("check --during 0.5").await;
     assert_eq!(checked.json[0][0]["passed"], true, "{checked:?}");
 }
 
@@ -237,7 +229,7 @@ async fn certificates_of_a_directory_are_reloaded() {
 
 #[tokio::test]
 async fn worker_that_times_out_gets_later_numbers() {
-    let pipeline = Pipeline::start();
+    let mut pipeline = Pipeline::start();
     pipeline.add_counting_source().await;
     let slow = TcpListener::bind("127.0.0.1:0").expect("a port");
     pipeline.register("worker", &slow).await;
@@ -251,8 +243,8 @@ async fn worker_that_times_out_gets_later_numbers() {
             let _ = stream.write_all((number * number).to_string().as_bytes());
         }
     });
-    let _other = pipeline.add(WORKER, "other");
-    let _master = pipeline.add(MASTER, "master");
+    pipeline.nodes.run("other");
+    pipeline.nodes.run("master");
     pipeline
         .wait_for_results(|results| results.iter().any(|square| square.worker == "worker"))
         .await;
@@ -288,18 +280,20 @@ async fn tls_sender_may_omit_close_notify() {
 
 #[tokio::test]
 async fn processes_are_ready_only_while_they_are_registered() {
-    let pipeline = Pipeline::start();
-    let nodes = [(SOURCE, "source"), (WORKER, "worker"), (MASTER, "master")];
-    let nodes = nodes.map(|(binary, id)| pipeline.add(binary, id));
-    let wait_for = async |expected| {
-        for node in &nodes {
-            let status = || check(node.side.parse().unwrap(), None, READINESS, DEADLINE);
-            until(&node.process, async || status().await.ok().filter(|it| *it == expected)).await;
+    let mut pipeline = Pipeline::start();
+    let ids = ["source", "worker", "master"];
+    pipeline.nodes.run_all(ids);
+    let wait_for = async |nodes: &Cluster<&'static str>, expected| {
+        for id in ids {
+            let address = nodes.named_address(id, SIDE).parse().unwrap();
+            let status = || check(address, None, READINESS, DEADLINE);
+            until(&nodes[id], async || status().await.ok().filter(|it| *it == expected)).await;
         }
     };
-    wait_for(Status::Serving).await;
-    let worker = Shell::at_endpoint(pipeline_tools::SYSTEM.commands, &nodes[1].side);
+    wait_for(&pipeline.nodes, Status::Serving).await;
+    let worker = pipeline.nodes.named_address("worker", SIDE);
+    let worker = Shell::at_endpoint(pipeline_tools::SYSTEM.commands, worker);
     assert!(worker.fail("members", 1).await.contains("another kind of server"));
-    drop(pipeline);
-    wait_for(Status::NotServing).await;
+    pipeline.nodes.kill("registry");
+    wait_for(&pipeline.nodes, Status::NotServing).await;
 }

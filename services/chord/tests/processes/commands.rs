@@ -27,8 +27,8 @@ async fn values_are_limited_and_keys_are_listed_by_their_ids() {
 #[tokio::test]
 async fn lookups_show_the_responsible_node_and_their_path() {
     let ring = TestRing::stable(5, 2).await;
-    let shell = Shell::new(chord_tools::SYSTEM.commands, &[ring.addresses[&1].clone()]);
-    let other = &ring.addresses[&2];
+    let shell = Shell::new(chord_tools::SYSTEM.commands, &ring.nodes.addresses([1]));
+    let other = ring.nodes.address(2);
     let located = format!("{other} (id 26) is responsible for id 25");
     assert_eq!(shell.succeed("locate 25").await.text, format!("{located}\n"));
     let moscow = shell.succeed("locate --key Moscow --path").await;
@@ -57,8 +57,9 @@ async fn lookups_show_the_responsible_node_and_their_path() {
 #[tokio::test]
 async fn nodes_are_shown_selected_and_stopped() {
     let mut ring = TestRing::stable(5, 6).await;
-    let (registry, _) = ring.registry.clone().unwrap();
-    let address = |number: usize| ring.addresses[&number].clone();
+    let registry = ring.registry_address();
+    let addresses = ring.nodes.addresses(1..=6);
+    let address = |number: usize| addresses[number - 1].clone();
     let listed = |nodes: &[(u64, usize)]| {
         nodes.iter().map(|(id, number)| format!("{id}: {}\n", address(*number))).collect::<String>()
     };
@@ -66,7 +67,7 @@ async fn nodes_are_shown_selected_and_stopped() {
     let registered = listed(&[(24, 1), (26, 2), (2, 3), (16, 4), (31, 5), (25, 6)]);
     assert_eq!(shell.succeed("info").await.text, registered);
     // The legacy client connects to the registry or to a node.
-    let legacy = Shell::new(chord_tools::SYSTEM.commands, std::slice::from_ref(&registry));
+    let legacy = Shell::new(chord_tools::SYSTEM.commands, &[registry.to_owned()]);
     assert_eq!(legacy.succeed("get_info").await.text, registered);
     let expected = format!(
         "node {}predecessor {}finger table:\n{}",
@@ -96,11 +97,11 @@ async fn nodes_are_shown_selected_and_stopped() {
     let left = format!("25 has left; {} (id 26) has its keys\n", address(2));
     assert_eq!(shell.succeed("quit 25").await.text, left);
     let others = listed(&[(2, 3), (24, 1), (26, 2), (31, 5)]);
-    ring.kill(4);
+    ring.nodes.kill(4);
     let shown = shell.succeed("ring").await.text;
     assert!(shown.contains('○') && shown.contains("refused"), "{shown}");
-    ring.registry_process = None;
+    ring.kill_registry();
     assert_eq!(shell.succeed("info").await.text, others);
-    ring.kill(1);
+    ring.nodes.kill(1);
     assert!(shell.fail("ring", 1).await.contains("refused"), "the shell knows no other node");
 }

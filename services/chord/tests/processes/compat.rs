@@ -12,7 +12,7 @@ use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
 use testing::bench::process::Process;
 use testing::process::free_address;
 
-use crate::ring::{NODE, REGISTRY, TIMEOUT, TestRing, Variables, until};
+use crate::ring::{NODE, REGISTRY, TIMEOUT, TestRing, until};
 
 const LINES: [&str; 6] = [
     "assigned node_id=24, successor_id=24, predecessor_id=24",
@@ -26,9 +26,9 @@ const IDS: [u64; 6] = [24, 26, 2, 16, 31, 25];
 
 #[tokio::test]
 async fn ring_of_six_matches_the_course_document() {
-    let mut ring = TestRing::with_registry(5, Variables::new()).await;
+    let mut ring = TestRing::with_registry(5, &[]).await;
     for (number, expected) in (1..).zip(LINES) {
-        ring.run(number);
+        ring.nodes.run(number);
         assert_eq!(ring.assigned(number).await, expected);
         ring.wait_until_stable().await;
     }
@@ -38,7 +38,7 @@ async fn ring_of_six_matches_the_course_document() {
     for (number, id) in (1..).zip(IDS) {
         let request = pb::PopulateFingerTableRequest { id };
         let known = registry.populate_finger_table(request).await.unwrap().into_inner();
-        let connecting = Connector::new(None).connect(&ring.addresses[&number], TIMEOUT).await;
+        let connecting = Connector::new(None).connect(ring.nodes.address(number), TIMEOUT).await;
         let mut node = NodeServiceClient::new(connecting.unwrap());
         let found = node.get_finger_table(pb::GetFingerTableRequest {}).await.unwrap();
         assert_eq!(found.into_inner().fingers, known.fingers, "{id}");
@@ -91,13 +91,13 @@ async fn legacy_client_is_served() {
     let connect = async |address: &str| {
         ChordServicesClient::new(Connector::new(None).connect(address, TIMEOUT).await.unwrap())
     };
-    let pairs = [(24, 1), (26, 2)].map(|(id, at)| format!("({id}, {})", ring.addresses[&at]));
-    let mut registry = connect(&ring.registry.as_ref().unwrap().0).await;
+    let pairs = [(24, 1), (26, 2)].map(|(id, at)| format!("({id}, {})", ring.nodes.address(at)));
+    let mut registry = connect(ring.registry_address()).await;
     let kind = registry.connection_type(ChordQuery {}).await.unwrap().into_inner();
     assert_eq!(kind.r#type, "Registry");
     assert_eq!(registry.get_chord_info(ChordQuery {}).await.unwrap().into_inner().info, pairs);
 
-    let mut node = connect(&ring.addresses[&1]).await;
+    let mut node = connect(ring.nodes.address(1)).await;
     let fingers = node.get_finger_table(ChordQuery {}).await.unwrap().into_inner();
     assert_eq!((fingers.id, &fingers.finger_table[0]), (24, &pairs[1]));
     let key = || ChordKey { key: "Moscow".into() };

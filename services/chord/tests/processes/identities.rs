@@ -8,39 +8,33 @@ use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::peers::v1::Handshake;
 use rustix::process::Signal;
 use testing::peers::rejection;
-use testing::process::{Process, free_address};
+use testing::process::free_address;
+use testing::wait::until_logged;
 use tonic::Code;
 
-use crate::ring::{LEASE_MS, NODE, TIMEOUT, TestRing, until};
+use crate::ring::{LEASE_MS, TIMEOUT, TestRing, until};
 
 #[tokio::test]
 async fn partitioned_registry_assigns_an_id_only_after_it_has_healed() {
-    let mut ring = TestRing::with_registry(5, vec![("ENSEMBLE_FAULTS", "on".into())]).await;
-    let (address, _) = ring.registry.clone().unwrap();
+    let mut ring = TestRing::with_registry(5, &[("ENSEMBLE_FAULTS", "on")]).await;
+    let address = ring.registry_address();
     let connector = Connector::new(None);
     let partition = Injection::Partition { peers: Vec::new(), direction: Direction::Both };
-    partition.inject(&connector, &address).await.unwrap();
-    ring.run(1);
-    until(async || {
-        let log = ring.nodes[&1].log();
-        if log.contains("cannot register yet") { Ok(()) } else { Err(anyhow!(log)) }
-    })
-    .await;
-    Injection::Heal.inject(&connector, &address).await.unwrap();
+    partition.inject(&connector, address).await.unwrap();
+    ring.nodes.run(1);
+    until_logged(&ring.nodes[1], "cannot register yet").await;
+    Injection::Heal.inject(&connector, address).await.unwrap();
     ring.assigned(1).await;
 }
 
 #[tokio::test]
 async fn node_that_starts_early_waits_for_its_turn_and_gets_the_same_id() {
-    let mut ring = TestRing::without_registry(2);
-    let order = format!("{},{}", ring.addresses[&1], ring.addresses[&2]);
-    ring.registry = Some((free_address(), 5));
-    ring.extra_variables = vec![("CHORD_ORDER", order)];
-    ring.run_registry().await;
-    ring.extra_variables.clear();
-    ring.run(2);
-    ring.wait_for_log(2, "waiting for the previous node").await;
-    ring.run(1);
+    let mut ring = TestRing::new(5);
+    let order = ring.nodes.addresses(1..=2).join(",");
+    ring.run_registry(&[("CHORD_ORDER", &order)]).await;
+    ring.nodes.run(2);
+    until_logged(&ring.nodes[2], "waiting for the previous node").await;
+    ring.nodes.run(1);
     assert!(ring.assigned(1).await.contains("node_id=24,"));
     assert!(ring.assigned(2).await.contains("node_id=26,"));
 }
@@ -48,15 +42,15 @@ async fn node_that_starts_early_waits_for_its_turn_and_gets_the_same_id() {
 #[tokio::test]
 async fn full_ring_rejects_another_node() {
     let mut ring = TestRing::stable(1, 2).await;
-    ring.run(3);
+    ring.nodes.run(3);
     let (is_success, log) = ring.wait_for_exit(3).await;
     assert!(!is_success && log.contains("the ring is full: with m = 1 it has at most 2"), "{log}");
     // A legacy client gets the errors in the response.
     let mut registry = ring.registry_client().await;
-    let member = ring.addresses[&1].clone();
+    let member = ring.nodes.address(1);
     for (address, reason) in [
         ("127.0.0.1:1", "start the registry with a larger m"),
-        (&*member, "is already registered as node"),
+        (member, "is already registered as node"),
     ] {
         let request = pb::RegisterRequest { address: address.into(), ..<_>::default() };
         let response = registry.register(request).await.unwrap().into_inner();
@@ -68,25 +62,25 @@ async fn full_ring_rejects_another_node() {
 async fn restarted_registry_assigns_no_id_of_a_paused_node() {
     let mut ring = TestRing::stable(5, 2).await;
     let keys = ring.fill().await;
-    ring.nodes.values().for_each(|node| node.signal(Signal::STOP));
-    ring.registry_process = None;
-    ring.run_registry().await;
-    ring.run(3);
+    ring.nodes.signal_all(Signal::STOP);
+    ring.kill_registry();
+    ring.run_registry(&[]).await;
+    ring.nodes.run(3);
     until(async || match ring.registered().await? {
         ids if ids.contains(&2) => Ok(()),
         ids => Err(anyhow!("the third id is not among {ids:?}")),
     })
     .await;
-    ring.nodes.values().for_each(|node| node.signal(Signal::CONT));
+    ring.nodes.signal_all(Signal::CONT);
     ring.wait_until_stable().await;
     assert_eq!(ring.state(3).await.node.id.0, 2);
     ring.assert_all_found(&keys).await;
 
     // The ids of processes that have exited are free again.
-    ring.nodes.clear();
-    ring.registry_process = None;
-    ring.run_registry().await;
-    ring.run(4);
+    ring.nodes.kill_all();
+    ring.kill_registry();
+    ring.run_registry(&[]).await;
+    ring.nodes.run(4);
     assert!(ring.assigned(4).await.starts_with("assigned node_id=24,"));
 }
 
@@ -94,38 +88,38 @@ async fn restarted_registry_assigns_no_id_of_a_paused_node() {
 async fn node_starts_a_new_ring_only_when_the_expired_nodes_have_exited() {
     let mut ring = TestRing::stable(5, 2).await;
     let keys = ring.fill().await;
-    ring.nodes.values().for_each(|node| node.signal(Signal::STOP));
+    ring.nodes.signal_all(Signal::STOP);
     let has_registered = async |ring: &TestRing, count| match ring.registered().await? {
         ids if ids.len() == count => Ok(()),
         ids => Err(anyhow!("{ids:?} are registered")),
     };
     until(async || has_registered(&ring, 0).await).await;
-    ring.run(3);
-    ring.wait_for_log(3, "waits for a member of the ring").await;
-    ring.nodes.values().for_each(|node| node.signal(Signal::CONT));
+    ring.nodes.run(3);
+    until_logged(&ring.nodes[3], "waits for a member of the ring").await;
+    ring.nodes.signal_all(Signal::CONT);
     ring.wait_until_stable().await;
     ring.assert_all_found(&keys).await;
 
-    ring.nodes.clear();
-    ring.run(4);
+    ring.nodes.kill_all();
+    ring.nodes.run(4);
     ring.wait_until_stable().await;
 }
 
 #[tokio::test]
 async fn only_one_process_has_an_address() {
     let ring = TestRing::stable(8, 2).await;
-    let log = Process::start(NODE, ring.variables(1)).expect_failure(TIMEOUT).await;
+    let log = ring.nodes.spawn(1, &[]).expect_failure(TIMEOUT).await;
     // A registration would have taken the id from the first process.
     assert!(log.contains("another process uses this port") && !log.contains("registered"), "{log}");
     // On another host, the address may be free.
-    let address = ring.addresses[&1].clone();
+    let address = ring.nodes.address(1).to_owned();
     let id = ring.state(1).await.node.id;
     let again = pb::RegisterRequest { address: address.clone(), id: None, incarnation: 7 };
     let response = ring.registry_client().await.register(again).await.unwrap().into_inner();
     assert_eq!((response.id, response.lease_ms), (Some(id.0), LEASE_MS));
-    ring.wait_for_log(1, &format!("another process at {address} is now node {id}")).await;
+    until_logged(&ring.nodes[1], &format!("another process at {address} is now node {id}")).await;
     // The node continues, and registers again when the lease of the other process has expired.
-    ring.wait_for_log(1, "the registry responds again").await;
+    until_logged(&ring.nodes[1], "the registry responds again").await;
 }
 
 #[tokio::test]
@@ -169,13 +163,13 @@ async fn new_node_at_an_old_address_is_not_confused_with_the_old_one() {
     let mut ring = TestRing::stable(16, 3).await;
     let keys = ring.fill().await;
     let before = ring.state(2).await.node;
-    ring.kill(2);
+    ring.nodes.kill(2);
     // The registry will assign another id to the same address.
     let mut registry = ring.registry_client().await;
     let request = pb::DeregisterRequest { id: before.id.0 };
     registry.deregister(request).await.unwrap();
     assert_eq!(registry.deregister(request).await.unwrap_err().code(), Code::NotFound);
-    ring.run(2);
+    ring.nodes.run(2);
     ring.wait_until_stable().await;
     let after = ring.state(2).await.node;
     assert!(after.address == before.address && after.id != before.id, "{after:?}");

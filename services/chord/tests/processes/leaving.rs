@@ -9,9 +9,10 @@ use chord::client::{Client, Error};
 use proto::ensemble::chord::v1 as pb;
 use rustix::process::Signal;
 use testing::commands::Shell;
-use testing::process::{Process, free_address};
+use testing::process::free_address;
+use testing::wait::until_logged;
 
-use crate::ring::{NODE, TIMEOUT, TestRing, Variables, until};
+use crate::ring::{TIMEOUT, TestRing, until};
 
 /// The warning of a node that stops before the others have taken over its keys.
 const MISSING_KEYS_WARNING: &str = "have not taken over all keys";
@@ -35,44 +36,44 @@ async fn leaving_node_hands_over_its_keys_and_exits() {
     assert!(quit.contains(" has its keys"), "{quit}");
     assert_has_left(&mut ring, 1, 2).await;
     // A signal has the same effect.
-    ring.nodes[&2].signal(Signal::TERM);
+    ring.nodes[2].signal(Signal::TERM);
     assert_has_left(&mut ring, 2, 1).await;
-    let quit = ring.shell().succeed(&format!("quit {}", ring.addresses[&3])).await.text;
+    let quit = ring.shell().succeed(&format!("quit {}", ring.nodes.address(3))).await.text;
     assert!(quit.ends_with(" has left; it was the last node, so its keys are lost\n"), "{quit}");
     assert_has_left(&mut ring, 3, 0).await;
 }
 
 #[tokio::test]
 async fn ring_works_without_its_registry() {
-    let mut ring = TestRing::with_registry(8, Variables::new()).await;
-    ring.registry_process = None;
+    let mut ring = TestRing::with_registry(8, &[]).await;
+    ring.kill_registry();
     // A new node waits for the registry, and can be stopped meanwhile.
     for number in [1, 4] {
-        ring.run(number);
-        ring.wait_for_log(number, "cannot register yet; retrying").await;
+        ring.nodes.run(number);
+        until_logged(&ring.nodes[number], "cannot register yet; retrying").await;
     }
-    ring.nodes[&4].signal(Signal::TERM);
+    ring.nodes[4].signal(Signal::TERM);
     assert!(ring.wait_for_exit(4).await.0);
-    ring.run_registry().await;
-    ring.run(2);
-    ring.run(3);
-    ring.run(4);
+    ring.run_registry(&[]).await;
+    ring.nodes.run(2);
+    ring.nodes.run(3);
+    ring.nodes.run(4);
     ring.wait_until_stable().await;
     let keys = ring.fill().await;
     let before = ring.state(3).await.node;
     let client = ring.client(2);
     client.find(b"key-0", None).await.unwrap();
-    ring.registry_process = None;
-    ring.wait_for_log(1, "the registry does not respond; continuing without it").await;
+    ring.kill_registry();
+    until_logged(&ring.nodes[1], "the registry does not respond; continuing without it").await;
     assert!(!ring.state(1).await.registered);
-    ring.kill(2);
+    ring.nodes.kill(2);
     ring.assert_all_found(&keys).await;
-    ring.run_registry().await;
+    ring.run_registry(&[]).await;
     for number in [1, 3] {
-        ring.wait_for_log(number, "the registry responds again").await;
+        until_logged(&ring.nodes[number], "the registry responds again").await;
     }
     assert!(ring.registered().await.unwrap().contains(&before.id.0), "it keeps its id");
-    ring.run(2);
+    ring.nodes.run(2);
     ring.wait_until_stable().await;
     ring.assert_all_found(&keys).await;
     client.find(b"key-0", None).await.expect("it reconnects to the new process");
@@ -82,8 +83,8 @@ async fn ring_works_without_its_registry() {
 async fn survivor_waits_until_the_other_node_is_forgotten() {
     let mut ring = TestRing::stable(5, 2).await;
     let keys = ring.fill().await;
-    ring.kill(2);
-    let addresses = [ring.addresses[&1].clone()];
+    ring.nodes.kill(2);
+    let addresses = ring.nodes.addresses([1]);
     let client = Client::new(&Connector::new(None), &addresses, Duration::from_secs(1)).unwrap();
     until(async || match client.save(b"new", b"value", false, None).await {
         Err(Error::Unavailable(reason)) if reason.contains("`ensemble chord forget`") => Ok(()),
@@ -91,13 +92,13 @@ async fn survivor_waits_until_the_other_node_is_forgotten() {
         other => Err(anyhow!("{other:?}")),
     })
     .await;
-    let awaited = format!("the ring waits for {} (id 26)\n", ring.addresses[&2]);
+    let awaited = format!("the ring waits for {} (id 26)\n", ring.nodes.address(2));
     until(async || match ring.shell().succeed("forget").await.text {
         text if text == awaited => Ok(()),
         text => Err(anyhow!(text)),
     })
     .await;
-    ring.shell().succeed(&format!("forget {}", ring.addresses[&2])).await;
+    ring.shell().succeed(&format!("forget {}", ring.nodes.address(2))).await;
     ring.assert_all_found(&keys).await;
     assert!(ring.client(1).save(b"newer", b"value", false, None).await.unwrap().outcome);
 }
@@ -105,8 +106,8 @@ async fn survivor_waits_until_the_other_node_is_forgotten() {
 #[tokio::test]
 async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
     // A node gives its id back only during its first lease, so the setup must fit into it.
-    let mut ring = TestRing::with_registry(8, vec![("CHORD_LEASE_MS", "45000".to_owned())]).await;
-    ring.extra_variables.clear();
+    let mut ring = TestRing::new(8);
+    ring.run_registry(&[("CHORD_LEASE_MS", "45000")]).await;
     ring.grow(3).await;
     let keys = ring.fill().await;
     let id = ring.state(1).await.node.id.0;
@@ -126,13 +127,13 @@ async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
 #[tokio::test]
 async fn restarted_seed_joins_the_ring_that_it_discovers() {
     let mut ring = TestRing::without_registry(3);
-    let [seed, other] = [1, 3].map(|number| ring.addresses[&number].clone());
-    ring.extra_variables = vec![("CHORD_JOIN", seed), ("CHORD_DISCOVER", other)];
+    let [seed, other] = [1, 3].map(|number| ring.nodes.address(number));
+    ring.nodes.configure(&[("CHORD_JOIN", seed), ("CHORD_DISCOVER", other)]);
     ring.grow(3).await;
     let keys = ring.fill().await;
-    ring.nodes[&1].signal(Signal::TERM);
+    ring.nodes[1].signal(Signal::TERM);
     ring.wait_for_exit(1).await;
-    ring.run(1);
+    ring.nodes.run(1);
     ring.wait_until_stable().await;
     ring.assert_all_found(&keys).await;
 }
@@ -141,18 +142,14 @@ async fn restarted_seed_joins_the_ring_that_it_discovers() {
 async fn joining_node_is_alive_but_not_ready() {
     let mut ring = TestRing::without_registry(2);
     // Node 2 can join only through node 1, which is not running.
-    let start = |ring: &mut TestRing, number: usize| {
-        let through = ("CHORD_JOIN", ring.addresses[&1].clone());
-        let variables = ring.variables(number).into_iter().chain([through]);
-        ring.nodes.insert(number, Process::start(NODE, variables));
-    };
-    start(&mut ring, 2);
-    let address = ring.addresses[&2].parse().unwrap();
+    ring.nodes.configure(&[("CHORD_JOIN", ring.nodes.address(1))]);
+    ring.nodes.run(2);
+    let address = ring.nodes.address(2).parse().unwrap();
     let check = async |service: &str| health::check(address, None, service, TIMEOUT).await;
     until(async || Ok(check("").await?)).await;
     let is_ready = async || check("ensemble.chord.v1.NodeService").await.unwrap();
     assert_eq!(is_ready().await, Status::NotServing);
-    let addresses = [ring.addresses[&2].clone()];
+    let addresses = ring.nodes.addresses([2]);
     let client =
         Client::new(&Connector::new(None), &addresses, Duration::from_millis(300)).unwrap();
     let found = client.find(b"k", None).await;
@@ -161,7 +158,7 @@ async fn joining_node_is_alive_but_not_ready() {
     assert_eq!(checked.failure.unwrap().code, 3);
     assert!(checked.text.ends_with("\nno node is a member\n"), "{}", checked.text);
 
-    start(&mut ring, 1);
+    ring.nodes.run(1);
     ring.wait_until_stable().await;
     assert_eq!(is_ready().await, Status::Serving);
     // A node with a long id and no known service is shown as the number of its row.

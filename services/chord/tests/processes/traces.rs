@@ -54,8 +54,9 @@ async fn locate_and_collect(
 #[tokio::test]
 async fn lookup_has_a_span_at_every_node() {
     let collector = Collector::start();
-    let variables = vec![("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", collector.url())];
-    let mut ring = TestRing::with_registry(64, variables).await;
+    let url = collector.url();
+    let variables = [("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &*url)];
+    let mut ring = TestRing::with_registry(64, &variables).await;
     ring.grow(NODES).await;
     let (id, path) = find_distant_id(&ring).await;
 

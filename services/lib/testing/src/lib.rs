@@ -3,6 +3,7 @@
 //! - [`mod@bench`]: load, measurements and result tables for benchmarks.
 //! - [`browser`], [`http`]: a headless Chromium, and the client that controls it.
 //! - [`checks`]: feeds observations to the checks of a system.
+//! - [`cluster`]: the nodes of a system as real processes.
 //! - [`collector`]: receives traces.
 //! - [`commands`]: runs the commands of a system without a terminal.
 //! - [`peers`]: sends a forged handshake to a node.
@@ -15,6 +16,7 @@
 pub mod bench;
 pub mod browser;
 pub mod checks;
+pub mod cluster;
 pub mod collector;
 pub mod commands;
 pub mod http;

@@ -14,7 +14,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic_prost::ProstCodec;
 use tonic_types::StatusExt as _;
 
-use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process, start};
+use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT, process, start};
 use testing::peers::rejection;
 use testing::wait::until;
 
@@ -50,7 +50,7 @@ async fn invalid_settings_are_named_with_a_remedy() {
 
 #[tokio::test]
 async fn invalid_requests_name_the_field() {
-    let cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
+    let cluster = Overlay::start(&[LONG_FAILURE_TIMEOUT]).await;
     let mut client = OverlayServiceClient::new(cluster.channel('A').await);
     let valid = || pb::ForwardRequest { payload: "x".into(), ..pb::ForwardRequest::default() };
     let too_large = vec![0; (8 << 20) + 1];
@@ -89,7 +89,7 @@ async fn invalid_requests_name_the_field() {
 
 #[tokio::test]
 async fn links_are_accepted_only_from_neighbours() {
-    let cluster = Cluster::start(&[]).await;
+    let cluster = Overlay::start(&[]).await;
     let handshake = Handshake {
         system: "overlay".into(),
         version: 1,
@@ -99,13 +99,13 @@ async fn links_are_accepted_only_from_neighbours() {
         to: 1,
         ..Handshake::default()
     };
-    assert_eq!(rejection(cluster.address('A'), &handshake).await, "NOT_A_NEIGHBOUR");
+    assert_eq!(rejection(cluster.nodes.address('A'), &handshake).await, "NOT_A_NEIGHBOUR");
 }
 
 #[tokio::test]
 async fn idle_connections_and_garbage_do_not_affect_clients() {
-    let mut cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
-    let address = cluster.address('A').to_owned();
+    let cluster = Overlay::start(&[LONG_FAILURE_TIMEOUT]).await;
+    let address = cluster.nodes.address('A').to_owned();
     let silent: Vec<_> = (0..1000).filter_map(|_| TcpStream::connect(&address).ok()).collect();
     assert_eq!(silent.len(), 1000);
     let garbage: [&[u8]; 4] = [
@@ -127,7 +127,7 @@ async fn idle_connections_and_garbage_do_not_affect_clients() {
     for _ in 0..20 {
         assert!(process(&client, b"x", TIMEOUT).await.unwrap().complete);
     }
-    let log = cluster.process('A').log();
+    let log = cluster.nodes['A'].log();
     assert!(!log.contains("panicked"), "{log}");
     // The process closes idle connections.
     let mut last = silent.into_iter().next_back().unwrap();
@@ -137,12 +137,12 @@ async fn idle_connections_and_garbage_do_not_affect_clients() {
 
 #[tokio::test]
 async fn grpc_deadline_limits_the_request() {
-    let mut cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
-    cluster.process('F').signal(rustix::process::Signal::STOP);
+    let cluster = Overlay::start(&[LONG_FAILURE_TIMEOUT]).await;
+    cluster.nodes['F'].signal(rustix::process::Signal::STOP);
     let mut client = OverlayNodeClient::new(cluster.channel('A').await);
     const WITHOUT_F: &str = "A|B|C-processed;B-processed;E|D-processed;E-processed";
     // On a busy machine E may respond too late for A, or A for this client.
-    until(cluster.process('A'), async || {
+    until(&cluster.nodes['A'], async || {
         let mut request = tonic::Request::new(Request { payload: "x".into(), hops: Vec::new() });
         request.set_timeout(Duration::from_millis(700));
         let response = client.forward(request).await.ok()?;
@@ -153,7 +153,7 @@ async fn grpc_deadline_limits_the_request() {
 
 #[tokio::test]
 async fn incomplete_request_times_out() {
-    let mut cluster = Cluster::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
+    let mut cluster = Overlay::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
     let mut client = tonic::client::Grpc::new(cluster.channel('A').await);
     client.ready().await.unwrap();
     let empty_stream = tonic::Request::new(tokio_stream::pending::<Request>());
@@ -162,6 +162,6 @@ async fn incomplete_request_times_out() {
     let calling = client.client_streaming(empty_stream, path, codec);
     let response = tokio::time::timeout(TIMEOUT, calling).await.expect("the server times out");
     assert_eq!(response.unwrap_err().code(), Code::DeadlineExceeded);
-    cluster.process('A').signal(rustix::process::Signal::TERM);
-    assert!(cluster.process('A').wait_for_exit(TIMEOUT).await.success());
+    cluster.nodes['A'].signal(rustix::process::Signal::TERM);
+    assert!(cluster.nodes['A'].wait_for_exit(TIMEOUT).await.success());
 }

@@ -9,7 +9,7 @@ use chassis::client::channel::Connector;
 use overlay::client::Client;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
-use crate::cluster::{Cluster, TIMEOUT, process};
+use crate::cluster::{Overlay, TIMEOUT, process};
 
 struct Authority {
     pem: String,
@@ -56,8 +56,8 @@ async fn is_served(connector: &Connector, address: &str) -> bool {
 async fn only_certificates_of_the_authority_are_accepted() {
     let directory = tempfile::tempdir().unwrap();
     Authority::new().write_all(directory.path());
-    let cluster = Cluster::start_secured(&[], Some(directory.path())).await;
-    let address = cluster.address('A');
+    let cluster = Overlay::start_secured(&[], Some(directory.path())).await;
+    let address = cluster.nodes.address('A');
     assert!(is_served(&cluster.connector(), address).await);
     assert!(!is_served(&Connector::new(None), address).await, "clear text");
     let untrusted = directory.path().join("untrusted");
@@ -82,13 +82,13 @@ async fn only_certificates_of_the_authority_are_accepted() {
 async fn new_certificates_are_loaded_without_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     Authority::new().write_all(directory.path());
-    let cluster = Cluster::start_secured(&[], Some(directory.path())).await;
+    let cluster = Overlay::start_secured(&[], Some(directory.path())).await;
     let old = cluster.connector();
     // Replaces the authority too, so that only clients with new certificates are accepted.
     Authority::new().write_all(directory.path());
     let started = Instant::now();
-    while is_served(&old, cluster.address('A')).await
-        || !is_served(&cluster.connector(), cluster.address('A')).await
+    while is_served(&old, cluster.nodes.address('A')).await
+        || !is_served(&cluster.connector(), cluster.nodes.address('A')).await
     {
         assert!(started.elapsed() < TIMEOUT, "timeout: the new certificates are not used");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -100,14 +100,14 @@ async fn new_certificates_are_loaded_without_a_restart() {
 async fn running_system_changes_to_tls_one_process_at_a_time() {
     let directory = tempfile::tempdir().unwrap();
     Authority::new().write_all(directory.path());
-    let mut cluster = Cluster::start(&[]).await;
+    let mut cluster = Overlay::start(&[]).await;
     for optional in [true, false] {
         cluster.secure(directory.path(), optional);
         for id in 'A'..='F' {
             cluster.run(id);
             cluster.wait_until_complete().await;
         }
-        let serves_clear_text = is_served(&Connector::new(None), cluster.address('A')).await;
+        let serves_clear_text = is_served(&Connector::new(None), cluster.nodes.address('A')).await;
         assert_eq!(serves_clear_text, optional);
     }
 }

@@ -1,15 +1,14 @@
 //! Starts the six processes on loopback, each on its own port. They are stopped with the test.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use chassis::Tls;
 use chassis::client::channel::{Channel, Connector};
 use overlay::client::{Client, Error, Operation, Response, Team};
+use testing::cluster::Cluster;
+use testing::process::Process;
 use tokio::task::JoinHandle;
-
-use testing::process::{Process, free_address};
 
 /// The timeout of every wait, for a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,15 +31,14 @@ pub(crate) fn start(id: char, variables: &[(&str, impl AsRef<str>)]) -> Process 
     Process::start(binary(id), id_unless_set.chain(variables))
 }
 
-/// Processes A to F.
-pub(crate) struct Cluster {
-    addresses: BTreeMap<char, String>,
-    variables: Vec<(&'static str, String)>,
-    processes: BTreeMap<char, Process>,
-    tls: Option<PathBuf>,
+/// Processes A to F, and their clients.
+pub(crate) struct Overlay {
+    pub(crate) nodes: Cluster<char>,
+    /// The directory with the certificates, and the value of `ENSEMBLE_TLS_OPTIONAL`.
+    tls: Option<(PathBuf, &'static str)>,
 }
 
-impl Cluster {
+impl Overlay {
     /// Starts all processes with these variables, and waits for a complete response.
     pub(crate) async fn start(variables: &[(&'static str, &str)]) -> Self {
         Self::start_secured(variables, None).await
@@ -51,63 +49,43 @@ impl Cluster {
         variables: &[(&'static str, &str)],
         directory: Option<&Path>,
     ) -> Self {
-        let addresses: BTreeMap<_, _> = ('A'..='F').map(|id| (id, free_address())).collect();
-        let address_list: String = addresses.iter().map(|(id, at)| format!("{id}={at},")).collect();
-        let mut all = vec![("OVERLAY_ADDRESSES", address_list)];
-        all.extend(variables.iter().map(|(name, value)| (*name, (*value).to_owned())));
-        let tls = directory.map(Path::to_owned);
-        let mut cluster = Self { addresses, variables: all, processes: BTreeMap::new(), tls };
-        for id in 'A'..='F' {
-            cluster.run(id);
-        }
+        let mut nodes = Cluster::new(|nodes, id: char| {
+            let addresses = ('A'..='F').map(|id| format!("{id}={},", nodes.address(id))).collect();
+            (binary(id), vec![("OVERLAY_ID", id.to_string()), ("OVERLAY_ADDRESSES", addresses)])
+        });
+        nodes.configure(variables);
+        let mut cluster = Self { nodes, tls: directory.map(|it| (it.to_owned(), "off")) };
+        ('A'..='F').for_each(|id| cluster.run(id));
         cluster.wait_until_complete().await;
         cluster
     }
 
-    /// Starts a process, and stops the old one if it is still running.
+    /// Starts a process with its certificate, and stops the old one if it is still running.
     pub(crate) fn run(&mut self, id: char) {
-        self.processes.remove(&id);
-        let mut variables = self.variables.clone();
-        if let Some(directory) = &self.tls {
-            variables
-                .push(("ENSEMBLE_TLS_DIR", directory.join(id.to_string()).display().to_string()));
-        }
-        self.processes.insert(id, start(id, &variables));
+        let Some((directory, optional)) = &self.tls else { return self.nodes.run(id) };
+        let directory = directory.join(id.to_string()).display().to_string();
+        let variables = [("ENSEMBLE_TLS_DIR", &*directory), ("ENSEMBLE_TLS_OPTIONAL", optional)];
+        self.nodes.run_with(id, &variables);
     }
 
     /// Enables TLS with certificates from `directory/ID` for all processes that start from now on.
     /// With `optional` they also accept clear text.
     pub(crate) fn secure(&mut self, directory: &Path, optional: bool) {
-        self.tls = Some(directory.to_owned());
-        self.variables.retain(|(name, _)| *name != "ENSEMBLE_TLS_OPTIONAL");
-        let switch = if optional { "on" } else { "off" };
-        self.variables.push(("ENSEMBLE_TLS_OPTIONAL", switch.to_owned()));
-    }
-
-    /// Kills a process.
-    pub(crate) fn kill(&mut self, id: char) {
-        self.processes.remove(&id);
-    }
-
-    pub(crate) fn process(&mut self, id: char) -> &mut Process {
-        self.processes.get_mut(&id).expect("it runs")
-    }
-
-    pub(crate) fn address(&self, id: char) -> &str {
-        &self.addresses[&id]
+        self.tls = Some((directory.to_owned(), if optional { "on" } else { "off" }));
     }
 
     pub(crate) fn connector(&self) -> Connector {
-        let tls = self.tls.as_ref().map(|directory| Tls::read(&directory.join("client")).unwrap());
+        let tls =
+            self.tls.as_ref().map(|(directory, _)| Tls::read(&directory.join("client")).unwrap());
         Connector::new(tls)
     }
 
     pub(crate) async fn channel(&self, id: char) -> Channel {
-        self.connector().connect(self.address(id), TIMEOUT).await.unwrap()
+        self.connector().connect(self.nodes.address(id), TIMEOUT).await.unwrap()
     }
 
     pub(crate) async fn client(&self, id: char) -> Client {
-        Client::connect(&self.connector(), self.address(id), TIMEOUT).await.unwrap()
+        Client::connect(&self.connector(), self.nodes.address(id), TIMEOUT).await.unwrap()
     }
 
     /// Sends requests to A until a response is complete.
@@ -117,22 +95,15 @@ impl Cluster {
 
     /// Sends requests to A until a response meets the condition.
     pub(crate) async fn until(&self, condition: impl Fn(&Response) -> bool) -> Response {
-        let started = Instant::now();
-        let mut last = String::from("no connection");
-        while started.elapsed() < TIMEOUT {
-            let connector = self.connector();
+        let attempt = async || {
             let second = Duration::from_secs(1);
-            if let Ok(client) = Client::connect(&connector, self.address('A'), second).await {
-                match process(&client, b"hello", Duration::from_secs(2)).await {
-                    Ok(response) if condition(&response) => return response,
-                    other => last = format!("{other:?}"),
-                }
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        let logs: Vec<_> =
-            self.processes.iter().map(|(id, process)| format!("{id}: {}", process.log())).collect();
-        panic!("timeout; last response: {last}\n{}", logs.join("\n"));
+            let client =
+                Client::connect(&self.connector(), self.nodes.address('A'), second).await?;
+            let response = process(&client, b"hello", 2 * second).await?;
+            anyhow::ensure!(condition(&response), "the last response: {response:?}");
+            Ok(response)
+        };
+        self.nodes.until(attempt).await
     }
 }
 

@@ -11,7 +11,7 @@ use proto::ensemble::observe::v1::WatchRequest;
 use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
 use proto::ensemble::observe::v1::watch_response::Payload;
 
-use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process, process_many};
+use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT, process, process_many};
 use testing::wait::until;
 
 const FAST_FAILURE_DETECTION: [(&str, &str); 3] = [
@@ -22,7 +22,7 @@ const FAST_FAILURE_DETECTION: [(&str, &str); 3] = [
 
 #[tokio::test]
 async fn partition_is_reported_and_heals() {
-    let cluster = Cluster::start(&FAST_FAILURE_DETECTION).await;
+    let cluster = Overlay::start(&FAST_FAILURE_DETECTION).await;
     let mut watcher = ObserveServiceClient::new(cluster.channel('A').await);
     let mut updates = watcher.watch(WatchRequest::default()).await.unwrap().into_inner();
     let first = updates.message().await.unwrap().unwrap();
@@ -52,7 +52,7 @@ async fn partition_is_reported_and_heals() {
 
 #[tokio::test]
 async fn full_queue_rejects_requests_with_a_retry_delay() {
-    let mut cluster = Cluster::start(&[
+    let cluster = Overlay::start(&[
         ("ENSEMBLE_FAULTS", "on"),
         ("OVERLAY_ACTIVE_LIMIT", "5"),
         ("OVERLAY_QUEUE_LIMIT", "10"),
@@ -63,7 +63,7 @@ async fn full_queue_rejects_requests_with_a_retry_delay() {
     faults.suspend(SuspendRequest { period_ms: 60_000 }).await.unwrap();
     let client = cluster.client('A').await;
     let pending = process_many(&client, 40);
-    until(cluster.process('A'), async || {
+    until(&cluster.nodes['A'], async || {
         let metrics = client.metrics(TIMEOUT).await.unwrap();
         ((metrics.active, metrics.queued, metrics.rejected) == (5, 10, 25)).then_some(())
     })
@@ -87,22 +87,22 @@ async fn full_queue_rejects_requests_with_a_retry_delay() {
 
 #[tokio::test]
 async fn disconnected_client_frees_its_slot() {
-    let mut cluster = Cluster::start(&[("ENSEMBLE_FAULTS", "on"), LONG_FAILURE_TIMEOUT]).await;
+    let cluster = Overlay::start(&[("ENSEMBLE_FAULTS", "on"), LONG_FAILURE_TIMEOUT]).await;
     let mut faults = FaultServiceClient::new(cluster.channel('F').await);
     faults.suspend(SuspendRequest { period_ms: 60_000 }).await.unwrap();
     let client = cluster.client('A').await;
     let pending = process_many(&client, 3);
     let active =
         async |wanted: u32| (client.metrics(TIMEOUT).await.unwrap().active == wanted).then_some(());
-    until(cluster.process('A'), async || active(3).await).await;
+    until(&cluster.nodes['A'], async || active(3).await).await;
     pending.iter().for_each(|call| call.abort());
-    until(cluster.process('A'), async || active(0).await).await;
+    until(&cluster.nodes['A'], async || active(0).await).await;
     assert_eq!(client.metrics(TIMEOUT).await.unwrap().cancelled, 3);
 }
 
 #[tokio::test]
 async fn delay_drop_and_crash_take_effect() {
-    let mut cluster = Cluster::start(&[("ENSEMBLE_FAULTS", "on")]).await;
+    let mut cluster = Overlay::start(&[("ENSEMBLE_FAULTS", "on")]).await;
     let mut faults = FaultServiceClient::new(cluster.channel('C').await);
     let client = cluster.client('A').await;
     faults.delay(DelayRequest { min_ms: 300, max_ms: 400 }).await.unwrap();
@@ -122,7 +122,7 @@ async fn delay_drop_and_crash_take_effect() {
 
     // The crash also breaks this connection.
     faults.crash(CrashRequest::default()).await.unwrap_err();
-    assert_eq!(cluster.process('C').wait_for_exit(TIMEOUT).await.code(), Some(137));
+    assert_eq!(cluster.nodes['C'].wait_for_exit(TIMEOUT).await.code(), Some(137));
     cluster.run('C');
     cluster.wait_until_complete().await;
 }

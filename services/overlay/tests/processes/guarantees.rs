@@ -5,11 +5,11 @@ use proto::compat::{MetricsRequest, Request};
 use proto::ensemble::faults::v1::HealRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 
-use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT};
+use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay};
 
 #[tokio::test]
 async fn legacy_client_gets_the_compat_response() {
-    let cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
+    let cluster = Overlay::start(&[LONG_FAILURE_TIMEOUT]).await;
     let mut client = OverlayNodeClient::new(cluster.channel('A').await);
     let request = Request { payload: "hello".into(), hops: Vec::new() };
     let response = client.forward(request).await.unwrap().into_inner();
@@ -33,8 +33,8 @@ async fn legacy_client_gets_the_compat_response() {
 /// The compat response has no field for detours, so the compat service takes none.
 #[tokio::test]
 async fn legacy_client_gets_no_detour_around_a_failed_leader() {
-    let mut cluster = Cluster::start(&[]).await;
-    cluster.kill('E');
+    let mut cluster = Overlay::start(&[]).await;
+    cluster.nodes.kill('E');
     cluster.until(|response| !response.detours.is_empty()).await;
     let mut client = OverlayNodeClient::new(cluster.channel('A').await);
     let request = Request { payload: "hello".into(), hops: Vec::new() };

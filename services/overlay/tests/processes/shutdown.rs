@@ -10,14 +10,14 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process_many};
+use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT, process_many};
 
 #[tokio::test]
 async fn open_connections_do_not_prevent_the_shutdown() {
-    let mut cluster = Cluster::start(&[("ENSEMBLE_GRACE_MS", "1000")]).await;
+    let mut cluster = Overlay::start(&[("ENSEMBLE_GRACE_MS", "1000")]).await;
     // An idle connection, a silent HTTP/2 connection, and an open Watch.
-    let _idle = TcpStream::connect(cluster.address('A')).unwrap();
-    let mut silent = TcpStream::connect(cluster.address('A')).unwrap();
+    let _idle = TcpStream::connect(cluster.nodes.address('A')).unwrap();
+    let mut silent = TcpStream::connect(cluster.nodes.address('A')).unwrap();
     silent.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
     let mut health = HealthClient::new(cluster.channel('A').await);
     let watching = health.watch(HealthCheckRequest::default()).await.unwrap();
@@ -25,12 +25,12 @@ async fn open_connections_do_not_prevent_the_shutdown() {
     let status = statuses.message().await.unwrap().unwrap().status();
     assert_eq!(status, ServingStatus::Serving);
 
-    cluster.process('A').signal(Signal::TERM);
+    cluster.nodes['A'].signal(Signal::TERM);
     // The health status changes before the connection is closed.
     let status = statuses.message().await.unwrap().unwrap().status();
     assert_eq!(status, ServingStatus::NotServing);
-    let exit_status = cluster.process('A').wait_for_exit(TIMEOUT).await;
-    assert!(exit_status.success(), "{exit_status}: {}", cluster.process('A').log());
+    let exit_status = cluster.nodes['A'].wait_for_exit(TIMEOUT).await;
+    assert!(exit_status.success(), "{exit_status}: {}", cluster.nodes['A'].log());
 }
 
 /// A leader gets SIGTERM while it waits for F. The response must still be complete.
@@ -42,36 +42,36 @@ async fn leaders_finish_open_requests_at_shutdown() {
 }
 
 async fn assert_finishes_open_request(id: char) {
-    let mut cluster = Cluster::start(&[LONG_FAILURE_TIMEOUT]).await;
+    let mut cluster = Overlay::start(&[LONG_FAILURE_TIMEOUT]).await;
     let client = cluster.client('A').await;
-    cluster.process('F').signal(Signal::STOP);
+    cluster.nodes['F'].signal(Signal::STOP);
     let pending = process_many(&client, 1).remove(0);
     let team_leader = cluster.client('E').await;
     while team_leader.metrics(TIMEOUT).await.unwrap().active == 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    cluster.process(id).signal(Signal::TERM);
-    cluster.process('F').signal(Signal::CONT);
+    cluster.nodes[id].signal(Signal::TERM);
+    cluster.nodes['F'].signal(Signal::CONT);
     let response = pending.await.unwrap().expect("a response");
     assert!(response.complete, "{response:?}");
-    assert!(cluster.process(id).wait_for_exit(TIMEOUT).await.success());
+    assert!(cluster.nodes[id].wait_for_exit(TIMEOUT).await.success());
 }
 
 #[tokio::test]
 async fn second_signal_exits_immediately() {
-    let mut cluster = Cluster::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
+    let mut cluster = Overlay::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
     let mut health = HealthClient::new(cluster.channel('A').await);
     let watching = health.watch(HealthCheckRequest::default()).await.unwrap();
     let mut statuses = watching.into_inner();
-    cluster.process('A').signal(Signal::TERM);
+    cluster.nodes['A'].signal(Signal::TERM);
     while statuses.message().await.unwrap().unwrap().status() != ServingStatus::NotServing {}
-    cluster.process('A').signal(Signal::TERM);
-    assert_eq!(cluster.process('A').wait_for_exit(TIMEOUT).await.code(), Some(130));
+    cluster.nodes['A'].signal(Signal::TERM);
+    assert_eq!(cluster.nodes['A'].wait_for_exit(TIMEOUT).await.code(), Some(130));
 }
 
 #[tokio::test]
 async fn process_exits_with_its_parent() {
-    let mut cluster = Cluster::start(&[]).await;
-    drop(cluster.process('D').child.stdin.take());
-    assert!(cluster.process('D').wait_for_exit(TIMEOUT).await.success());
+    let mut cluster = Overlay::start(&[]).await;
+    drop(cluster.nodes['D'].child.stdin.take());
+    assert!(cluster.nodes['D'].wait_for_exit(TIMEOUT).await.success());
 }

@@ -10,7 +10,7 @@ use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, LONG_FAILURE_TIMEOUT, TIMEOUT, process, start};
+use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT, process, start};
 use testing::collector::{Collector, children_named};
 use testing::process::{Process, free_address};
 use testing::wait::until;
@@ -29,7 +29,7 @@ fn caller(number: u8) -> (Span, String, String) {
 async fn request_creates_one_trace_of_all_processes() {
     let collector = Collector::start();
     let variables = [(TRACES, &*collector.url()), LONG_FAILURE_TIMEOUT];
-    let cluster = Cluster::start(&variables).await;
+    let cluster = Overlay::start(&variables).await;
     let client = cluster.client('A').await;
     let (span, trace, root) = caller(7);
     let response = span.scope(process(&client, b"hello", TIMEOUT)).await.unwrap();
@@ -55,7 +55,7 @@ async fn request_creates_one_trace_of_all_processes() {
 #[tokio::test]
 async fn failed_call_records_its_error_and_health_checks_create_no_spans() {
     let collector = Collector::start();
-    let cluster = Cluster::start(&[(TRACES, &collector.url())]).await;
+    let cluster = Overlay::start(&[(TRACES, &collector.url())]).await;
     let mut client = OverlayServiceClient::new(cluster.channel('A').await);
     let (span, trace, root) = caller(8);
     let invalid = pb::ForwardRequest { operation: 99, ..<_>::default() };

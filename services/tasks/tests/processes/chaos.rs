@@ -12,7 +12,7 @@ use testing::commands::frontend;
 use testing::process::free_address;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE};
+use crate::cluster::{DEADLINE, JobRunner, SHORT_LEASE};
 use crate::postgres::Postgres;
 
 /// For how many seconds processes are killed. The variable of this name overrides it.
@@ -28,9 +28,9 @@ fn duration() -> Duration {
     Duration::from_secs(duration.map_or(TASKS_KILL_SECONDS, |duration| duration.parse().unwrap()))
 }
 
-async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Postgres>) {
-    let masters = cluster.masters.len();
-    let workers = cluster.workers.len();
+async fn kill_everything_in_turn(cluster: &mut JobRunner, mut database: Option<Postgres>) {
+    let masters = cluster.masters.ids().len();
+    let workers = cluster.workers.ids().len();
     let nodes = frontend(&cluster.addresses, DEADLINE);
     let load = Load::start(SYSTEM.workload, nodes, 1, CLIENTS, Duration::from_millis(1));
     tokio::time::timeout(DEADLINE, load.progress(1)).await.unwrap();
@@ -44,15 +44,13 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
         tokio::time::sleep(Duration::from_millis(100 + chassis::seed() % 400)).await;
         match (victim.checked_sub(masters), &mut database) {
             (None, _) => {
-                cluster.masters[victim] = None;
-                cluster.start_master(victim);
+                cluster.masters.run(victim);
             }
             (Some(worker), _) if worker < workers => {
-                cluster.workers[worker] = None;
                 if chassis::seed().is_multiple_of(2) {
-                    cluster.worker_addresses[worker] = free_address();
+                    cluster.workers.change_address(worker);
                 }
-                cluster.start_worker(worker);
+                cluster.workers.run(worker);
             }
             (Some(_), Some(database)) => {
                 database.kill();
@@ -100,7 +98,7 @@ async fn kill_everything_in_turn(cluster: &mut Cluster, mut database: Option<Pos
 
 #[tokio::test]
 async fn accepted_tasks_succeed_once_while_masters_and_workers_are_killed() {
-    let mut cluster = Cluster::start(3, &[SHORT_LEASE]);
+    let mut cluster = JobRunner::start(3, &[SHORT_LEASE]);
     kill_everything_in_turn(&mut cluster, None).await;
 }
 
@@ -109,6 +107,6 @@ async fn accepted_tasks_succeed_once_while_masters_and_workers_are_killed() {
 async fn accepted_tasks_succeed_once_while_two_masters_and_postgresql_are_killed() {
     let database = Postgres::start(&free_address()).await.unwrap();
     let settings = [SHORT_LEASE, ("TASKS_DATABASE", &database.url())];
-    let mut cluster = Cluster::start_all(2, 3, &settings);
+    let mut cluster = JobRunner::start_all(2, 3, &settings);
     kill_everything_in_turn(&mut cluster, Some(database)).await;
 }

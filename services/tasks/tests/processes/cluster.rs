@@ -1,15 +1,14 @@
 //! Masters and their workers, which tests kill and start again.
 
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
 
 use chassis::client::channel::Connector;
 use command::Execution;
 use tasks::client::Client;
 use tasks::task::{Filter, Spec, Task};
-use tempfile::TempDir;
+use testing::cluster::{Cluster, Variables};
 use testing::commands::{Shell, frontend};
-use testing::process::{Process, free_address};
-use testing::wait;
 
 /// Longer than anything here takes, even on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
@@ -38,19 +37,38 @@ const WORKER_SETTINGS: &[&str] = &[
     "UNLISTED",
 ];
 
-pub(crate) struct Cluster {
-    pub(crate) directory: TempDir,
-    pub(crate) masters: Vec<Option<Process>>,
-    pub(crate) workers: Vec<Option<Process>>,
+/// Masters and workers, which are numbered from 0, and their clients.
+pub(crate) struct JobRunner {
+    /// A worker that restarts on the same address finds the session file of its predecessor.
+    pub(crate) workers: Cluster<usize>,
+    /// Their directory has the database, and the files of the workers.
+    pub(crate) masters: Cluster<usize>,
     /// Where each master serves gRPC.
     pub(crate) addresses: Vec<String>,
-    pub(crate) rest_addresses: Vec<String>,
-    /// A worker that restarts on the same address finds the session file of its predecessor.
-    pub(crate) worker_addresses: Vec<String>,
-    pub(crate) settings: Vec<(&'static str, String)>,
 }
 
-impl Cluster {
+fn launch_master(masters: &Cluster<usize>, index: usize) -> (&'static str, Variables) {
+    let variables = vec![
+        ("TASKS_DATABASE", masters.directory().join("tasks.db").display().to_string()),
+        ("TASKS_ADDRESS", masters.address(index).to_owned()),
+        ("TASKS_REST_ADDRESS", masters.named_address(index, "rest").to_owned()),
+        ("MASTER", env!("CARGO_BIN_EXE_task-master").to_owned()),
+    ];
+    (concat!(env!("CARGO_MANIFEST_DIR"), "/tests/master.sh"), variables)
+}
+
+/// Returns the settings that apply to all processes, or that have one of these names.
+fn select<'a>(
+    settings: &[(&'static str, &'a str)],
+    names: &[&str],
+) -> Vec<(&'static str, &'a str)> {
+    let applies = |name: &str| {
+        names.contains(&name) || name.starts_with("ENSEMBLE_") || name == "TASKS_TOKEN"
+    };
+    settings.iter().copied().filter(|(name, _)| applies(name)).collect()
+}
+
+impl JobRunner {
     /// Starts a master and this many workers, with these settings besides the necessary ones.
     pub(crate) fn start(workers: usize, settings: &[(&'static str, &str)]) -> Self {
         Self::start_all(1, workers, settings)
@@ -58,54 +76,33 @@ impl Cluster {
 
     /// Starts several masters, which need a database that they can share.
     pub(crate) fn start_all(
-        masters: usize,
-        workers: usize,
+        master_count: usize,
+        worker_count: usize,
         settings: &[(&'static str, &str)],
     ) -> Self {
-        let settings = settings.iter().map(|(name, value)| (*name, (*value).to_owned()));
-        let mut cluster = Self {
-            directory: tempfile::tempdir().unwrap(),
-            masters: (0..masters).map(|_| None).collect(),
-            workers: (0..workers).map(|_| None).collect(),
-            addresses: (0..masters).map(|_| free_address()).collect(),
-            rest_addresses: (0..masters).map(|_| free_address()).collect(),
-            worker_addresses: (0..workers).map(|_| free_address()).collect(),
-            settings: settings.collect(),
-        };
-        (0..masters).for_each(|index| cluster.start_master(index));
-        (0..workers).for_each(|index| cluster.start_worker(index));
-        cluster
-    }
-
-    fn settings(&self, names: &[&str]) -> Vec<(&'static str, String)> {
-        let given = self.settings.iter().filter(|(name, _)| {
-            names.contains(name) || name.starts_with("ENSEMBLE_") || *name == "TASKS_TOKEN"
+        let mut masters = Cluster::new(launch_master);
+        masters.configure(&select(settings, MASTER_SETTINGS));
+        masters.run_all(0..master_count);
+        let addresses = masters.addresses(0..master_count);
+        let master_list = addresses.join(",");
+        let directory = masters.directory().display().to_string();
+        let mut workers = Cluster::new(move |workers, index: usize| {
+            let variables = vec![
+                ("PATH", "/usr/local/bin:/usr/bin:/bin".to_owned()),
+                ("TMPDIR", directory.clone()),
+                ("TASKS_ID", format!("worker-{}", index + 1)),
+                ("TASKS_ADDRESS", workers.address(index).to_owned()),
+                ("TASKS_MASTERS", master_list.clone()),
+            ];
+            (env!("CARGO_BIN_EXE_task-worker"), variables)
         });
-        given.cloned().collect()
+        workers.configure(&select(settings, WORKER_SETTINGS));
+        workers.run_all(0..worker_count);
+        Self { workers, masters, addresses }
     }
 
-    pub(crate) fn start_master(&mut self, index: usize) {
-        let mut variables = self.settings(MASTER_SETTINGS);
-        let database = self.directory.path().join("tasks.db").display().to_string();
-        // First, so that a setting of the test replaces it.
-        variables.insert(0, ("TASKS_DATABASE", database));
-        variables.push(("TASKS_ADDRESS", self.addresses[index].clone()));
-        variables.push(("TASKS_REST_ADDRESS", self.rest_addresses[index].clone()));
-        variables.push(("MASTER", env!("CARGO_BIN_EXE_task-master").into()));
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/master.sh");
-        let master = Process::start(script, variables);
-        self.masters[index] = Some(master);
-    }
-
-    pub(crate) fn start_worker(&mut self, index: usize) {
-        let mut variables = self.settings(WORKER_SETTINGS);
-        variables.push(("PATH", "/usr/local/bin:/usr/bin:/bin".into()));
-        variables.push(("TMPDIR", self.directory.path().display().to_string()));
-        variables.push(("TASKS_ID", format!("worker-{}", index + 1)));
-        variables.push(("TASKS_ADDRESS", self.worker_addresses[index].clone()));
-        variables.push(("TASKS_MASTERS", self.addresses.join(",")));
-        let worker = Process::start(env!("CARGO_BIN_EXE_task-worker"), variables);
-        self.workers[index] = Some(worker);
+    pub(crate) fn directory(&self) -> &Path {
+        self.masters.directory()
     }
 
     pub(crate) fn shell(&self) -> Shell {
@@ -126,24 +123,15 @@ impl Cluster {
     /// Waits until the task with this id satisfies a condition.
     pub(crate) async fn until(&self, id: i64, condition: impl Fn(&Task) -> bool) -> Task {
         let client = self.client();
-        let started = Instant::now();
         let filter = Filter { ids: vec![id], ..Filter::default() };
-        loop {
+        let attempt = async || {
             let tasks = client.list(filter.clone(), 0, 0).await.unwrap();
-            if let Some(task) = tasks.iter().find(|task| condition(task)) {
-                return task.clone();
-            }
-            assert!(started.elapsed() < DEADLINE, "{tasks:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            tasks.iter().find(|task| condition(task)).cloned().ok_or(tasks)
+        };
+        self.masters.until(attempt).await
     }
 }
 
 pub(crate) fn shell_command(line: &str) -> Spec {
     Spec { cmd: line.into(), ..Spec::default() }
-}
-
-/// Waits until a process has logged this.
-pub(crate) async fn until_logged(process: &Process, text: &str) {
-    wait::until(process, async || process.log().contains(text).then_some(())).await;
 }

@@ -6,11 +6,11 @@ use command::Output;
 use tasks::task::{Event, Spec, State};
 use tokio_stream::StreamExt as _;
 
-use crate::cluster::{Cluster, DEADLINE, shell_command};
+use crate::cluster::{DEADLINE, JobRunner, shell_command};
 
 #[tokio::test]
 async fn run_behaves_like_a_local_command() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = JobRunner::start(1, &[]);
     let shell = cluster.shell();
     assert_eq!(shell.succeed("run -- echo hello world").await.text, "hello world\n");
     assert_eq!(shell.succeed("run --env A=b -- printenv A").await.text, "b\n");
@@ -32,7 +32,7 @@ async fn run_behaves_like_a_local_command() {
 
 #[tokio::test]
 async fn binary_and_large_output_arrives_as_it_was_written() {
-    let cluster = Cluster::start(1, &[("TASKS_OUTPUT_KIB", "256")]);
+    let cluster = JobRunner::start(1, &[("TASKS_OUTPUT_KIB", "256")]);
     let client = cluster.client();
     let read = async |command: &str, input: &str| {
         let spec = Spec { input: input.into(), ..shell_command(command) };
@@ -67,7 +67,7 @@ async fn binary_and_large_output_arrives_as_it_was_written() {
 #[tokio::test]
 async fn worker_limits_programs_and_their_memory() {
     let settings = [("TASKS_PROGRAMS", "echo,dd"), ("TASKS_MEMORY_MIB", "64")];
-    let cluster = Cluster::start(1, &settings);
+    let cluster = JobRunner::start(1, &settings);
     let shell = cluster.shell();
     assert_eq!(shell.succeed("run -e TASK_A=b -- echo a b").await.text, "a b\n");
     for rejected in ["run -- id", "run -- rm -r x", "run -e PATH=/tmp -- echo a"] {
@@ -80,7 +80,7 @@ async fn worker_limits_programs_and_their_memory() {
 
 #[tokio::test]
 async fn task_runs_on_its_target_or_on_the_worker_with_most_free_slots() {
-    let cluster = Cluster::start(2, &[("TASKS_SLOTS", "2")]);
+    let cluster = JobRunner::start(2, &[("TASKS_SLOTS", "2")]);
     let shell = cluster.shell();
     let client = cluster.client();
     // Both are connected.
@@ -103,7 +103,7 @@ async fn task_runs_on_its_target_or_on_the_worker_with_most_free_slots() {
 
 #[tokio::test]
 async fn schedules_create_tasks() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = JobRunner::start(1, &[]);
     let shell = cluster.shell();
     let reason = shell.fail("schedule add often always -- true", 1).await;
     assert!(reason.contains("cron: "), "{reason}");
@@ -120,7 +120,7 @@ async fn schedules_create_tasks() {
 
 #[tokio::test]
 async fn drained_worker_gets_no_tasks_until_it_is_resumed() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = JobRunner::start(1, &[]);
     let shell = cluster.shell();
     shell.succeed("run -- true").await;
     shell.succeed("drain worker-1").await;
@@ -133,9 +133,9 @@ async fn drained_worker_gets_no_tasks_until_it_is_resumed() {
 
 #[tokio::test]
 async fn crontab_is_imported_and_a_file_is_applied_without_resuming_a_schedule() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = JobRunner::start(1, &[]);
     let shell = cluster.shell();
-    let path = cluster.directory.path().join("file").display().to_string();
+    let path = cluster.directory().join("file").display().to_string();
     fs::write(&path, "WORD=hello\n0 3 29 2 * echo $WORD; cat%input\n@reboot x\n").unwrap();
     assert!(shell.fail(&format!("schedule import {path}"), 1).await.contains("line 3: "));
     let name = cluster.client().schedules().await.unwrap().remove(0).name;

@@ -13,14 +13,14 @@ use tasks::task::{Spec, State, Target};
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 use testing::server::Server;
-use testing::wait;
+use testing::wait::{self, until_logged};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::cluster::{Cluster, DEADLINE, shell_command, until_logged};
+use crate::cluster::{DEADLINE, JobRunner, shell_command};
 
 async fn next(commands: &mut Streaming<Command>) -> String {
     tokio::time::timeout(DEADLINE, commands.message()).await.unwrap().unwrap().unwrap().data
@@ -28,7 +28,7 @@ async fn next(commands: &mut Streaming<Command>) -> String {
 
 #[tokio::test]
 async fn legacy_worker_receives_bare_commands_while_no_native_one_is_connected() {
-    let mut cluster = Cluster::start(1, &[]);
+    let mut cluster = JobRunner::start(1, &[]);
     let tasks = cluster.client();
     let first = tasks.submit(shell_command("true")).await.unwrap();
     cluster.until(first, |task| task.state == State::Succeeded).await;
@@ -36,7 +36,7 @@ async fn legacy_worker_receives_bare_commands_while_no_native_one_is_connected()
     let mut client = NodeServiceClient::new(channel);
     client.report_status(Action::default()).await.unwrap();
     let mut commands = client.assign_task(Action::default()).await.unwrap().into_inner();
-    wait::until(cluster.masters[0].as_ref().unwrap(), async || {
+    wait::until(&cluster.masters[0], async || {
         (tasks.workers().await.unwrap().len() == 2).then_some(())
     })
     .await;
@@ -48,7 +48,7 @@ async fn legacy_worker_receives_bare_commands_while_no_native_one_is_connected()
     cluster.until(all, |task| task.state == State::Succeeded).await;
 
     tasks.drain("worker-1", false).await.unwrap();
-    cluster.workers[0] = None;
+    cluster.workers.kill(0);
     let with_directory = Spec { directory: "/tmp".into(), ..shell_command("not for it") };
     let with_directory = tasks.submit(with_directory).await.unwrap();
     let bare = tasks.submit(shell_command("echo hello world")).await.unwrap();
@@ -61,10 +61,10 @@ async fn legacy_worker_receives_bare_commands_while_no_native_one_is_connected()
 
 #[tokio::test]
 async fn output_is_on_the_console_of_the_worker_but_not_for_observers() {
-    let cluster = Cluster::start(1, &[]);
-    let worker = cluster.workers[0].as_ref().unwrap();
+    let cluster = JobRunner::start(1, &[]);
+    let worker = &cluster.workers[0];
     until_logged(worker, "serving").await;
-    let channel = Connector::new(None).connect(&cluster.worker_addresses[0], DEADLINE).await;
+    let channel = Connector::new(None).connect(cluster.workers.address(0), DEADLINE).await;
     let request = WatchRequest { logs: LogLevel::Trace.into(), ..WatchRequest::default() };
     let watching = ObserveServiceClient::new(channel.unwrap()).watch(request).await;
     let mut responses = watching.unwrap().into_inner();
@@ -79,8 +79,8 @@ async fn output_is_on_the_console_of_the_worker_but_not_for_observers() {
 
 #[tokio::test]
 async fn workers_without_settings_start_side_by_side() {
-    let cluster = Cluster::start(0, &[]);
-    let directory = cluster.directory.path().display().to_string();
+    let cluster = JobRunner::start(0, &[]);
+    let directory = cluster.directory().display().to_string();
     let variables = [("TASKS_MASTERS", cluster.addresses[0].clone()), ("TMPDIR", directory)];
     let start = || Process::start(env!("CARGO_BIN_EXE_task-worker"), variables.clone());
     let workers = [start(), start()];

@@ -20,10 +20,10 @@ use proto::ensemble::tasks::v1::worker_service_client::WorkerServiceClient;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use tasks::task::{Spec, State};
 use testing::process::free_address;
-use testing::wait;
+use testing::wait::{self, until_logged};
 use tokio_stream::StreamExt as _;
 
-use crate::cluster::{Cluster, DEADLINE, SHORT_LEASE, shell_command, until_logged};
+use crate::cluster::{DEADLINE, JobRunner, SHORT_LEASE, shell_command};
 use crate::postgres::Postgres;
 
 /// Writes the number of its attempt to a file again and again until there is a file `go`. A child
@@ -56,12 +56,12 @@ struct LongTask {
 
 impl LongTask {
     /// Starts the task, and waits until it writes.
-    async fn start(cluster: &Cluster) -> Self {
+    async fn start(cluster: &JobRunner) -> Self {
         Self::start_with(cluster, Spec::default()).await
     }
 
-    async fn start_with(cluster: &Cluster, options: Spec) -> Self {
-        let directory = cluster.directory.path().to_owned();
+    async fn start_with(cluster: &JobRunner, options: Spec) -> Self {
+        let directory = cluster.directory().to_owned();
         let spec = Spec {
             directory: directory.display().to_string(),
             cmd: LONG_COMMAND.into(),
@@ -88,7 +88,7 @@ impl LongTask {
     }
 
     /// Lets the task finish, and checks that no attempt wrote after the next one had begun.
-    async fn finish(self, cluster: &Cluster, attempts: impl RangeBounds<u32>) {
+    async fn finish(self, cluster: &JobRunner, attempts: impl RangeBounds<u32>) {
         fs::write(self.directory.join("go"), "").unwrap();
         let task = cluster.until(self.id, |task| task.state.is_final()).await;
         assert!(task.state == State::Succeeded && attempts.contains(&task.attempt), "{task:?}");
@@ -100,25 +100,25 @@ impl LongTask {
 
 #[tokio::test]
 async fn task_of_a_killed_worker_runs_at_once_when_the_worker_is_started_again() {
-    let mut cluster = Cluster::start(1, &[LONG_LEASE]);
+    let mut cluster = JobRunner::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
-    cluster.workers[0] = None;
+    cluster.workers.kill(0);
     // A new worker waits only briefly for the commands of the last one.
-    let name = format!("ensemble-task-worker-{}", cluster.worker_addresses[0]).replace(':', "-");
+    let name = format!("ensemble-task-worker-{}", cluster.workers.address(0)).replace(':', "-");
     let session = fs::File::open(task.directory.join(name)).unwrap();
     until("the commands have ended", || session.try_lock().is_ok()).await;
     session.unlock().unwrap();
-    cluster.start_worker(0);
+    cluster.workers.run(0);
     task.until_alive(2).await;
     task.finish(&cluster, 2..=2).await;
 }
 
 #[tokio::test]
 async fn paused_worker_loses_its_task_before_another_one_begins() {
-    let cluster = Cluster::start(2, &[SHORT_LEASE]);
+    let cluster = JobRunner::start(2, &[SHORT_LEASE]);
     let task = LongTask::start(&cluster).await;
     let running = cluster.until(task.id, |task| task.state == State::Running).await;
-    let worker = cluster.workers[usize::from(running.worker == "worker-2")].as_ref().unwrap();
+    let worker = &cluster.workers[usize::from(running.worker == "worker-2")];
     worker.signal(Signal::STOP);
     task.until_alive(running.attempt + 1).await;
     worker.signal(Signal::CONT);
@@ -130,10 +130,10 @@ async fn paused_worker_loses_its_task_before_another_one_begins() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn worker_that_is_paused_with_its_shim_loses_its_task_before_another_one_begins() {
-    let cluster = Cluster::start(2, &[SHORT_LEASE]);
+    let cluster = JobRunner::start(2, &[SHORT_LEASE]);
     let task = LongTask::start(&cluster).await;
     let running = cluster.until(task.id, |task| task.state == State::Running).await;
-    let worker = cluster.workers[usize::from(running.worker == "worker-2")].as_ref().unwrap();
+    let worker = &cluster.workers[usize::from(running.worker == "worker-2")];
     worker.signal(Signal::STOP);
     let command = task.pid("pid");
     rustix::process::kill_process(task.pid("shim"), Signal::STOP).unwrap();
@@ -145,39 +145,39 @@ async fn worker_that_is_paused_with_its_shim_loses_its_task_before_another_one_b
 
 #[tokio::test]
 async fn command_ends_when_its_worker_and_its_shim_are_killed() {
-    let mut cluster = Cluster::start(1, &[LONG_LEASE]);
+    let mut cluster = JobRunner::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
-    cluster.workers[0].as_ref().unwrap().signal(Signal::STOP);
+    cluster.workers[0].signal(Signal::STOP);
     rustix::process::kill_process(task.pid("shim"), Signal::KILL).unwrap();
-    cluster.workers[0] = None;
+    cluster.workers.kill(0);
     until("the command is killed", || !is_running(task.pid("pid"))).await;
     // On macOS, only this ends the child that has left the process group.
     fs::write(task.directory.join("go"), "").unwrap();
-    let name = format!("ensemble-task-worker-{}", cluster.worker_addresses[0]).replace(':', "-");
+    let name = format!("ensemble-task-worker-{}", cluster.workers.address(0)).replace(':', "-");
     let session = fs::File::open(task.directory.join(name)).unwrap();
     until("all processes have ended", || session.try_lock().is_ok()).await;
 }
 
 #[tokio::test]
 async fn worker_whose_heartbeats_get_no_response_loses_its_task() {
-    let mut cluster = Cluster::start(1, &[SHORT_LEASE, ("ENSEMBLE_FAULTS", "on")]);
+    let mut cluster = JobRunner::start(1, &[SHORT_LEASE, ("ENSEMBLE_FAULTS", "on")]);
     let task = LongTask::start(&cluster).await;
     let fault = Injection::Partition { peers: Vec::new(), direction: Direction::In };
-    fault.inject(&Connector::new(None), &cluster.worker_addresses[0]).await.unwrap();
-    let master = cluster.masters[0].as_ref().unwrap();
+    fault.inject(&Connector::new(None), cluster.workers.address(0)).await.unwrap();
+    let master = &cluster.masters[0];
     until_logged(master, "its lease has expired").await;
-    cluster.workers[0] = None;
-    cluster.start_worker(0);
+    cluster.workers.kill(0);
+    cluster.workers.run(0);
     task.finish(&cluster, 2..).await;
 }
 
 #[tokio::test]
 async fn task_keeps_running_while_the_master_is_killed_and_started_again() {
-    let mut cluster = Cluster::start(1, &[LONG_LEASE]);
+    let mut cluster = JobRunner::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     for _ in 0..3 {
-        cluster.masters[0] = None;
-        cluster.start_master(0);
+        cluster.masters.kill(0);
+        cluster.masters.run(0);
         cluster.client().workers().await.unwrap();
     }
     task.finish(&cluster, 1..=1).await;
@@ -185,17 +185,17 @@ async fn task_keeps_running_while_the_master_is_killed_and_started_again() {
 
 #[tokio::test]
 async fn worker_without_a_master_stops_its_task_and_runs_it_again_later() {
-    let mut cluster = Cluster::start(1, &[SHORT_LEASE]);
+    let mut cluster = JobRunner::start(1, &[SHORT_LEASE]);
     let task = LongTask::start(&cluster).await;
     // The master will be down for longer than the deadline of this client.
-    let following = wait::until(cluster.masters[0].as_ref().unwrap(), async || {
+    let following = wait::until(&cluster.masters[0], async || {
         let mut output = cluster.execute("output 1 --follow", Duration::from_millis(500));
         (!matches!(output.next().await?, Output::Failure(_))).then_some(output)
     });
     let following = tokio::spawn(following.await.collect::<Vec<_>>());
-    cluster.masters[0] = None;
+    cluster.masters.kill(0);
     until("the command is stopped", || !is_running(task.pid("pid"))).await;
-    cluster.start_master(0);
+    cluster.masters.run(0);
     task.until_alive(2).await;
     task.finish(&cluster, 2..).await;
     let last = following.await.unwrap().pop();
@@ -204,17 +204,17 @@ async fn worker_without_a_master_stops_its_task_and_runs_it_again_later() {
 
 #[tokio::test]
 async fn task_that_runs_at_most_once_outlives_its_master_and_its_lease() {
-    let mut cluster = Cluster::start(1, &[SHORT_LEASE]);
+    let mut cluster = JobRunner::start(1, &[SHORT_LEASE]);
     let task = LongTask::start_with(&cluster, Spec { at_most_once: true, ..Spec::default() }).await;
     let other = shell_command(&format!("echo $$ > {}/other; sleep 600", task.directory.display()));
     cluster.client().submit(other).await.unwrap();
     let other = task.directory.join("other");
     until("the other task runs", || fs::metadata(&other).is_ok_and(|it| it.len() > 0)).await;
     let other = task.pid("other");
-    cluster.masters[0] = None;
+    cluster.masters.kill(0);
     until("the lease has ended", || !is_running(other)).await;
     assert!(is_running(task.pid("pid")));
-    cluster.start_master(0);
+    cluster.masters.run(0);
     cluster.until(2, |other| other.attempt > 1).await;
     cluster.until(task.id, |task| task.state == State::Running).await;
     task.finish(&cluster, 1..=1).await;
@@ -222,10 +222,10 @@ async fn task_that_runs_at_most_once_outlives_its_master_and_its_lease() {
 
 #[tokio::test]
 async fn task_that_runs_at_most_once_is_lost_with_its_worker() {
-    let mut cluster = Cluster::start(1, &[SHORT_LEASE]);
+    let mut cluster = JobRunner::start(1, &[SHORT_LEASE]);
     let task = LongTask::start_with(&cluster, Spec { at_most_once: true, ..Spec::default() }).await;
-    cluster.workers[0] = None;
-    cluster.start_worker(0);
+    cluster.workers.kill(0);
+    cluster.workers.run(0);
     cluster.until(task.id, |task| task.state == State::Lost).await;
     assert!(cluster.shell().fail("retry 1", 1).await.contains("runs at most once"));
     cluster.shell().succeed("run -- true").await;
@@ -234,26 +234,22 @@ async fn task_that_runs_at_most_once_is_lost_with_its_worker() {
 
 #[tokio::test]
 async fn master_with_a_shorter_lease_waits_for_the_one_that_was_granted() {
-    let mut cluster = Cluster::start(1, &[LONG_LEASE]);
+    let mut cluster = JobRunner::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
-    cluster.workers[0].as_ref().unwrap().signal(Signal::STOP);
-    cluster.masters[0] = None;
-    cluster.settings = vec![("TASKS_LEASE_MS", "500".into())];
-    cluster.start_master(0);
+    cluster.workers[0].signal(Signal::STOP);
+    cluster.masters.kill(0);
+    cluster.masters.configure(&[("TASKS_LEASE_MS", "500")]);
+    cluster.masters.run(0);
     // A second worker shows when the short lease has run out.
-    cluster.workers.push(None);
-    cluster.worker_addresses.push(free_address());
-    cluster.start_worker(1);
+    cluster.workers.run(1);
     let client = cluster.client();
-    wait::until(cluster.masters[0].as_ref().unwrap(), async || {
-        client.workers().await.unwrap().into_iter().nth(1)
-    })
-    .await;
-    cluster.workers[1] = None;
-    let master = cluster.masters[0].as_ref().unwrap();
+    wait::until(&cluster.masters[0], async || client.workers().await.unwrap().into_iter().nth(1))
+        .await;
+    cluster.workers.kill(1);
+    let master = &cluster.masters[0];
     wait::until(master, async || (client.workers().await.unwrap().len() < 2).then_some(())).await;
     assert_eq!(client.show(task.id).await.unwrap().task.state, State::Running);
-    cluster.workers[0].as_ref().unwrap().signal(Signal::CONT);
+    cluster.workers[0].signal(Signal::CONT);
     task.finish(&cluster, 1..=1).await;
 }
 
@@ -262,9 +258,9 @@ async fn master_with_a_shorter_lease_waits_for_the_one_that_was_granted() {
 async fn task_keeps_running_while_either_of_two_masters_is_paused() {
     let database = Postgres::start(&free_address()).await.unwrap();
     let settings = [("TASKS_LEASE_MS", "20000"), ("TASKS_DATABASE", &database.url())];
-    let cluster = Cluster::start_all(2, 1, &settings);
+    let cluster = JobRunner::start_all(2, 1, &settings);
     let task = LongTask::start(&cluster).await;
-    for master in cluster.masters.iter().flatten() {
+    for master in [&cluster.masters[0], &cluster.masters[1]] {
         master.signal(Signal::STOP);
         let id = cluster.client().submit(shell_command("true")).await.unwrap();
         cluster.until(id, |task| task.state == State::Succeeded).await;
@@ -275,9 +271,9 @@ async fn task_keeps_running_while_either_of_two_masters_is_paused() {
 
 #[tokio::test]
 async fn worker_that_cannot_start_a_shim_backs_off_between_attempts() {
-    let cluster = Cluster::start(1, &[LONG_LEASE]);
+    let cluster = JobRunner::start(1, &[LONG_LEASE]);
     let client = cluster.client();
-    let worker = cluster.workers[0].as_ref().unwrap();
+    let worker = &cluster.workers[0];
     wait::until(worker, async || client.workers().await.unwrap().pop()).await;
     let pid = Some(Pid::from_child(&worker.child));
     let limit = getrlimit(Resource::Nofile);
@@ -290,7 +286,7 @@ async fn worker_that_cannot_start_a_shim_backs_off_between_attempts() {
 
 #[tokio::test]
 async fn cancelled_task_leaves_no_process_behind() {
-    let cluster = Cluster::start(1, &[LONG_LEASE]);
+    let cluster = JobRunner::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
     let response = cluster.shell().succeed(&format!("cancel {}", task.id)).await;
     assert_eq!(response.text, "1 cancelled\n");
@@ -305,28 +301,28 @@ async fn cancelled_task_leaves_no_process_behind() {
 #[tokio::test]
 async fn stopped_worker_drains_and_returns_what_takes_too_long() {
     // The second half of the grace period lets even a busy machine return the task.
-    let mut cluster = Cluster::start(1, &[("ENSEMBLE_GRACE_MS", "6000"), LONG_LEASE]);
+    let mut cluster = JobRunner::start(1, &[("ENSEMBLE_GRACE_MS", "6000"), LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
-    let worker = cluster.workers[0].as_mut().unwrap();
+    let worker = &mut cluster.workers[0];
     worker.signal(Signal::TERM);
     assert!(worker.wait_for_exit(DEADLINE).await.success());
     cluster.until(task.id, |task| task.state == State::Queued).await;
     assert_eq!(cluster.client().workers().await.unwrap(), []);
-    cluster.start_worker(0);
+    cluster.workers.run(0);
     task.until_alive(2).await;
     task.finish(&cluster, 2..=2).await;
 }
 
 #[tokio::test]
 async fn stopped_worker_without_a_master_ends_its_commands_with_sigterm() {
-    let mut cluster = Cluster::start(1, &[("ENSEMBLE_GRACE_MS", "6000"), LONG_LEASE]);
-    let directory = cluster.directory.path().to_owned();
+    let mut cluster = JobRunner::start(1, &[("ENSEMBLE_GRACE_MS", "6000"), LONG_LEASE]);
+    let directory = cluster.directory().to_owned();
     let line = "trap 'touch stopped; exit' TERM; touch started; sleep 600 & wait";
     let spec = Spec { directory: directory.display().to_string(), ..shell_command(line) };
     cluster.client().submit(spec).await.unwrap();
     until("the command runs", || directory.join("started").exists()).await;
-    cluster.masters[0] = None;
-    let worker = cluster.workers[0].as_mut().unwrap();
+    cluster.masters.kill(0);
+    let worker = &mut cluster.workers[0];
     until_logged(worker, "disconnected").await;
     worker.signal(Signal::TERM);
     worker.wait_for_exit(DEADLINE).await;
@@ -335,9 +331,9 @@ async fn stopped_worker_without_a_master_ends_its_commands_with_sigterm() {
 
 #[tokio::test]
 async fn full_disk_rejects_new_tasks_while_running_ones_continue() {
-    let cluster = Cluster::start(1, &[LONG_LEASE]);
+    let cluster = JobRunner::start(1, &[LONG_LEASE]);
     let task = LongTask::start(&cluster).await;
-    let master = Pid::from_child(&cluster.masters[0].as_ref().unwrap().child);
+    let master = Pid::from_child(&cluster.masters[0].child);
     let limit_files = |current| {
         let limit = Rlimit { current, maximum: None };
         prlimit(Some(master), Resource::Fsize, limit).unwrap();
@@ -414,16 +410,16 @@ fn child_outside_the_process_group_ends_when_its_shim_is_killed() {
 #[tokio::test]
 async fn result_survives_the_end_of_its_worker_while_no_master_runs() {
     for signal in [Signal::TERM, Signal::KILL] {
-        let mut cluster = Cluster::start(1, &[]);
-        let directory = cluster.directory.path().to_owned();
+        let mut cluster = JobRunner::start(1, &[]);
+        let directory = cluster.directory().to_owned();
         let line = format!(
             "cd {}; touch started; until [ -e go ]; do sleep 0.1; done; echo end | tee -a ends",
             directory.display()
         );
         let id = cluster.client().submit(shell_command(&line)).await.unwrap();
-        let mut worker = cluster.workers[0].take().unwrap();
+        let mut worker = cluster.workers.take(0);
         wait::until(&worker, async || directory.join("started").exists().then_some(())).await;
-        cluster.masters[0] = None;
+        cluster.masters.kill(0);
         fs::write(directory.join("go"), "").unwrap();
         let is_spool = |file: fs::DirEntry| file.path().extension() == Some("results".as_ref());
         let has_spool = || fs::read_dir(&directory).unwrap().flatten().any(is_spool);
@@ -432,8 +428,8 @@ async fn result_survives_the_end_of_its_worker_while_no_master_runs() {
         }
         worker.signal(signal);
         worker.wait_for_exit(DEADLINE).await;
-        cluster.start_worker(0);
-        cluster.start_master(0);
+        cluster.workers.run(0);
+        cluster.masters.run(0);
         let task = cluster.until(id, |task| task.state == State::Succeeded).await;
         assert_eq!(task.attempt, 1, "{signal:?}");
         assert_eq!(fs::read_to_string(directory.join("ends")).unwrap(), "end\n");

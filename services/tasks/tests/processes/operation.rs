@@ -19,6 +19,7 @@ use tasks::client::Client;
 use tasks::schedule::Schedule;
 use tasks::task::{Filter, Spec, State};
 use testing::process::free_address;
+use testing::wait::until_logged;
 use testing::{http, wait};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,7 +27,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, DEADLINE, shell_command, until_logged};
+use crate::cluster::{DEADLINE, JobRunner, shell_command};
 use crate::postgres::Postgres;
 use crate::proxy;
 
@@ -51,16 +52,16 @@ async fn signed_webhook_is_repeated_until_it_is_accepted_also_by_the_next_master
     let listener = TcpListener::bind(free_address()).await.unwrap();
     let url = format!("http://{}/hook", listener.local_addr().unwrap());
     let settings = [("TASKS_WEBHOOK", &*url), ("TASKS_WEBHOOK_KEY", "whsec_a2V5")];
-    let mut cluster = Cluster::start(1, &settings);
+    let mut cluster = JobRunner::start(1, &settings);
     cluster.client().submit(shell_command("exit 3 # <!channel>")).await.unwrap();
     let (first, _) = receive(&listener, "502 Bad Gateway").await;
-    until_logged(cluster.masters[0].as_ref().unwrap(), "is not delivered yet").await;
-    cluster.masters[0] = None;
+    until_logged(&cluster.masters[0], "is not delivered yet").await;
+    cluster.masters.kill(0);
     // A request of the dead master may still wait at the old listener.
     let address = listener.local_addr().unwrap();
     drop(listener);
     let listener = TcpListener::bind(address).await.unwrap();
-    cluster.start_master(0);
+    cluster.masters.run(0);
     let (headers, body) = receive(&listener, "200 OK").await;
     let header = |name: &str| &*headers[name];
     assert_eq!(first["webhook-id"], header("webhook-id"));
@@ -76,9 +77,9 @@ async fn failure_and_recovery_of_a_schedule_reach_a_command_the_log_and_the_metr
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("notifications");
     let command = format!("cat >> {}", file.display());
-    let cluster = Cluster::start(1, &[("TASKS_NOTIFY_COMMAND", &command)]);
+    let cluster = JobRunner::start(1, &[("TASKS_NOTIFY_COMMAND", &command)]);
     let shell = cluster.shell();
-    let master = cluster.masters[0].as_ref().unwrap();
+    let master = &cluster.masters[0];
     for (program, event) in [("false", "task.failed"), ("true", "schedule.recovered")] {
         shell.succeed(&format!("schedule add backup @yearly -- {program}")).await;
         shell.succeed("schedule run backup").await;
@@ -97,7 +98,7 @@ async fn secret_reaches_the_command_but_neither_the_output_nor_the_database() {
     fs::write(secrets.path().join("PASSWORD"), "correct-horse\n").unwrap();
     let directory = ("TASKS_SECRETS_DIRECTORY", secrets.path().to_str().unwrap());
     let variables = [("TASKS_VARIABLES", "LISTED"), ("LISTED", "yes"), ("UNLISTED", "no")];
-    let cluster = Cluster::start(1, &[&variables[..], &[directory]].concat());
+    let cluster = JobRunner::start(1, &[&variables[..], &[directory]].concat());
     let shell = cluster.shell();
     let client = cluster.client();
     let line = "echo $PASSWORD ${#PASSWORD} $LISTED $UNLISTED $OWN";
@@ -107,7 +108,7 @@ async fn secret_reaches_the_command_but_neither_the_output_nor_the_database() {
     assert_eq!(shell.succeed("output 1 --follow").await.text, "*** 13 yes own\n");
     assert_eq!(client.show(1).await.unwrap().task.spec.env["OWN"], "***");
     for name in ["tasks.db", "tasks.db-wal"] {
-        let file = cluster.directory.path().join(name);
+        let file = cluster.directory().join(name);
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o077, 0, "{name}");
         assert!(!String::from_utf8_lossy(&fs::read(file).unwrap()).contains("correct-horse"));
     }
@@ -118,14 +119,14 @@ async fn secret_reaches_the_command_but_neither_the_output_nor_the_database() {
 async fn tokens_for_workers_and_readers_run_no_command() {
     let tokens =
         [("TASKS_TOKEN", "submit"), ("TASKS_WORKER_TOKEN", "work"), ("TASKS_READ_TOKEN", "read")];
-    let cluster = Cluster::start(1, &tokens);
+    let cluster = JobRunner::start(1, &tokens);
     let client =
         |token| Client::new(Connector::new(None), &cluster.addresses, DEADLINE, Some(token));
     let [submitter, worker, reader] = tokens.map(|(_, token)| client(token).unwrap());
     let id = submitter.submit(shell_command("true")).await.unwrap();
     let has_run =
         async || (reader.show(id).await.unwrap().task.state == State::Succeeded).then_some(());
-    wait::until(cluster.workers[0].as_ref().unwrap(), has_run).await;
+    wait::until(&cluster.workers[0], has_run).await;
     for client in [&worker, &reader] {
         client.submit(shell_command("true")).await.unwrap_err();
         client.retry(Filter { ids: vec![id], ..Filter::default() }).await.unwrap_err();
@@ -149,7 +150,7 @@ async fn commit_without_a_response_adds_no_task_twice() {
         text.contains("COMMIT") && has_seen_task.swap(false, Ordering::SeqCst)
     };
     tokio::spawn(proxy::serve(listener, address, Duration::from_millis(1), is_last));
-    let cluster = Cluster::start(0, &[("TASKS_DATABASE", &url)]);
+    let cluster = JobRunner::start(0, &[("TASKS_DATABASE", &url)]);
     cluster.client().workers().await.unwrap();
     let channel = Connector::new(None).connect(&cluster.addresses[0], DEADLINE).await.unwrap();
     let mut submissions = JoinSet::new();
@@ -194,9 +195,9 @@ async fn schedules_run_again_after_all_connections_have_fallen_silent() {
     let url = database.url().replace(&address, &listener.local_addr().unwrap().to_string());
     let failover = Arc::new(Notify::new());
     tokio::spawn(serve_with_failovers(listener, address, failover.clone()));
-    let cluster = Cluster::start(1, &[("TASKS_DATABASE", &url)]);
+    let cluster = JobRunner::start(1, &[("TASKS_DATABASE", &url)]);
     let client = cluster.client();
-    let ticks = cluster.directory.path().join("ticks");
+    let ticks = cluster.directory().join("ticks");
     let spec = Some(shell_command(&format!("echo >>{}", ticks.display())));
     let schedule =
         Schedule { name: "tick".into(), cron: "@every 1s".into(), spec, ..Schedule::default() };
@@ -207,14 +208,14 @@ async fn schedules_run_again_after_all_connections_have_fallen_silent() {
     failover.notify_waiters();
     let count = || fs::read(&ticks).map_or(0, |lines| lines.len());
     let before = count();
-    let master = cluster.masters[0].as_ref().unwrap();
+    let master = &cluster.masters[0];
     wait::until(master, async || (before + 3 <= count()).then_some(())).await;
     client.workers().await.unwrap();
 }
 
 #[tokio::test]
 async fn schedules_beyond_one_transaction_run_while_clients_keep_submitting() {
-    let cluster = Cluster::start(0, &[]);
+    let cluster = JobRunner::start(0, &[]);
     let client = cluster.client();
     let mut requests = JoinSet::new();
     let mut submitters = JoinSet::new();
@@ -233,5 +234,5 @@ async fn schedules_beyond_one_transaction_run_while_clients_keep_submitting() {
     // By then they were all due together.
     let has_run = |schedule: &Schedule| schedule.results.len() >= 3;
     let all = async || client.schedules().await.unwrap().iter().all(has_run).then_some(());
-    wait::until(cluster.masters[0].as_ref().unwrap(), all).await;
+    wait::until(&cluster.masters[0], all).await;
 }

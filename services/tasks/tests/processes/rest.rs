@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use tasks::task::Labels;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
+use testing::wait::until_logged;
 
-use crate::cluster::{Cluster, DEADLINE, until_logged};
+use crate::cluster::{DEADLINE, JobRunner};
 
 struct Response {
     status: u16,
@@ -23,8 +24,8 @@ impl Response {
 }
 
 /// Sends a request with these headers, and reads until the server closes the connection.
-async fn send(cluster: &Cluster, request: &str, headers: &str, body: &str) -> Response {
-    let address = cluster.rest_addresses[0].clone();
+async fn send(cluster: &JobRunner, request: &str, headers: &str, body: &str) -> Response {
+    let address = cluster.masters.named_address(0, "rest").to_owned();
     let length = body.len();
     let request = format!(
         "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
@@ -48,7 +49,7 @@ const JSON: &str = "Content-Type: application/json\r\n";
 
 #[tokio::test]
 async fn request_of_the_course_document_runs_a_command() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = JobRunner::start(1, &[]);
     cluster.client().workers().await.unwrap();
     let response = send(&cluster, "POST /tasks", JSON, r#"{"cmd":"echo hello world"}"#).await;
     assert_eq!(response.status, 202, "{}", response.body);
@@ -71,7 +72,7 @@ async fn request_of_the_course_document_runs_a_command() {
 
 #[tokio::test]
 async fn invalid_requests_get_problem_details() {
-    let cluster = Cluster::start(0, &[]);
+    let cluster = JobRunner::start(0, &[]);
     cluster.client().workers().await.unwrap();
     let cross_site = format!("{JSON}Sec-Fetch-Site: cross-site\r\n");
     let other_origin = format!("{JSON}Origin: http://example.org\r\n");
@@ -119,13 +120,17 @@ async fn invalid_requests_get_problem_details() {
 
 #[tokio::test]
 async fn requests_without_the_token_are_rejected() {
-    let cluster = Cluster::start(0, &[("TASKS_TOKEN", "a secret token")]);
-    until_logged(cluster.masters[0].as_ref().unwrap(), "serving").await;
+    let cluster = JobRunner::start(0, &[("TASKS_TOKEN", "a secret token")]);
+    until_logged(&cluster.masters[0], "serving").await;
     assert_eq!(send(&cluster, "GET /tasks", "", "").await.status, 401);
     assert_eq!(send(&cluster, "GET /health", "", "").await.status, 200);
     assert_eq!(send(&cluster, "GET /nothing", "", "").await.status, 404);
-    let rejected =
-        Shell::new(tasks_tools::SYSTEM.commands, &cluster.rest_addresses).fail("list", 1).await;
+    let rejected = Shell::new(
+        tasks_tools::SYSTEM.commands,
+        &[cluster.masters.named_address(0, "rest").to_owned()],
+    )
+    .fail("list", 1)
+    .await;
     assert!(rejected.contains("Authorization: Bearer TOKEN"), "gRPC on the REST port: {rejected}");
     let token = "Authorization: Bearer a secret token\r\n";
     assert_eq!(send(&cluster, "GET /tasks", token, "").await.status, 200);
@@ -140,7 +145,7 @@ async fn requests_without_the_token_are_rejected() {
 
 #[tokio::test]
 async fn schedule_is_paused_run_and_resumed() {
-    let cluster = Cluster::start(0, &[]);
+    let cluster = JobRunner::start(0, &[]);
     cluster.client().workers().await.unwrap();
     let call = async |request| send(&cluster, request, "", "").await;
     let schedule = r#"{"cron":"@yearly","spec":{"cmd":"true"}}"#;
@@ -160,8 +165,8 @@ async fn schedule_is_paused_run_and_resumed() {
 #[tokio::test]
 async fn read_token_changes_nothing_and_sees_no_values() {
     let tokens = [("TASKS_TOKEN", "s"), ("TASKS_READ_TOKEN", "r"), ("TASKS_WORKER_TOKEN", "w")];
-    let cluster = Cluster::start(0, &tokens);
-    until_logged(cluster.masters[0].as_ref().unwrap(), "serving").await;
+    let cluster = JobRunner::start(0, &tokens);
+    until_logged(&cluster.masters[0], "serving").await;
     let call = async |token, request, body| {
         send(&cluster, request, &format!("{JSON}Authorization: Bearer {token}\r\n"), body).await
     };

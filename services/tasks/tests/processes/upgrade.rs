@@ -12,7 +12,7 @@ use testing::process::free_address;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, DEADLINE, shell_command};
+use crate::cluster::{DEADLINE, JobRunner, shell_command};
 
 /// Copies the database of a version, and returns the path of the copy.
 fn stored(version: u32) -> (TempDir, String) {
@@ -29,7 +29,7 @@ async fn stored_databases_keep_their_results_and_run_their_queued_tasks() {
         let (_directory, database) = stored(version);
         // Without it, the master would delete the old results.
         let retention = ("TASKS_RETENTION_HOURS", "1000000");
-        let cluster = Cluster::start(1, &[("TASKS_DATABASE", &database), retention]);
+        let cluster = JobRunner::start(1, &[("TASKS_DATABASE", &database), retention]);
         let client = cluster.client();
         let shell = cluster.shell();
 

@@ -1,7 +1,7 @@
 //! Checks what keeps the workspace readable and its systems apart: the length of functions, files
 //! and lines, module names, what each part of a system may do, and who may use which package.
-//! Also import cycles, what keeps the build short, the links in documents, and the lists of systems.
-//! rustfmt and clippy check the rest.
+//! Also import cycles, what keeps the build short, the links in documents, and the lists of
+//! systems. rustfmt and clippy check the rest.
 
 mod build;
 mod imports;

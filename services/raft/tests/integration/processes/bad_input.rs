@@ -13,7 +13,7 @@ use proto::etcdserverpb::request_op::Request as Operation;
 use raft_protocol::store::{DEPTH_LIMIT, REQUEST_LIMIT};
 use tonic::{Code, Request, Status};
 
-use super::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, NODE, get, put};
+use super::cluster::{LONG_ELECTION_TIMEOUTS, RaftCluster, get, put};
 use testing::process::{Process, free_address};
 use testing::wait::until;
 
@@ -30,7 +30,7 @@ fn assert_status<T: Debug>(outcome: Result<T, Status>, code: Code, text: &str) {
 
 #[tokio::test]
 async fn invalid_requests_get_the_errors_of_etcd() {
-    let mut cluster = Cluster::start(2, &LONG_ELECTION_TIMEOUTS).await;
+    let mut cluster = RaftCluster::start(2, &LONG_ELECTION_TIMEOUTS).await;
     let (_, follower) = cluster.leader_and_follower().await;
     let channel = cluster.channel(follower).await;
     let mut store = KvClient::new(channel.clone());
@@ -79,7 +79,7 @@ async fn invalid_requests_get_the_errors_of_etcd() {
     assert_eq!(written.header.unwrap().revision, 2);
     // Both nodes can read back what the invalid requests have left in their logs.
     for id in [1, 2] {
-        cluster.kill(id);
+        cluster.nodes.kill(id);
         cluster.run(id);
         cluster.status(id).await;
     }
@@ -87,10 +87,11 @@ async fn invalid_requests_get_the_errors_of_etcd() {
 
 #[tokio::test]
 async fn forged_votes_do_not_depose_the_leader() {
-    let cluster = Cluster::start(3, &LONG_ELECTION_TIMEOUTS).await;
+    let cluster = RaftCluster::start(3, &LONG_ELECTION_TIMEOUTS).await;
     let (leader, follower) = cluster.leader_and_follower().await;
     let before = cluster.status(leader).await;
-    let other = cluster.ids().into_iter().find(|id| ![leader, follower].contains(id)).unwrap();
+    let other =
+        cluster.nodes.ids().into_iter().find(|id| ![leader, follower].contains(id)).unwrap();
     for term in [before.term + 1, 1 << 40, (1 << 63) - 1, u64::MAX] {
         for (candidate_id, id) in [(other, leader), (other, follower), (99, leader), (99, follower)]
         {
@@ -115,14 +116,14 @@ async fn forged_votes_do_not_depose_the_leader() {
 
 #[tokio::test]
 async fn forged_entries_crash_no_node() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     // The cluster needs a second term, so that entries of an older term can be forged.
     let first = cluster.leader().await;
-    cluster.kill(first);
+    cluster.nodes.kill(first);
     cluster.run(first);
     cluster.client().session().send(put("before", "1")).await.unwrap();
     cluster.wait_for_replication().await;
-    for id in cluster.ids() {
+    for id in cluster.nodes.ids() {
         let status = cluster.status(id).await;
         let forged = |index, term| pb::AppendEntriesRequest {
             term: status.term + 1,
@@ -145,7 +146,7 @@ async fn forged_entries_crash_no_node() {
 
 #[tokio::test]
 async fn unary_calls_of_the_course_document_work() {
-    let cluster = Cluster::start(3, &LONG_ELECTION_TIMEOUTS).await;
+    let cluster = RaftCluster::start(3, &LONG_ELECTION_TIMEOUTS).await;
     let (_, follower) = cluster.leader_and_follower().await;
     let mut node = RaftServiceClient::new(cluster.channel(follower).await);
     let set = pb::SetValRequest { key: "a".into(), value: "1".into() };
@@ -157,7 +158,7 @@ async fn unary_calls_of_the_course_document_work() {
     }
     let response = node.get_leader(pb::GetLeaderRequest {}).await.unwrap().into_inner();
     let leader = response.id.unwrap();
-    assert_eq!(response.address, cluster.address(leader));
+    assert_eq!(response.address, cluster.nodes.address(leader));
     // A candidate with an older term receives the current one.
     let vote = pb::RequestVoteRequest { candidate_id: leader, ..<_>::default() };
     let mut peer = PeerServiceClient::new(cluster.channel(follower).await);
@@ -167,15 +168,15 @@ async fn unary_calls_of_the_course_document_work() {
 
 #[tokio::test]
 async fn member_is_added_only_if_its_node_responds() {
-    let cluster = Cluster::start(2, &[]).await;
-    let other_cluster = Cluster::start(1, &[("RAFT_CLUSTER", "other")]).await;
+    let cluster = RaftCluster::start(2, &[]).await;
+    let other_cluster = RaftCluster::start(1, &[("RAFT_CLUSTER", "other")]).await;
     let before = cluster.status(1).await.members;
     let nowhere = free_address();
     for (id, address, reason) in [
         (8, "nonsense", "not a host and port"),
         (8, &nowhere, "start node 8 there"),
-        (1, cluster.address(2), "is the address of node 2, not 1"),
-        (1, other_cluster.address(1), "belongs to cluster \"other\""),
+        (1, cluster.nodes.address(2), "is the address of node 2, not 1"),
+        (1, other_cluster.nodes.address(1), "belongs to cluster \"other\""),
     ] {
         let add = pb::AddMemberRequest { id, address: address.into(), ..<_>::default() };
         let error = cluster.client().send(add).await.unwrap_err();
@@ -194,45 +195,43 @@ async fn assert_waits(mut node: Process, reason: &str) {
 
 #[tokio::test]
 async fn second_node_with_the_same_id_is_rejected() {
-    let cluster = Cluster::start(3, &[]).await;
-    let mut variables = cluster.variables(1);
-    let other = cluster.root.path().join("other");
-    variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
-    variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
-    assert_waits(Process::start(NODE, &variables), "claims to be node 1").await;
+    let cluster = RaftCluster::start(3, &[]).await;
+    let other = cluster.nodes.directory().join("other").display().to_string();
+    let variables = [("RAFT_DIRECTORY", &*other), ("ENSEMBLE_LISTEN", "127.0.0.1:0")];
+    assert_waits(cluster.nodes.spawn(1, &variables), "claims to be node 1").await;
 }
 
 #[tokio::test]
 async fn node_with_swapped_addresses_of_its_peers_is_rejected() {
-    let mut cluster = Cluster::start(3, &[]).await;
-    cluster.kill(1);
-    let mut variables = cluster.variables(1);
-    let [one, two, three] = [1, 2, 3].map(|id| cluster.address(id));
-    variables.insert("RAFT_MEMBERS".into(), format!("1={one},2={three},3={two}"));
-    let other = cluster.root.path().join("other");
-    variables.insert("RAFT_DIRECTORY".into(), other.display().to_string());
-    variables.insert("ENSEMBLE_LISTEN".into(), "127.0.0.1:0".into());
-    assert_waits(Process::start(NODE, &variables), "this is 3 (node 3), not node 2").await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
+    cluster.nodes.kill(1);
+    let [one, two, three] = [1, 2, 3].map(|id| cluster.nodes.address(id));
+    let members = format!("1={one},2={three},3={two}");
+    let other = cluster.nodes.directory().join("other").display().to_string();
+    let variables = [
+        ("RAFT_MEMBERS", &*members),
+        ("RAFT_DIRECTORY", &other),
+        ("ENSEMBLE_LISTEN", "127.0.0.1:0"),
+    ];
+    assert_waits(cluster.nodes.spawn(1, &variables), "this is 3 (node 3), not node 2").await;
 }
 
 #[tokio::test]
 async fn member_survives_another_cluster_at_the_addresses_of_its_peers() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     let member = cluster.leader().await;
-    let others = cluster.ids().into_iter().filter(|id| *id != member).collect::<Vec<_>>();
-    let members = others.iter().map(|id| format!("{id}={}", cluster.address(*id)));
+    let others = cluster.nodes.ids().into_iter().filter(|id| *id != member).collect::<Vec<_>>();
+    let members = others.iter().map(|id| format!("{id}={}", cluster.nodes.address(*id)));
     let members = members.collect::<Vec<_>>().join(",");
-    let mut foreign_nodes = Vec::new();
-    for id in &others {
-        cluster.kill(*id);
-        let mut variables = cluster.variables(*id);
-        variables.insert("RAFT_CLUSTER".into(), "other".into());
-        variables.insert("RAFT_MEMBERS".into(), members.clone());
-        variables.get_mut("RAFT_DIRECTORY").unwrap().push_str("-other");
-        foreign_nodes.push(variables);
-    }
-    let foreign_nodes = foreign_nodes.iter().map(|it| Process::start(NODE, it)).collect::<Vec<_>>();
-    let node = &cluster.nodes[&member];
+    others.iter().for_each(|id| cluster.nodes.kill(*id));
+    let start_foreign = |id: &u64| {
+        let directory = format!("{}-other", cluster.directory(*id).display());
+        let variables =
+            [("RAFT_CLUSTER", "other"), ("RAFT_MEMBERS", &members), ("RAFT_DIRECTORY", &directory)];
+        cluster.nodes.spawn(*id, &variables)
+    };
+    let foreign_nodes = others.iter().map(start_foreign).collect::<Vec<_>>();
+    let node = &cluster.nodes[member];
     let message = "rejects it: this node belongs to";
     until(node, async || {
         (node.log().contains(message) && !cluster.is_ready(member).await).then_some(())
@@ -242,12 +241,12 @@ async fn member_survives_another_cluster_at_the_addresses_of_its_peers() {
     for id in others {
         cluster.run(id);
     }
-    until(&cluster.nodes[&member], async || cluster.is_ready(member).await.then_some(())).await;
+    until(&cluster.nodes[member], async || cluster.is_ready(member).await.then_some(())).await;
 }
 
 #[tokio::test]
 async fn large_reads_take_turns_and_an_oversized_one_is_rejected() {
-    let cluster = Cluster::start(1, &[("RAFT_STORE_MIB", "64")]).await;
+    let cluster = RaftCluster::start(1, &[("RAFT_STORE_MIB", "64")]).await;
     let client = cluster.client();
     for key in 0..45 {
         client.session().send(put(format!("k{key}"), vec![0; 1 << 20])).await.unwrap();

@@ -1,6 +1,6 @@
 //! Node processes on loopback, each with its own port and directory. They stop with the test.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -10,31 +10,39 @@ use chassis::client::health;
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb as etcd;
 use raft::client::{Client, Options};
-use tempfile::TempDir;
-
-use testing::process::{Process, free_address};
+use testing::cluster::{Cluster, Variables};
 use testing::wait;
 
 /// The time limit of each step, with a margin for slow machines.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-
-pub(crate) const NODE: &str = env!("CARGO_BIN_EXE_raft-node");
 
 /// Timeouts that keep the leader when heartbeats are late, as on a busy machine. The first election
 /// takes as long.
 pub(crate) const LONG_ELECTION_TIMEOUTS: [(&str, &str); 2] =
     [("RAFT_ELECTION_MIN_MS", "4000"), ("RAFT_ELECTION_MAX_MS", "5000")];
 
-pub(crate) struct Cluster {
-    pub(crate) root: TempDir,
-    addresses: BTreeMap<u64, String>,
-    initial_size: u64,
-    variables: Vec<(&'static str, String)>,
+/// The nodes of a store, and their clients.
+pub(crate) struct RaftCluster {
+    pub(crate) nodes: Cluster<u64>,
+    /// The nodes that clients know, including those that do not run.
+    known: BTreeSet<u64>,
     connector: Connector,
-    pub(crate) nodes: BTreeMap<u64, Process>,
 }
 
-impl Cluster {
+fn launch(nodes: &Cluster<u64>, id: u64, initial_size: u64) -> (&'static str, Variables) {
+    let members = (1..=initial_size).map(|id| format!("{id}={}", nodes.address(id)));
+    let mut variables = vec![
+        ("RAFT_ID", id.to_string()),
+        ("RAFT_MEMBERS", members.collect::<Vec<_>>().join(",")),
+        ("RAFT_DIRECTORY", nodes.directory().join(id.to_string()).display().to_string()),
+    ];
+    if initial_size < id {
+        variables.push(("RAFT_ADDRESS", nodes.address(id).to_owned()));
+    }
+    (env!("CARGO_BIN_EXE_raft-node"), variables)
+}
+
+impl RaftCluster {
     /// Starts nodes with these variables, and waits for a leader.
     pub(crate) async fn start(initial_size: u64, variables: &[(&'static str, &str)]) -> Self {
         Self::start_with(Connector::new(None), initial_size, variables).await
@@ -46,69 +54,37 @@ impl Cluster {
         initial_size: u64,
         variables: &[(&'static str, &str)],
     ) -> Self {
-        let mut cluster = Self {
-            connector,
-            root: TempDir::new().unwrap(),
-            addresses: (1..=initial_size).map(|id| (id, free_address())).collect(),
-            initial_size,
-            variables: variables.iter().map(|(name, value)| (*name, (*value).into())).collect(),
-            nodes: BTreeMap::new(),
-        };
-        for id in 1..=initial_size {
-            cluster.run(id);
-        }
+        let mut nodes = Cluster::new(move |nodes, id| launch(nodes, id, initial_size));
+        nodes.configure(variables);
+        nodes.run_all(1..=initial_size);
+        let cluster = Self { nodes, known: (1..=initial_size).collect(), connector };
         cluster.leader().await;
         cluster
     }
 
-    pub(crate) fn variables(&self, id: u64) -> BTreeMap<String, String> {
-        let initial_members = self.addresses.range(..=self.initial_size);
-        let members = initial_members.map(|(id, address)| format!("{id}={address}"));
-        let mut variables = BTreeMap::from([
-            ("RAFT_ID".to_owned(), id.to_string()),
-            ("RAFT_MEMBERS".to_owned(), members.collect::<Vec<_>>().join(",")),
-            ("RAFT_DIRECTORY".to_owned(), self.directory(id).display().to_string()),
-        ]);
-        if self.initial_size < id {
-            variables.insert("RAFT_ADDRESS".to_owned(), self.addresses[&id].clone());
-        }
-        let extra = self.variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
-        variables.extend(extra);
-        variables
-    }
-
     pub(crate) fn directory(&self, id: u64) -> PathBuf {
-        self.root.path().join(id.to_string())
+        self.nodes.directory().join(id.to_string())
     }
 
     pub(crate) fn addresses(&self) -> Vec<String> {
-        self.addresses.values().cloned().collect()
+        self.nodes.addresses(self.known.iter().copied())
     }
 
-    pub(crate) fn address(&self, id: u64) -> &str {
-        &self.addresses[&id]
-    }
-
-    /// Starts a node. A new id joins the cluster.
+    /// Starts a node, and makes it known to new clients. A new id joins the cluster.
     pub(crate) fn run(&mut self, id: u64) {
-        self.addresses.entry(id).or_insert_with(free_address);
-        let process = Process::start(NODE, &self.variables(id));
-        self.nodes.insert(id, process);
-    }
-
-    pub(crate) fn kill(&mut self, id: u64) {
-        self.nodes.remove(&id);
+        self.known.insert(id);
+        self.nodes.run(id);
     }
 
     /// Kills a node and deletes its data.
     pub(crate) fn wipe(&mut self, id: u64) {
-        self.kill(id);
+        self.nodes.kill(id);
         std::fs::remove_dir_all(self.directory(id)).unwrap();
     }
 
     /// Gives each node another address for its next start.
     pub(crate) fn change_addresses(&mut self) {
-        self.addresses.values_mut().for_each(|address| *address = free_address());
+        self.known.iter().for_each(|id| self.nodes.change_address(*id));
     }
 
     /// Starts a node with a new id, and waits until it votes.
@@ -119,28 +95,20 @@ impl Cluster {
     }
 
     pub(crate) async fn channel(&self, id: u64) -> Channel {
-        self.connector.connect(self.address(id), TEST_TIMEOUT).await.unwrap()
+        self.connector.connect(self.nodes.address(id), TEST_TIMEOUT).await.unwrap()
     }
 
     /// Whether the node runs and reports that it serves requests.
     pub(crate) async fn is_ready(&self, id: u64) -> bool {
-        let address = self.address(id).parse().unwrap();
+        let address = self.nodes.address(id).parse().unwrap();
         let status = health::check(address, None, "etcdserverpb.KV", TEST_TIMEOUT).await;
         matches!(status, Ok(health::Status::Serving))
-    }
-
-    pub(crate) fn ids(&self) -> Vec<u64> {
-        self.nodes.keys().copied().collect()
-    }
-
-    pub(crate) fn node(&mut self, id: u64) -> &mut Process {
-        self.nodes.get_mut(&id).expect("it runs")
     }
 
     /// A client of all nodes with this deadline per call.
     pub(crate) fn client_within(&self, deadline: Duration) -> Client {
         let options = Options { deadline, ..Options::default() };
-        Client::new(self.connector.clone(), self.addresses.values(), options).unwrap()
+        Client::new(self.connector.clone(), self.addresses(), options).unwrap()
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -149,12 +117,12 @@ impl Cluster {
 
     /// The status of a running node, as soon as it responds.
     pub(crate) async fn status(&self, id: u64) -> pb::GetStatusResponse {
-        wait::until(&self.nodes[&id], async || self.try_status(id).await).await
+        wait::until(&self.nodes[id], async || self.try_status(id).await).await
     }
 
     pub(crate) async fn try_status(&self, id: u64) -> Option<pb::GetStatusResponse> {
         let client = self.client_within(Duration::from_secs(1));
-        client.send_to(self.address(id), pb::GetStatusRequest {}).await.ok()
+        client.send_to(self.nodes.address(id), pb::GetStatusRequest {}).await.ok()
     }
 
     /// Removes a member. Retries while the leader or the members change. "Does not exist" counts as
@@ -176,14 +144,14 @@ impl Cluster {
     /// The leader and another node.
     pub(crate) async fn leader_and_follower(&self) -> (u64, u64) {
         let leader = self.leader().await;
-        let follower = self.nodes.keys().find(|id| **id != leader);
-        (leader, *follower.expect("there are several"))
+        let follower = self.nodes.ids().into_iter().find(|id| *id != leader);
+        (leader, follower.expect("there are several"))
     }
 
     /// Waits until all running nodes agree on a running leader.
     pub(crate) async fn leader(&self) -> u64 {
         self.until(|statuses| {
-            let leader = statuses.first()?.leader.filter(|it| self.nodes.contains_key(it))?;
+            let leader = statuses.first()?.leader.filter(|it| self.nodes.ids().contains(it))?;
             statuses.iter().all(|other| other.leader == Some(leader)).then_some(leader)
         })
         .await
@@ -214,23 +182,16 @@ impl Cluster {
         &self,
         mut condition: impl FnMut(&[pb::GetStatusResponse]) -> Option<T>,
     ) -> T {
-        let started = Instant::now();
-        loop {
+        let ids = self.nodes.ids();
+        let attempt = async || {
             let mut statuses = Vec::new();
-            for id in self.nodes.keys() {
+            for id in &ids {
                 statuses.extend(self.try_status(*id).await);
             }
-            if statuses.len() == self.nodes.len()
-                && let Some(value) = condition(&statuses)
-            {
-                return value;
-            }
-            if started.elapsed() > TEST_TIMEOUT {
-                let logs = self.nodes.values().map(Process::log).collect::<Vec<_>>();
-                panic!("not in time: {statuses:#?}\n{}", logs.join("\n---\n"));
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            let found = if statuses.len() == ids.len() { condition(&statuses) } else { None };
+            found.ok_or(statuses)
+        };
+        self.nodes.until(attempt).await
     }
 }
 

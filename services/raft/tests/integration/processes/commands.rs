@@ -11,11 +11,11 @@ use raft_tools::SYSTEM;
 use serde_json::{Value, json};
 use testing::commands::Shell;
 
-use super::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, get, put};
+use super::cluster::{LONG_ELECTION_TIMEOUTS, RaftCluster, TEST_TIMEOUT, get, put};
 
-async fn start(nodes: u64, timeouts: &[(&'static str, &str)]) -> (Cluster, Shell) {
+async fn start(nodes: u64, timeouts: &[(&'static str, &str)]) -> (RaftCluster, Shell) {
     let variables = [&[("ENSEMBLE_FAULTS", "on")][..], timeouts].concat();
-    let cluster = Cluster::start(nodes, &variables).await;
+    let cluster = RaftCluster::start(nodes, &variables).await;
     let shell = Shell::new(SYSTEM.commands, &cluster.addresses());
     (cluster, shell)
 }
@@ -60,7 +60,7 @@ async fn keys_are_set_read_and_deleted() {
 
 #[tokio::test]
 async fn keys_and_changes_are_listed_in_order() {
-    let cluster = Cluster::start(1, &[("RAFT_STORE_MIB", "16")]).await;
+    let cluster = RaftCluster::start(1, &[("RAFT_STORE_MIB", "16")]).await;
     let shell = Shell::new(SYSTEM.commands, &cluster.addresses());
     for key in ["b/2", "a", "b/1", "b/3", "c"] {
         shell.succeed(&format!("put {key} x")).await;
@@ -105,7 +105,7 @@ async fn lease_is_kept_alive_until_it_is_revoked() {
     let keep = format!("lease keep {id}");
     let revoke = async {
         let leader = cluster.leader().await;
-        cluster.kill(leader);
+        cluster.nodes.kill(leader);
         // The lease must have been renewed if it outlives a later one with the same TTL.
         let other = &shell.succeed("lease grant 10").await.json[0]["id"];
         shell.succeed(&format!("put other me --lease {other}")).await;
@@ -128,10 +128,10 @@ async fn status_shows_every_node_and_which_do_not_respond() {
     assert!(rows[1].starts_with("1 ") && rows[2].starts_with("2 "), "{table}");
     assert!(table.contains("leader") && table.contains("follower"), "{table}");
     // A shell with one address learns of the other node from the first.
-    let one = Shell::new(SYSTEM.commands, &[cluster.address(1).to_owned()]);
+    let one = Shell::new(SYSTEM.commands, &[cluster.nodes.address(1).to_owned()]);
     assert_eq!(one.succeed("status").await.json[0].as_array().map(Vec::len), Some(2));
 
-    cluster.kill(2);
+    cluster.nodes.kill(2);
     assert!(shell.fail("status", 1).await.starts_with("no response from 127.0.0.1:"));
     assert!(one.fail("status", 1).await.contains("list all in --endpoints"));
     let row = &shell.run("status").await.json[0][1];
@@ -146,7 +146,7 @@ async fn members_and_leadership_change() {
     assert_eq!(eventually(&shell, &format!("transfer {next}")).await["leader"], next);
     let leader = &shell.succeed("leader").await.json[0];
     let id = leader["id"].as_u64().expect("a number");
-    assert_eq!(leader["address"], cluster.address(id));
+    assert_eq!(leader["address"], cluster.nodes.address(id));
 
     let other = 1 + id % 3;
     let member_role = async || {
@@ -154,7 +154,7 @@ async fn members_and_leadership_change() {
         members[other as usize - 1]["role"].clone()
     };
     eventually(&shell, &format!("member remove {other}")).await;
-    let add = format!("member add {other} {} --learner", cluster.address(other));
+    let add = format!("member add {other} {} --learner", cluster.nodes.address(other));
     eventually(&shell, &add).await;
     assert_eq!(member_role().await, "learner");
     // The learner has to catch up first.
@@ -164,7 +164,7 @@ async fn members_and_leadership_change() {
     assert!(error.starts_with("member 9: ") && error.contains("does not exist"), "{error}");
 
     assert_eq!(shell.succeed("snapshot").await.json.len(), 3);
-    assert_eq!(shell.succeed("snapshot 2").await.json[0]["address"], cluster.address(2));
+    assert_eq!(shell.succeed("snapshot 2").await.json[0]["address"], cluster.nodes.address(2));
     shell.succeed(&format!("suspend {other} 1")).await;
     let error = shell.fail("suspend 9 7", 1).await;
     assert_eq!(error, "there is no node 9; use HOST:PORT or one of 1, 2, 3");
@@ -172,12 +172,13 @@ async fn members_and_leadership_change() {
 
 #[tokio::test]
 async fn legacy_client_is_served_without_settings() {
-    let cluster = Cluster::start(1, &[]).await;
+    let cluster = RaftCluster::start(1, &[]).await;
     eventually(&Shell::new(SYSTEM.commands, &cluster.addresses()), "put word hello").await;
-    let channel = Connector::new(None).connect(cluster.address(1), TEST_TIMEOUT).await.unwrap();
+    let channel =
+        Connector::new(None).connect(cluster.nodes.address(1), TEST_TIMEOUT).await.unwrap();
     let mut client = RaftServiceClient::new(channel);
     let leader = client.get_leader(compat::GetLeaderRequest {}).await.unwrap().into_inner();
-    assert_eq!((leader.leader_id, &*leader.address), (1, cluster.address(1)));
+    assert_eq!((leader.leader_id, &*leader.address), (1, cluster.nodes.address(1)));
     client.set_val(compat::SetValRequest { key: "k".into(), value: -5 }).await.unwrap();
     let get = |key: &str| compat::GetValRequest { key: key.into() };
     assert_eq!(client.get_val(get("k")).await.unwrap().into_inner().value, -5);

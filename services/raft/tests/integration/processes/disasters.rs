@@ -7,14 +7,14 @@ use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::MemberListRequest;
 use testing::wait::until;
 
-use super::cluster::{Cluster, get, get_stale, put};
+use super::cluster::{RaftCluster, get, get_stale, put};
 
 /// Longer than blank nodes need to form a cluster and to elect a leader.
 const OBSERVATION: Duration = Duration::from_secs(3);
 
 /// Five voters with one key. All but the initial members were added later.
-async fn five_voters(initial_size: u64) -> Cluster {
-    let mut cluster = Cluster::start(initial_size, &[]).await;
+async fn five_voters(initial_size: u64) -> RaftCluster {
+    let mut cluster = RaftCluster::start(initial_size, &[]).await;
     for id in initial_size + 1..=5 {
         cluster.grow(id).await;
     }
@@ -24,31 +24,33 @@ async fn five_voters(initial_size: u64) -> Cluster {
 }
 
 /// Checks for a while that no node leads or is ready, because nothing signals that none ever will.
-async fn assert_no_cluster_forms(cluster: &Cluster) {
-    for id in cluster.ids() {
+async fn assert_no_cluster_forms(cluster: &RaftCluster) {
+    for id in cluster.nodes.ids() {
         cluster.status(id).await;
     }
     let started = Instant::now();
     while started.elapsed() < OBSERVATION {
-        for (id, node) in &cluster.nodes {
-            let leads = cluster.try_status(*id).await.is_some_and(|it| it.role == "leader");
-            assert!(!leads && !cluster.is_ready(*id).await, "node {id}:\n{}", node.log());
+        for id in cluster.nodes.ids() {
+            let node = &cluster.nodes[id];
+            let leads = cluster.try_status(id).await.is_some_and(|it| it.role == "leader");
+            assert!(!leads && !cluster.is_ready(id).await, "node {id}:\n{}", node.log());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-async fn assert_has_the_key(cluster: &Cluster, id: u64) {
-    let found = cluster.client().send_to(cluster.address(id), get_stale("precious")).await;
+async fn assert_has_the_key(cluster: &RaftCluster, id: u64) {
+    let found = cluster.client().send_to(cluster.nodes.address(id), get_stale("precious")).await;
     assert_eq!(found.unwrap().count, 1);
 }
 
 /// Wipes these nodes, and starts them again when the others have lost their leader.
-async fn wipe_and_restart(cluster: &mut Cluster, ids: [u64; 3]) {
+async fn wipe_and_restart(cluster: &mut RaftCluster, ids: [u64; 3]) {
     ids.into_iter().for_each(|id| cluster.wipe(id));
-    for (id, node) in &cluster.nodes {
+    for id in cluster.nodes.ids() {
+        let node = &cluster.nodes[id];
         let has_noticed =
-            async || cluster.status(*id).await.role != "leader" && !cluster.is_ready(*id).await;
+            async || cluster.status(id).await.role != "leader" && !cluster.is_ready(id).await;
         until(node, async || has_noticed().await.then_some(())).await;
     }
     ids.into_iter().for_each(|id| cluster.run(id));
@@ -57,12 +59,12 @@ async fn wipe_and_restart(cluster: &mut Cluster, ids: [u64; 3]) {
 #[tokio::test]
 async fn wiped_majority_forms_no_new_cluster() {
     let mut cluster = five_voters(5).await;
-    (4..=5).for_each(|id| cluster.kill(id));
+    (4..=5).for_each(|id| cluster.nodes.kill(id));
     wipe_and_restart(&mut cluster, [1, 2, 3]).await;
     assert_no_cluster_forms(&cluster).await;
     // A blank node must not claim that the key does not exist.
     let client = cluster.client();
-    client.send_to(cluster.address(1), get_stale("precious")).await.unwrap_err();
+    client.send_to(cluster.nodes.address(1), get_stale("precious")).await.unwrap_err();
     assert_ne!(cluster.status(1).await.problem, "");
     // Nor does it vote for a node with data, which may lack a committed entry.
     (4..=5).for_each(|id| cluster.run(id));
@@ -95,13 +97,13 @@ fn copy_files(from: &Path, to: &Path) {
 
 #[tokio::test]
 async fn follower_with_an_older_copy_of_its_directory_catches_up() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     let mut session = cluster.client().session();
     session.send(put("k", "old")).await.unwrap();
     cluster.wait_for_replication().await;
     let (_, follower) = cluster.leader_and_follower().await;
-    let copy = cluster.root.path().join("copy");
-    cluster.kill(follower);
+    let copy = cluster.nodes.directory().join("copy");
+    cluster.nodes.kill(follower);
     copy_files(&cluster.directory(follower), &copy);
     cluster.run(follower);
     for _ in 0..20 {
@@ -113,13 +115,13 @@ async fn follower_with_an_older_copy_of_its_directory_catches_up() {
     std::fs::rename(copy, cluster.directory(follower)).unwrap();
     cluster.run(follower);
     cluster.wait_for_replication().await;
-    let found = cluster.client().send_to(cluster.address(follower), get_stale("k")).await;
+    let found = cluster.client().send_to(cluster.nodes.address(follower), get_stale("k")).await;
     assert_eq!(found.unwrap().kvs[0].version, 21);
 }
 
 #[tokio::test]
 async fn cluster_continues_after_all_addresses_have_changed() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     // The second round has a member whose address is in the settings of no other node.
     for size in [3, 4] {
         if size == 4 {
@@ -129,9 +131,9 @@ async fn cluster_continues_after_all_addresses_have_changed() {
         cluster.wait_for_replication().await;
         for id in 1..=size {
             let snapshot = pb::TakeSnapshotRequest {};
-            cluster.client().send_to(cluster.address(id), snapshot).await.unwrap();
+            cluster.client().send_to(cluster.nodes.address(id), snapshot).await.unwrap();
         }
-        (1..=size).for_each(|id| cluster.kill(id));
+        (1..=size).for_each(|id| cluster.nodes.kill(id));
         cluster.change_addresses();
         (1..=size).for_each(|id| cluster.run(id));
         cluster.client().session().send(put("k", "2")).await.unwrap();
@@ -139,9 +141,11 @@ async fn cluster_continues_after_all_addresses_have_changed() {
         let client = cluster.client();
         let expected = cluster.addresses().into_iter().map(|it| vec![format!("http://{it}")]);
         let expected = expected.collect::<Vec<_>>();
-        for (id, node) in &cluster.nodes {
+        for id in cluster.nodes.ids() {
+            let node = &cluster.nodes[id];
             until(node, async || {
-                let list = client.send_to(cluster.address(*id), MemberListRequest::default()).await;
+                let list =
+                    client.send_to(cluster.nodes.address(id), MemberListRequest::default()).await;
                 let urls = list.ok()?.members.into_iter().map(|member| member.client_ur_ls);
                 urls.eq(expected.clone()).then_some(())
             })
@@ -153,9 +157,9 @@ async fn cluster_continues_after_all_addresses_have_changed() {
 
 #[tokio::test]
 async fn client_host_changes_only_the_addresses_for_clients() {
-    let cluster = Cluster::start(1, &[("RAFT_CLIENT_HOST", "gateway.example")]).await;
+    let cluster = RaftCluster::start(1, &[("RAFT_CLIENT_HOST", "gateway.example")]).await;
     let list = cluster.client().send(MemberListRequest { linearizable: true }).await.unwrap();
-    let (_, port) = cluster.address(1).rsplit_once(':').unwrap();
+    let (_, port) = cluster.nodes.address(1).rsplit_once(':').unwrap();
     assert_eq!(list.members[0].client_ur_ls, [format!("http://gateway.example:{port}")]);
-    assert_eq!(list.members[0].peer_ur_ls, [format!("http://{}", cluster.address(1))]);
+    assert_eq!(list.members[0].peer_ur_ls, [format!("http://{}", cluster.nodes.address(1))]);
 }

@@ -6,15 +6,15 @@ use std::net::TcpStream;
 use serde_json::{Value, json};
 use testing::http;
 
-use super::cluster::{Cluster, TEST_TIMEOUT};
+use super::cluster::{RaftCluster, TEST_TIMEOUT};
 
-fn request(cluster: &Cluster, method: &str, path: &str, body: &str) -> (u16, Value) {
-    let (status, text) = http::request(cluster.address(1), method, path, Some(body)).unwrap();
+fn request(cluster: &RaftCluster, method: &str, path: &str, body: &str) -> (u16, Value) {
+    let (status, text) = http::request(cluster.nodes.address(1), method, path, Some(body)).unwrap();
     (status, serde_json::from_str(&text).unwrap_or_else(|_| panic!("{path}: {status} {text}")))
 }
 
 /// Returns a successful response without its header.
-fn call(cluster: &Cluster, path: &str, body: &str) -> Value {
+fn call(cluster: &RaftCluster, path: &str, body: &str) -> Value {
     let (status, mut response) = request(cluster, "POST", path, body);
     assert_eq!(status, 200, "{path}: {response}");
     assert_eq!(response.as_object_mut().unwrap().remove("header").unwrap()["member_id"], "1");
@@ -28,8 +28,8 @@ struct Response {
 }
 
 impl Response {
-    fn to(cluster: &Cluster, path: &str, header: &str, body: &str) -> Self {
-        let mut stream = TcpStream::connect(cluster.address(1)).unwrap();
+    fn to(cluster: &RaftCluster, path: &str, header: &str, body: &str) -> Self {
+        let mut stream = TcpStream::connect(cluster.nodes.address(1)).unwrap();
         stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         let length = body.len();
         let head = format!("POST {path} HTTP/1.1\r\n{header}\r\ncontent-length: {length}\r\n\r\n");
@@ -58,7 +58,7 @@ impl Response {
 
 #[tokio::test]
 async fn every_unary_call_is_served_as_json() {
-    let cluster = Cluster::start(1, &[]).await;
+    let cluster = RaftCluster::start(1, &[]).await;
     let call = |path: &str, body| call(&cluster, &format!("/v3/{path}"), body);
     assert_eq!(call("lease/grant", r#"{"ID":5,"TTL":"600"}"#), json!({ "ID": "5", "TTL": "600" }));
     assert_eq!(call("kv/put", r#"{"key":"YQ==","value":"MQ==","lease":"5","new":[1]}"#), json!({}));
@@ -80,7 +80,7 @@ async fn every_unary_call_is_served_as_json() {
     }
     call("kv/lease/revoke", r#"{"ID":5}"#);
     assert_eq!(call("lease/timetolive", r#"{"ID":5}"#)["TTL"], "-1");
-    let url = format!("http://{}", cluster.address(1));
+    let url = format!("http://{}", cluster.nodes.address(1));
     assert_eq!(call("cluster/member/list", "{}")["members"][0]["clientURLs"], json!([url]));
     assert_eq!(call("maintenance/alarm", ""), json!({}));
     assert_eq!(call("maintenance/defragment", ""), json!({}));
@@ -95,7 +95,7 @@ async fn every_unary_call_is_served_as_json() {
 
 #[tokio::test]
 async fn rejected_requests_change_nothing() {
-    let cluster = Cluster::start(1, &[]).await;
+    let cluster = RaftCluster::start(1, &[]).await;
     let text = "etcdserver: requested lease not found";
     let error = json!({ "error": text, "code": 5, "message": text });
     assert_eq!(request(&cluster, "POST", "/v3/lease/revoke", r#"{"ID":5}"#), (404, error));
@@ -124,7 +124,7 @@ async fn rejected_requests_change_nothing() {
 
 #[tokio::test]
 async fn streams_send_a_chunk_for_each_response() {
-    let mut cluster = Cluster::start(2, &[]).await;
+    let mut cluster = RaftCluster::start(2, &[]).await;
     let header = "grpc-metadata-hasleader: true";
     call(&cluster, "/v3/lease/grant", r#"{"ID":5,"TTL":600}"#);
     let mut renewals = Response::to(&cluster, "/v3/lease/keepalive", header, r#"{"ID":5}{"ID":6}"#);
@@ -146,7 +146,7 @@ async fn streams_send_a_chunk_for_each_response() {
         events[1],
         json!({ "type": "DELETE", "kv": { "key": "YQ==", "mod_revision": "3" } })
     );
-    cluster.kill(2);
+    cluster.nodes.kill(2);
     let error = &watch.chunk().unwrap()["error"];
     assert_eq!(error["message"], "etcdserver: no leader");
     assert_eq!([&error["grpc_code"], &error["http_code"]], [14, 503]);

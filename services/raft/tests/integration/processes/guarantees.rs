@@ -14,26 +14,26 @@ use raft::client::{Client, Error, Options};
 use rustix::process::Signal;
 use testing::wait::until;
 
-use super::cluster::{Cluster, TEST_TIMEOUT, get, get_stale, put};
+use super::cluster::{RaftCluster, TEST_TIMEOUT, get, get_stale, put};
 use super::load::Load;
 use super::watches::watch_of;
 
 #[tokio::test]
 async fn restarts_lose_no_data() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     let load = Load::start(&cluster, 6);
     // The store stays available during a rolling restart.
     for id in 1..=3 {
         load.progress(50).await;
-        cluster.node(id).signal(Signal::TERM);
-        let status = cluster.node(id).wait_for_exit(TEST_TIMEOUT).await;
-        assert!(status.success(), "{status}\n{}", cluster.node(id).log());
+        cluster.nodes[id].signal(Signal::TERM);
+        let status = cluster.nodes[id].wait_for_exit(TEST_TIMEOUT).await;
+        assert!(status.success(), "{status}\n{}", cluster.nodes[id].log());
         cluster.run(id);
         cluster.wait_for_replication().await;
     }
     load.progress(300).await;
     for id in 1..=3 {
-        cluster.kill(id);
+        cluster.nodes.kill(id);
     }
     for id in 1..=3 {
         cluster.run(id);
@@ -44,7 +44,7 @@ async fn restarts_lose_no_data() {
 
 #[tokio::test]
 async fn node_without_its_data_must_rejoin_as_a_new_member() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     let load = Load::start(&cluster, 4);
     load.progress(50).await;
     let victim = cluster.leader().await;
@@ -52,7 +52,7 @@ async fn node_without_its_data_must_rejoin_as_a_new_member() {
     for _ in 0..2 {
         cluster.wipe(victim);
         cluster.run(victim);
-        let node = &cluster.nodes[&victim];
+        let node = &cluster.nodes[victim];
         let remedy = format!("member remove {victim}");
         until(node, async || node.log().contains(&remedy).then_some(())).await;
         load.progress(50).await;
@@ -65,7 +65,7 @@ async fn node_without_its_data_must_rejoin_as_a_new_member() {
 
 #[tokio::test]
 async fn new_member_catches_up_by_snapshot() {
-    let mut cluster = Cluster::start(2, &[("RAFT_LOG_KIB", "16")]).await;
+    let mut cluster = RaftCluster::start(2, &[("RAFT_LOG_KIB", "16")]).await;
     let mut session = cluster.client().session();
     for number in 0..100 {
         session.send(put(format!("key-{number}"), vec![b'x'; 1000])).await.unwrap();
@@ -76,7 +76,7 @@ async fn new_member_catches_up_by_snapshot() {
     let joined = cluster.status(3).await;
     assert!(joined.snapshot > 0 && joined.keys == 100, "{joined:?}");
     // The node rejoins if it is removed while it is down.
-    cluster.kill(3);
+    cluster.nodes.kill(3);
     cluster.remove(3).await;
     cluster.run(3);
     // A heartbeat from before the removal may still be queued for it.
@@ -89,12 +89,12 @@ async fn new_member_catches_up_by_snapshot() {
 
 #[tokio::test]
 async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
-    let cluster = Cluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
+    let cluster = RaftCluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
     let connector = Connector::new(None);
     let mut session = cluster.client().session();
     // If only its responses are lost, the node still receives heartbeats and knows a leader.
     for direction in [Direction::Both, Direction::Out] {
-        let address = cluster.address(cluster.leader_and_follower().await.1);
+        let address = cluster.nodes.address(cluster.leader_and_follower().await.1);
         let client = Client::new(connector.clone(), [address], Options::default()).unwrap();
         let mut watch = client.watch(watch_of("during")).await.unwrap();
         let partition = Injection::Partition { peers: Vec::new(), direction };
@@ -110,13 +110,13 @@ async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
 
 #[tokio::test]
 async fn node_without_a_majority_is_alive_but_not_ready() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     let client = cluster.client_within(Duration::from_secs(1));
     cluster.client().session().send(put("before", "1")).await.unwrap();
     cluster.wait_for_replication().await;
-    cluster.kill(1);
-    cluster.kill(2);
-    let address = cluster.address(3).parse().unwrap();
+    cluster.nodes.kill(1);
+    cluster.nodes.kill(2);
+    let address = cluster.nodes.address(3).parse().unwrap();
     let started = Instant::now();
     let store = "etcdserverpb.KV";
     while health::check(address, None, store, TEST_TIMEOUT).await.unwrap() != Status::NotServing {
@@ -142,19 +142,19 @@ async fn node_without_a_majority_is_alive_but_not_ready() {
 async fn write_through_a_follower_survives_the_death_of_the_leader() {
     let timeouts = [("RAFT_ELECTION_MIN_MS", "1500"), ("RAFT_ELECTION_MAX_MS", "2500")];
     let variables = [&[("ENSEMBLE_FAULTS", "on")][..], &timeouts].concat();
-    let mut cluster = Cluster::start(3, &variables).await;
+    let mut cluster = RaftCluster::start(3, &variables).await;
     cluster.client().send(put("before", "1")).await.unwrap();
     cluster.wait_for_replication().await;
     let (leader, follower) = cluster.leader_and_follower().await;
     // The leader dies after it has sent the entry, and before it receives an acknowledgement.
     let delay = Injection::Delay { min_ms: 500, max_ms: 500 };
-    delay.inject(&Connector::new(None), cluster.address(leader)).await.unwrap();
+    delay.inject(&Connector::new(None), cluster.nodes.address(leader)).await.unwrap();
     let before = cluster.status(follower).await.last_index;
     let mut store = KvClient::new(cluster.channel(follower).await);
     let crash = async {
         let has_entry = async || (before < cluster.status(follower).await.last_index).then_some(());
-        until(&cluster.nodes[&follower], has_entry).await;
-        cluster.kill(leader);
+        until(&cluster.nodes[follower], has_entry).await;
+        cluster.nodes.kill(leader);
     };
     let (written, ()) = tokio::join!(store.put(put("k", "1")), crash);
     let revision = written.unwrap().into_inner().header.unwrap().revision;
@@ -164,13 +164,13 @@ async fn write_through_a_follower_survives_the_death_of_the_leader() {
 
 #[tokio::test]
 async fn request_waits_for_the_election_after_the_death_of_the_leader() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     cluster.client().session().send(put("before", "1")).await.unwrap();
     cluster.wait_for_replication().await;
     let (leader, follower) = cluster.leader_and_follower().await;
     let mut writer = KvClient::new(cluster.channel(follower).await);
     let mut reader = writer.clone();
-    cluster.kill(leader);
+    cluster.nodes.kill(leader);
     let (written, read) = tokio::join!(writer.put(put("k", "1")), reader.range(get("before")));
     written.unwrap();
     assert_eq!(read.unwrap().get_ref().kvs[0].value, "1");
@@ -179,33 +179,33 @@ async fn request_waits_for_the_election_after_the_death_of_the_leader() {
 
 #[tokio::test]
 async fn leader_with_a_stalled_disk_is_replaced() {
-    let cluster = Cluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
+    let cluster = RaftCluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
     cluster.wait_for_replication().await;
     let (leader, follower) = cluster.leader_and_follower().await;
     let stall = Injection::Stall { for_ms: 600_000 };
-    stall.inject(&Connector::new(None), cluster.address(leader)).await.unwrap();
+    stall.inject(&Connector::new(None), cluster.nodes.address(leader)).await.unwrap();
     // A node gives a request 7 s, and a leader keeps sending `Syncing` for 10 s.
     KvClient::new(cluster.channel(follower).await).put(put("k", "1")).await.unwrap();
-    let node = &cluster.nodes[&leader];
+    let node = &cluster.nodes[leader];
     until(node, async || node.log().contains("waits for its disk").then_some(())).await;
-    Injection::Heal.inject(&Connector::new(None), cluster.address(leader)).await.unwrap();
+    Injection::Heal.inject(&Connector::new(None), cluster.nodes.address(leader)).await.unwrap();
     cluster.wait_for_replication().await;
 }
 
 #[tokio::test]
 async fn idle_stream_of_renewals_ends_when_the_leader_is_gone() {
-    let mut cluster = Cluster::start(2, &[]).await;
+    let mut cluster = RaftCluster::start(2, &[]).await;
     let (leader, follower) = cluster.leader_and_follower().await;
     let mut leases = LeaseClient::new(cluster.channel(follower).await);
     let mut renewals = leases.lease_keep_alive(tokio_stream::pending()).await.unwrap().into_inner();
-    cluster.kill(leader);
+    cluster.nodes.kill(leader);
     let end = tokio::time::timeout(TEST_TIMEOUT, renewals.message()).await.expect("in time");
     assert_eq!(end.unwrap_err().code(), tonic::Code::Unavailable);
 }
 
 #[tokio::test]
 async fn stream_above_the_limit_of_a_connection_gets_an_error() {
-    let cluster = Cluster::start(1, &[]).await;
+    let cluster = RaftCluster::start(1, &[]).await;
     let channel = cluster.channel(1).await;
     let mut leases = LeaseClient::new(channel.clone());
     let mut streams = Vec::new();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_tools::SYSTEM;
 
-use super::cluster::{Cluster, TEST_TIMEOUT};
+use super::cluster::{RaftCluster, TEST_TIMEOUT};
 use testing::commands::frontend;
 
 pub(crate) struct Load(fault_test::Load);
@@ -12,7 +12,7 @@ pub(crate) struct Load(fault_test::Load);
 impl Load {
     /// Starts clients, which send requests until [`Self::end`]. They change the members of a
     /// cluster of three only then.
-    pub(crate) fn start(cluster: &Cluster, clients: u64) -> Self {
+    pub(crate) fn start(cluster: &RaftCluster, clients: u64) -> Self {
         // The deadline is shorter than an outage, so that some outcomes are unknown.
         let frontend = frontend(&cluster.addresses(), Duration::from_millis(700));
         Self(fault_test::Load::start(

@@ -9,7 +9,7 @@ use raft::client::{Client, Options};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::{Code, Status};
 
-use super::cluster::{Cluster, TEST_TIMEOUT, get_stale, put};
+use super::cluster::{RaftCluster, TEST_TIMEOUT, get_stale, put};
 use super::watches::{Stream, watch_of};
 
 /// Forwards each new connection to the target of that moment, as a Kubernetes Service does.
@@ -36,9 +36,9 @@ fn assert_removed(status: &Status) {
 
 #[tokio::test]
 async fn removed_member_sends_its_clients_to_another_node() {
-    let cluster = Cluster::start(3, &[]).await;
+    let cluster = RaftCluster::start(3, &[]).await;
     let (leader, removed) = cluster.leader_and_follower().await;
-    let target = Arc::new(Mutex::new(cluster.address(removed).to_owned()));
+    let target = Arc::new(Mutex::new(cluster.nodes.address(removed).to_owned()));
     let address = start_balancer(target.clone()).await;
     let channel = Connector::new(None).connect(&address, TEST_TIMEOUT).await.unwrap();
     let mut store = KvClient::new(channel.clone());
@@ -51,7 +51,7 @@ async fn removed_member_sends_its_clients_to_another_node() {
     assert_removed(&store.range(stale.clone()).await.unwrap_err());
 
     // The removed node closes the connection, and the next one goes elsewhere.
-    cluster.address(leader).clone_into(&mut target.lock().unwrap());
+    cluster.nodes.address(leader).clone_into(&mut target.lock().unwrap());
     let started = Instant::now();
     while let Err(status) = store.range(stale.clone()).await {
         assert!(started.elapsed() < TEST_TIMEOUT, "still connected to the removed node: {status}");
@@ -59,20 +59,21 @@ async fn removed_member_sends_its_clients_to_another_node() {
     }
     // The typed client finds the other nodes even if it knows only the removed one.
     let options = Options { deadline: TEST_TIMEOUT, ..Options::default() };
-    let client = Client::new(Connector::new(None), [cluster.address(removed)], options).unwrap();
+    let client =
+        Client::new(Connector::new(None), [cluster.nodes.address(removed)], options).unwrap();
     client.send_to_any(stale).await.unwrap();
     client.session().send(put("k", "1")).await.unwrap();
 }
 
 #[tokio::test]
 async fn node_that_is_removed_right_after_joining_does_not_join_again() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     cluster.run(4);
     cluster.wait_for_voter(4).await;
     cluster.remove(4).await;
     // Nothing signals that a node does not retry, so this waits for two retry intervals.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    cluster.kill(4);
+    cluster.nodes.kill(4);
     let members = cluster.status(cluster.leader().await).await.members;
     assert_eq!(members.len(), 3, "{members:?}");
 }

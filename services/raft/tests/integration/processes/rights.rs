@@ -15,7 +15,7 @@ use proto::etcdserverpb::kv_client::KvClient;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tonic::{Code, Status};
 
-use super::cluster::{Cluster, TEST_TIMEOUT, get_stale, put};
+use super::cluster::{RaftCluster, TEST_TIMEOUT, get_stale, put};
 
 /// Writes a directory for each name, with certificates of one new authority.
 fn write_certificates<const N: usize>(root: &Path, names: [&str; N]) -> [PathBuf; N] {
@@ -56,9 +56,9 @@ async fn certificate_has_only_the_rights_of_its_name() {
         ("ENSEMBLE_FAULTS", "on"),
         ("RAFT_CLIENTS", "web-*"),
     ];
-    let cluster = Cluster::start_with(connector(&admin), 2, &variables).await;
+    let cluster = RaftCluster::start_with(connector(&admin), 2, &variables).await;
     cluster.client().session().send(put("k", "1")).await.unwrap();
-    let address = cluster.address(1);
+    let address = cluster.nodes.address(1);
     for (directory, expected) in [
         (&node, [true, true, true, true]),
         (&admin, [true, true, true, false]),

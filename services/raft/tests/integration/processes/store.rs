@@ -7,7 +7,7 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as etcd, AlarmType};
 use raft::client::{Error, prefix_end};
 
-use super::cluster::{Cluster, TEST_TIMEOUT, get, put};
+use super::cluster::{RaftCluster, TEST_TIMEOUT, get, put};
 
 fn grant(ttl: i64) -> etcd::LeaseGrantRequest {
     etcd::LeaseGrantRequest { ttl, id: 0 }
@@ -15,25 +15,25 @@ fn grant(ttl: i64) -> etcd::LeaseGrantRequest {
 
 #[tokio::test]
 async fn lease_counts_down_on_an_idle_store_and_under_the_next_leader() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = RaftCluster::start(3, &[]).await;
     let client = cluster.client();
     let id = client.session().send(grant(600)).await.unwrap().id;
     let time_to_live = etcd::LeaseTimeToLiveRequest { id, keys: false };
     // No entry carries the time to the followers within this period.
     tokio::time::sleep(Duration::from_millis(3200)).await;
-    for id in cluster.ids() {
-        let lease = client.send_to(cluster.address(id), time_to_live).await;
+    for id in cluster.nodes.ids() {
+        let lease = client.send_to(cluster.nodes.address(id), time_to_live).await;
         assert!(matches!(lease, Ok(ref it) if (500..=597).contains(&it.ttl)), "{lease:?}");
     }
     let leader = cluster.leader().await;
-    cluster.kill(leader);
+    cluster.nodes.kill(leader);
     let lease = client.send(time_to_live).await.unwrap();
     assert!(lease.ttl <= 598 && lease.granted_ttl == 600, "{lease:?}");
 }
 
 #[tokio::test]
 async fn lease_expires_although_the_leader_changes_all_the_time() {
-    let cluster = Cluster::start(3, &[]).await;
+    let cluster = RaftCluster::start(3, &[]).await;
     let client = cluster.client();
     let started = Instant::now();
     let mut session = client.session();
@@ -50,7 +50,7 @@ async fn lease_expires_although_the_leader_changes_all_the_time() {
 
 #[tokio::test]
 async fn full_store_accepts_only_deletions_until_its_alarm_is_cleared() {
-    let mut cluster = Cluster::start(3, &[("RAFT_STORE_MIB", "1")]).await;
+    let mut cluster = RaftCluster::start(3, &[("RAFT_STORE_MIB", "1")]).await;
     let client = cluster.client();
     let mut session = client.session();
     let alarms = async |action: AlarmAction| {
@@ -68,7 +68,7 @@ async fn full_store_accepts_only_deletions_until_its_alarm_is_cleared() {
     assert_eq!(session.send(large(3)).await.unwrap_err(), full);
     // The alarm is replicated.
     let leader = cluster.leader().await;
-    cluster.kill(leader);
+    cluster.nodes.kill(leader);
     assert!(alarms(AlarmAction::Get).await.contains(&AlarmType::Nospace));
     assert_eq!(client.send(get("k0")).await.unwrap().count, 1);
     let key = "k".into();
@@ -77,7 +77,8 @@ async fn full_store_accepts_only_deletions_until_its_alarm_is_cleared() {
     assert_eq!(session.send(deletion).await.unwrap().deleted, 3);
     assert_eq!(session.send(put("small", "")).await.unwrap_err(), full);
     assert_eq!(session.send(grant(10)).await.unwrap_err(), full);
-    let status = client.send_to(cluster.address(cluster.leader().await), etcd::StatusRequest {});
+    let status =
+        client.send_to(cluster.nodes.address(cluster.leader().await), etcd::StatusRequest {});
     assert!(status.await.unwrap().errors.concat().contains("NOSPACE"));
 
     alarms(AlarmAction::Deactivate).await;

@@ -9,7 +9,7 @@ use proto::etcdserverpb::DeleteRangeRequest;
 use proto::etcdserverpb::kv_client::KvClient;
 use tokio::task::JoinSet;
 
-use super::cluster::{Cluster, LONG_ELECTION_TIMEOUTS, TEST_TIMEOUT, put};
+use super::cluster::{LONG_ELECTION_TIMEOUTS, RaftCluster, TEST_TIMEOUT, put};
 use testing::collector::{Collector, children_named};
 
 const PUT: &str = "etcdserverpb.KV/Put";
@@ -20,10 +20,10 @@ async fn write_through_a_follower_is_traced_on_all_members() {
     let url = collector.url();
     let variables =
         [&[("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &*url)][..], &LONG_ELECTION_TIMEOUTS].concat();
-    let cluster = Cluster::start(3, &variables).await;
+    let cluster = RaftCluster::start(3, &variables).await;
     let (leader, follower) = cluster.leader_and_follower().await;
     let connector = Connector::new(None);
-    let channel = connector.connect(cluster.address(follower), TEST_TIMEOUT).await.unwrap();
+    let channel = connector.connect(cluster.nodes.address(follower), TEST_TIMEOUT).await.unwrap();
     let span = Span::from_trace(decode_trace(&[&[7; 24][..], &[1]].concat()).expect("a trace"));
     let trace = "07".repeat(16);
     let root = "07".repeat(8);
@@ -39,7 +39,7 @@ async fn write_through_a_follower_is_traced_on_all_members() {
     assert_eq!(commit.node(), leader.to_string());
     let appends = children_named(&spans, &server.id, "raft append");
     let nodes: BTreeSet<_> = appends.iter().map(|append| append.node().to_owned()).collect();
-    assert_eq!(nodes, cluster.ids().iter().map(u64::to_string).collect());
+    assert_eq!(nodes, cluster.nodes.ids().iter().map(u64::to_string).collect());
     for append in appends {
         let index = "ensemble.raft.index";
         assert_eq!(append.attributes[index], commit.attributes[index]);
@@ -55,9 +55,9 @@ async fn trace_load(requests: usize, sampler: &str) -> (usize, usize) {
     let url = collector.url();
     let variables =
         [("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &*url), ("OTEL_TRACES_SAMPLER", sampler)];
-    let cluster = Cluster::start(1, &variables).await;
+    let cluster = RaftCluster::start(1, &variables).await;
     let connect = async || {
-        let address = cluster.address(cluster.ids()[0]);
+        let address = cluster.nodes.address(cluster.nodes.ids()[0]);
         KvClient::new(Connector::new(None).connect(address, TEST_TIMEOUT).await.unwrap())
     };
     let client = connect().await;

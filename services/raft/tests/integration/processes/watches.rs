@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use super::cluster::{Cluster, TEST_TIMEOUT, put};
+use super::cluster::{RaftCluster, TEST_TIMEOUT, put};
 
 /// A stream without the retries of the typed client, and with gRPC's default limit of 4 MiB.
 pub(crate) struct Stream {
@@ -89,8 +89,8 @@ fn describe(response: &WatchResponse) -> impl Iterator<Item = String> {
     })
 }
 
-async fn start() -> (Cluster, Stream) {
-    let cluster = Cluster::start(1, &[]).await;
+async fn start() -> (RaftCluster, Stream) {
+    let cluster = RaftCluster::start(1, &[]).await;
     let stream = Stream::open(cluster.channel(1).await).await;
     (cluster, stream)
 }
@@ -200,7 +200,7 @@ async fn long_history_is_split_between_revisions_and_precedes_the_progress() {
 
 #[tokio::test]
 async fn stream_ends_when_its_node_is_cut_off() {
-    let cluster = Cluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
+    let cluster = RaftCluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
     let (leader, follower) = cluster.leader_and_follower().await;
     let mut streams = Vec::new();
     for id in [leader, follower] {
@@ -210,7 +210,7 @@ async fn stream_ends_when_its_node_is_cut_off() {
     }
     for id in [leader, follower] {
         let partition = Injection::Partition { peers: Vec::new(), direction: Direction::Both };
-        partition.inject(&Connector::new(None), cluster.address(id)).await.unwrap();
+        partition.inject(&Connector::new(None), cluster.nodes.address(id)).await.unwrap();
     }
     for stream in streams {
         let status = stream.failure().await;
