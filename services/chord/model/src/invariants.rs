@@ -13,8 +13,9 @@ use simulator::{
     EventCounts, Invariant, Observation, Run, Setup, Simulator, Stop, Violation, require,
 };
 
+use crate::ChordModel;
 use crate::labels::describe_key;
-use crate::{ChordModel, Ring};
+use crate::ring::{ONE_RING, RECOVERY, Ring};
 
 pub(crate) const NO_LOST_KEYS: Invariant = Invariant::new(
     "No Lost Keys",
@@ -34,16 +35,6 @@ const SAFE_ELECTIONS: Invariant = Invariant::new(
     "Safe Elections",
     "Each election for an id has a higher term than the last one, and its group is large enough \
      for r copies. It is checked with check_elections=1, so that a bug can first show its effect.",
-);
-pub(crate) const ONE_RING: Invariant = Invariant::new(
-    "One Ring",
-    "There is one ordered ring, and every member is on it or leads to it (Zave). A partition \
-     splits the ring, so this is checked at every step only with check_ring=1.",
-);
-pub(crate) const RECOVERY: Invariant = Invariant::new(
-    "Recovery",
-    "After the faults, all neighbours and fingers become right, each key is on exactly its group, \
-     and a find of it succeeds. This needs fewer than r crashes at once.",
 );
 
 pub(crate) const ALL: &[Invariant] =

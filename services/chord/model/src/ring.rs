@@ -7,8 +7,18 @@ use chord_protocol::{Chord, Id, IdSpace, Interval, Invariants, Key, Member, Vote
 use protocol::Protocol as _;
 use simulator::{Invariant, Violation, require};
 
-use crate::invariants::{ONE_RING, RECOVERY};
 use crate::labels::describe_key;
+
+pub(crate) const ONE_RING: Invariant = Invariant::new(
+    "One Ring",
+    "There is one ordered ring, and every member is on it or leads to it (Zave). A partition \
+     splits the ring, so this is checked at every step only with check_ring=1.",
+);
+pub(crate) const RECOVERY: Invariant = Invariant::new(
+    "Recovery",
+    "After the faults, all neighbours and fingers become right, each key is on exactly its group, \
+     and a find of it succeeds. This needs fewer than r crashes at once.",
+);
 
 /// The members of a ring at one instant. Each check returns what is wrong as its error.
 #[derive(Debug)]

@@ -122,7 +122,7 @@ pub fn assert_transcripts_match(simulation: &Simulation, package: &str) {
         }
         assert!(
             is_update || text == transcript,
-            "{name} differs from its run; if the run is right, set UPDATE_GOLDENFILES=1:\n{transcript}"
+            "{name} differs from its run; UPDATE_GOLDENFILES=1 accepts the run:\n{transcript}"
         );
         assert_eq!(is_violated, lesson.script().contains(" bug="), "is {name} violated?");
     }

@@ -83,24 +83,7 @@ pub(crate) fn label(message: &Message) -> Label {
             _ => Label { is_routine: true, ..request("Heartbeat", 6, "", append_fields(append)) },
         },
         Message::AppendEntriesResponse(it) => append_response(it),
-        Message::InstallSnapshot(InstallSnapshot {
-            term,
-            last_included,
-            chunk_index,
-            done,
-            ..
-        }) => {
-            let index = last_included.index.0;
-            let last_term = last_included.term.0;
-            let mut fields = numbers([
-                ("term", term.0),
-                ("lastIncludedIndex", index),
-                ("lastIncludedTerm", last_term),
-                ("chunk", *chunk_index),
-            ]);
-            fields.push(("done", done.to_string()));
-            request("InstallSnapshot", 2, "snapshot", fields)
-        }
+        Message::InstallSnapshot(it) => request("InstallSnapshot", 2, "snapshot", chunk_fields(it)),
         Message::InstallSnapshotResponse(it) => response(
             "InstallSnapshot response",
             2,
@@ -122,6 +105,17 @@ pub(crate) fn label(message: &Message) -> Label {
             response("Forwarded response", 1, "response", vec![("content", format!("{message:?}"))])
         }
     }
+}
+
+fn chunk_fields(chunk: &InstallSnapshot) -> Fields {
+    let mut fields = numbers([
+        ("term", chunk.term.0),
+        ("lastIncludedIndex", chunk.last_included.index.0),
+        ("lastIncludedTerm", chunk.last_included.term.0),
+        ("chunk", chunk.chunk_index),
+    ]);
+    fields.push(("done", chunk.done.to_string()));
+    fields
 }
 
 fn request(kind: &str, colour: u8, text: &str, fields: Fields) -> Label {

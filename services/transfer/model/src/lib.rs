@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `lib.rs` | the model, its parameters and its requests |
 //! | `node.rs` | a node: it drives the real protocol |
-//! | `disk.rs`, `path.rs` | files that a power loss damages; the MTU and a bottleneck |
+//! | `disk.rs`, `node/path.rs` | files that a power loss damages; the MTU and a bottleneck |
 //! | `invariants.rs` | what is true of each outcome, and after the faults |
 //! | `bugs.rs` | the bugs that a setup can inject |
 //! | `random_tests.rs` | transfers under random faults |
@@ -17,7 +17,6 @@ mod disk;
 mod invariants;
 mod labels;
 mod node;
-mod path;
 mod random_tests;
 mod sentences;
 mod state;
@@ -34,8 +33,8 @@ use simulator::{
 
 use self::disk::{Content, Disk, JobId, Record};
 use self::invariants::Checker;
+use self::node::path::{Bottleneck, Path};
 use self::node::{Datagram, Job, Kind, Node, Request, Timer};
-use self::path::{Bottleneck, Path};
 use self::state::State;
 
 /// The file transfer in the simulator.

@@ -1,5 +1,7 @@
 //! A node in the simulator. It drives one real [`Transfer`] for each connection.
 
+pub(crate) mod path;
+
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::time::Duration;
@@ -10,9 +12,9 @@ use transfer_protocol::{
     ServerHello, Transfer, View, compat,
 };
 
+use self::path::Path;
 use crate::SERVER;
 use crate::disk::{Content, Disk, JobId, Record};
-use crate::path::Path;
 
 /// The time to sync and rename a file.
 const STORE_TIME: Duration = Duration::from_millis(30);

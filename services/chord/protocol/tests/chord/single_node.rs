@@ -436,7 +436,7 @@ fn read_waits_for_the_replicas_of_a_write() {
     let mut test = TestNode::member(16, 8, 24);
     test.execute(8, 5, save());
     test.execute(8, 6, Action::Find);
-    assert_eq!(test.responses, []);
+    assert!(test.responses.is_empty(), "{:?}", test.responses);
     test.respond(24, PeerResponse::Replicated);
     let Action::Save(value) = save() else { unreachable!() };
     let completed = [Outcome::Saved, Outcome::Found(value)].map(PeerResponse::Executed);
@@ -656,7 +656,7 @@ fn messages_for_other_nodes_or_after_leaving_are_ignored() {
             peer(8).node(),
             Message { from: peer(8), to, ring: None, body },
         ));
-        assert_eq!(test.responses, []);
+        assert!(test.responses.is_empty(), "{:?}", test.responses);
     }
     test.handle(Input::Request(Request::Leave));
     for other in [8, 24] {
@@ -673,7 +673,7 @@ fn messages_for_other_nodes_or_after_leaving_are_ignored() {
     );
     test.responses.clear();
     test.receive_request(8, 5, PeerRequest::GetInfo);
-    assert_eq!(test.responses, []);
+    assert!(test.responses.is_empty(), "{:?}", test.responses);
 }
 
 #[test]

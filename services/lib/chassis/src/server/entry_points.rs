@@ -214,13 +214,12 @@ impl Chassis {
         let listener = self.take_listener().await?;
         let tls = self.connector.tls().cloned();
         let shutdown = self.shutdown.clone();
-        let is_json = services.has_json_health;
         let rights = services.rights;
         let page = health::Page {
             ready: ready.clone().into(),
             waiting: self.waiting.clone(),
             shutdown: shutdown.clone(),
-            is_json,
+            is_json: services.has_json_health,
         };
         let marks_other_users = services.marks_other_users && platform::lists_connections();
         let port =

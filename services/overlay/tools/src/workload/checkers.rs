@@ -317,6 +317,23 @@ mod tests {
     }
 
     #[test]
+    fn process_that_took_no_part_must_be_named_as_missing() {
+        let response = json!({ "result": "A|B|B-processed", "complete": true,
+            "visits": ["A", "B"] });
+        let silent_gap = request("process", 0, Outcome::Succeeded(response));
+        assert_eq!(failures(vec![silent_gap], None), "overlay/missing-reported");
+    }
+
+    #[test]
+    fn digest_must_be_that_of_the_payload() {
+        for (text, expected) in [(&TEXTS[1], ""), (&TEXTS[0], "overlay/correct-result")] {
+            let response = json!({ "result": text.digest, "complete": true, "parts": [[0, 290]] });
+            let digest = request("digest", 0, Outcome::Succeeded(response));
+            assert_eq!(failures(vec![digest], None), expected);
+        }
+    }
+
+    #[test]
     fn parts_cover_the_payload_and_agree_with_the_result() {
         let reported = "overlay/missing-reported";
         let correct = "overlay/correct-result";

@@ -6,7 +6,7 @@ use std::time::Duration;
 use protocol::NodeId;
 use transfer_protocol::Message;
 
-use crate::node::Datagram;
+use super::Datagram;
 
 /// The bytes of UDP and IP.
 const HEADERS: u64 = 30;
