@@ -86,7 +86,7 @@ impl CompatSocket<SubSocket> {
     pub(crate) async fn probe(&mut self) -> anyhow::Result<()> {
         // A host that has restarted has forgotten the connection, and resets it when data arrives.
         self.socket.unsubscribe(UNUSED_TOPIC).await?;
-        // A server that is frozen or unreachable completes no handshake.
+        // A server that is paused or unreachable completes no handshake.
         Self::connect(&self.address).await.map(drop)
     }
 }

@@ -283,7 +283,7 @@ async fn requests_of_a_dead_or_paused_worker_are_retried_on_another() {
 }
 
 #[tokio::test]
-async fn legacy_worker_notices_a_frozen_broker_and_joins_the_next_one() {
+async fn legacy_worker_notices_a_paused_broker_and_joins_the_next_one() {
     let broker = Broker::start().await;
     let worker = broker.start_legacy_gcd_with("200");
     assert_eq!(round_trip(&mut broker.client().await, "gcd 4 6").await, "gcd for 4 6 is 2");

@@ -9,44 +9,23 @@ import { Links } from "/page/links.js";
 import { Nemesis } from "./nemesis.js";
 import { Starter } from "./starter.js";
 import { HEALTH, links, roleOf } from "/page/state.js";
-import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
+import { liveLook } from "/page/glyph.js";
+import { Stage } from "/page/stage.js";
 
 /** The drawing alone, which the traces view also uses. */
 export class OverviewPicture {
   constructor(app, id = "overview") {
     this.hostBoxes = svg("g");
     this.links = new Links();
-    this.glyphs = svg("g");
     this.over = svg("g");
-    this.picture = svg(
-      "svg.picture",
-      { id, role: "group", "aria-label": "Nodes by host; arrow keys move between them" },
-      this.hostBoxes,
-      this.links.layer,
-      this.over,
-      this.glyphs,
-    );
-    this.element = element("div.frame", this.picture);
+    const behind = [this.hostBoxes, this.links.layer, this.over];
+    this.stage = new Stage(app, { id, label: "Nodes by host", behind });
+    this.element = this.stage.frame;
     this.keyedBoxes = new Keyed(
       this.hostBoxes,
       (key) => box(key),
       (shape, item) => place(shape, item),
     );
-    this.keyed = new Keyed(
-      this.glyphs,
-      (_key, node) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: unit() * 1.5,
-        }),
-      (glyph, node) => {
-        glyph.place(this.layout.places.get(node.key));
-        glyph.update(node, app.now, app.chosen === node.key, {
-          role: node.health === "unreachable" ? "down" : roleOf(node),
-        });
-      },
-      leave,
-    );
-    walk(this.picture, () => [...this.keyed.elements.values()]);
   }
 
   update(app) {
@@ -61,11 +40,8 @@ export class OverviewPicture {
     if (key !== this.layoutKey) {
       this.layoutKey = key;
       this.layout = overview(state, width, size);
-      // Node symbols keep the font size from their creation.
-      if (this.size !== size) this.keyed.reset();
-      this.size = size;
       const { height, hostBoxes } = this.layout;
-      set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
+      this.stage.resize(width, height);
       this.keyedBoxes.show(
         hostBoxes.flatMap((hostBox) => [
           [`host ${hostBox.host}`, { box: hostBox, label: hostBox.host, kind: "host", size }],
@@ -87,8 +63,13 @@ export class OverviewPicture {
       this.chosen = app.chosen;
       this.links.show(links(state), this.layout.places, app.chosen);
     }
-    this.keyed.show(state.nodes);
-    enter(this.keyed.elements.values());
+    const look = (node) =>
+      liveLook(app, node, {
+        at: this.layout.places.get(node.key),
+        radius: size * 1.5,
+        role: node.health === "unreachable" ? "down" : roleOf(node),
+      });
+    this.stage.show([...state.nodes.values()].map(look));
   }
 }
 

@@ -13,8 +13,9 @@
 
 import { ActionForm } from "./actions.js";
 import { Commands } from "./commands.js";
-// Only panels use it. It is loaded here, because `loadPanel` renews only the URLs of a panel.
-import "/page/diagram.js";
+// Only panels use these. They are loaded here, because `loadPanel` renews only the URLs of a panel.
+import "/page/flow.js";
+import "/page/space-time.js";
 import { element, heightOf, loadStyle, screen, set, setText, unit } from "/page/dom.js";
 import { Feed } from "./feed.js";
 import { truncate, title } from "/page/format.js";

@@ -3,7 +3,6 @@
 
 import { fetchJson } from "/page/http.js";
 import { element, set, setText, svg } from "/page/dom.js";
-import { Flights } from "/page/flights.js";
 import { clock, count, truncate, some, span as duration, words } from "/page/format.js";
 import { OverviewPicture } from "./overview.js";
 import { extent, nodeOf, path, tree } from "/page/spans.js";
@@ -25,9 +24,9 @@ export class Waterfall {
   constructor(app) {
     this.app = app;
     this.overview = new OverviewPicture(app, "trace-overview");
-    this.flights = new Flights();
+    this.flights = this.overview.stage.flights;
     this.lines = svg("g.trace-path");
-    this.overview.over.append(this.lines, this.flights.layer);
+    this.overview.over.append(this.lines);
     this.heading = element("h1#trace-title", { tabindex: "-1" }, "Trace");
     this.lead = element("p.lead.numbers#trace-lead");
     this.export = element("a#trace-export.button", "Export as OTLP JSON");

@@ -4,7 +4,7 @@
 import { byId, element, patch, set, setText } from "/page/dom.js";
 import { count } from "/page/format.js";
 import { fetchJson, postJson } from "/page/http.js";
-import { Stage } from "./stage.js";
+import { Cluster } from "./cluster.js";
 
 const POLL_MS = 150;
 const RETRY_MS = 1000;
@@ -26,7 +26,7 @@ const VERDICTS = {
 const selected = new Set();
 /** The last messages by their identity, because a dropped message arrives a second time. */
 const messages = new Map();
-const stage = new Stage(byId("stage-frame"), select);
+const cluster = new Cluster(byId("stage-frame"), select);
 let state = null;
 let lastNumber = 0;
 let isDragging = false;
@@ -126,7 +126,7 @@ function draw() {
   drawControls(state);
   drawFaults(state);
   drawMessages();
-  stage.show(state.view, selected);
+  cluster.show(state.view, selected);
 }
 
 /** Remembers the messages of a response, and returns the ones to animate. */
@@ -135,7 +135,7 @@ function receive(numbered) {
   for (const [number, message] of numbered) {
     const identity = JSON.stringify([message.from, message.to, message.sent_us, message.body]);
     const isOnScreen = messages.has(identity) && !fresh.has(identity);
-    if (!isOnScreen || !stage.isBlocked(message.from, message.to)) fresh.set(identity, message);
+    if (!isOnScreen || !cluster.isBlocked(message.from, message.to)) fresh.set(identity, message);
     messages.set(identity, message);
     lastNumber = number;
   }
@@ -148,7 +148,7 @@ async function poll() {
     const isFirst = state === null;
     state = await fetchJson(`/state/${lastNumber}`);
     const fresh = receive(state.messages);
-    stage.launch(fresh, POLL_MS);
+    cluster.launch(fresh, POLL_MS);
     if (isFirst) showError(null);
     draw();
     await drawLog();

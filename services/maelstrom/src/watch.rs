@@ -19,7 +19,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use crate::live::{Command, Live, View};
 use crate::options::LATENCY_LIMIT_MS;
 
-const FILES: Files = page::files!["page": "index.html", "main.js", "stage.js", "style.css"];
+const FILES: Files = page::files!["page": "cluster.js", "index.html", "main.js", "style.css"];
 /// The most messages in one response. The page animates only a sample of them.
 const MESSAGES_LIMIT: usize = 300;
 /// A report is one file: it runs its inline script, and loads and sends nothing.

@@ -1,7 +1,7 @@
 // Draws the broker: requests leave the clients, wait in the queue of their service, and go to a
 // worker. The request of a dead worker returns to its queue in another colour.
 
-import { Clients, Diagram, box, dot, isDown, label, shift, wire, wireKind } from "/page/diagram.js";
+import { Clients, Diagram, box, dot, isDown, label, shift, wire, wireKind } from "/page/flow.js";
 import { element, patch } from "/page/dom.js";
 import { count, short, truncate } from "/page/format.js";
 import { nodesOf } from "/page/state.js";

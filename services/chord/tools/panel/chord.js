@@ -5,10 +5,10 @@
 import { angle, arc, point, ring, spread } from "./geometry.js";
 import { drawFingers, drawHops, drawKey, fingerOf, fingerTable, listHops } from "./routing.js";
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
-import { Flights } from "/page/flights.js";
 import { count, truncate, short, some } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
-import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
+import { liveLook } from "/page/glyph.js";
+import { Stage } from "/page/stage.js";
 import { byName, clamp, list, number, place, record, text } from "/page/values.js";
 
 const HOP_MS = 800;
@@ -49,38 +49,13 @@ export const actions = [
 export class Drawing {
   constructor(app) {
     this.app = app;
-    this.flights = new Flights();
     this.background = svg("g");
     this.arcs = svg("g.arcs");
     this.fingerLayer = svg("g.fingers");
     this.pathLayer = svg("g.lookup");
-    this.glyphs = svg("g");
     this.labels = svg("g", { "aria-hidden": "true" });
-    this.picture = svg(
-      "svg.picture#chord-circle",
-      { role: "group", "aria-label": "Chord nodes; arrow keys move between them" },
-      this.background,
-      this.arcs,
-      this.fingerLayer,
-      this.pathLayer,
-      this.labels,
-      this.flights.layer,
-      this.glyphs,
-    );
-    this.frame = element("div.frame", this.picture);
-    this.keyed = new Keyed(
-      this.glyphs,
-      (_key, { node }) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: this.radius,
-          label: false,
-        }),
-      (glyph, member) => {
-        glyph.place(member.position);
-        glyph.update(member.node, app.now, app.chosen === member.node.key);
-      },
-      leave,
-    );
+    const behind = [this.background, this.arcs, this.fingerLayer, this.pathLayer, this.labels];
+    this.stage = new Stage(app, { id: "chord-circle", label: "Chord nodes", behind });
     this.keyedArcs = new Keyed(
       this.arcs,
       () => svg("path", svg("title")),
@@ -99,7 +74,6 @@ export class Drawing {
       },
       (entry, item) => this.drawLabel(entry, item),
     );
-    walk(this.picture, () => [...this.keyed.elements.values()]);
     this.rows = element("tbody#chord-table");
     this.keyedRows = new Keyed(this.rows, (key) => row(key, app), drawRow).inOrder();
     this.hops = element("ol.hops#chord-path");
@@ -113,7 +87,7 @@ export class Drawing {
       this.hops,
       legend(),
     );
-    this.element = element("div.halves.chord", this.frame, this.details);
+    this.element = element("div.halves.chord", this.stage.frame, this.details);
     this.more = this.nodes();
   }
 
@@ -156,11 +130,7 @@ export class Drawing {
       const away = this.radius + size * (1.3 + 0.55 * Math.sqrt(Math.abs(Math.sin(thetas[at]))));
       member.label = point(this.middle, out + away, thetas[at]);
     });
-    set(this.picture, {
-      viewBox: `${left} 0 ${width} ${side}`,
-      width,
-      height: side,
-    });
+    this.stage.resize(width, side, left);
     const ticks = layout.bits <= 6 ? 2 ** layout.bits : 64;
     const marks = Array.from({ length: ticks }, (_, at) => {
       const theta = (at / ticks) * 2 * Math.PI;
@@ -192,7 +162,7 @@ export class Drawing {
   update(app, jumped) {
     const nodes = nodesOf(app.state, "chord");
     if (nodes.length === 0) return;
-    const width = widthOf(this.frame);
+    const width = widthOf(this.stage.frame);
     if (width === 0) return;
     const box = `${width} ${app.drawingHeight} ${unit()}`;
     if (app.state.nodes !== this.shown || box !== this.box) {
@@ -206,11 +176,8 @@ export class Drawing {
       const key = `${box} ${layout.bits} ${ids}`;
       if (key !== this.layoutKey) {
         this.layoutKey = key;
-        const before = this.radius;
         this.layOut(layout, width, app.drawingHeight);
         this.details.style.setProperty("--height", `${app.drawingHeight}px`);
-        // Glyphs keep the radius that they were created with, so recreate them.
-        if (this.radius !== before) this.keyed.reset();
         this.isPathDrawn = false;
       } else {
         for (const each of layout.members) {
@@ -237,8 +204,9 @@ export class Drawing {
     this.keyedLabels.show(members.map((each) => [each.node.key, each]));
     // The registry is not on the ring, so it stands in a corner.
     const outside = this.registry ? [{ node: this.registry, position: this.corner }] : [];
-    this.keyed.show([...members, ...outside].map((each) => [each.node.key, each]));
-    enter(this.keyed.elements.values());
+    const look = ({ node, position }) =>
+      liveLook(app, node, { at: position, radius: this.radius, lines: 0 });
+    this.stage.show([...members, ...outside].map(look));
     this.drawFingers(members.find((each) => each.node.key === app.chosen));
   }
 
@@ -311,11 +279,11 @@ export class Drawing {
     const target = response.key ? `"${truncate(response.key, 24)}" (${id})` : id;
     setText(this.heading, this.lookup ? `Lookup of ${target}` : "No lookup yet: put or get a key");
     this.hops.replaceChildren(...listHops(path, (at) => describe(this.layout, at)));
-    this.flights.clear();
+    this.stage.flights.clear();
     const hops = drawHops(path, this.circle());
     for (const { step, from, to, shape } of moving ? hops : []) {
       set(shape, { visibility: "hidden" });
-      this.flights.launch({
+      this.stage.flights.launch({
         from,
         to,
         kind: "request",
@@ -334,7 +302,7 @@ export class Drawing {
   }
 
   close() {
-    this.flights.clear();
+    this.stage.flights.clear();
   }
 }
 

@@ -71,12 +71,11 @@ mod tests {
 
     /// Only the files of a panel get new URLs for a retry, so the page must load all others first.
     #[test]
-    fn page_imports_all_modules_that_panels_share() {
-        let has_import = |files: Files, path: &str| files.iter().any(|it| it.1.contains(path));
-        for (name, _) in page::FILES {
-            let path = format!("\"/page/{name}\"");
-            let is_used = catalog::PANELS.iter().any(|panel| has_import(panel.scripts, &path));
-            assert!(!is_used || has_import(FILES, &path), "import {name} in system.js");
+    fn page_imports_all_modules() {
+        let all = || FILES.iter().chain(page::FILES);
+        for (name, _) in all().filter(|(name, _)| name.ends_with(".js")) {
+            let is_imported = all().any(|(_, text)| text.contains(&format!("/{name}\"")));
+            assert!(is_imported, "import {name} in system.js");
         }
     }
 

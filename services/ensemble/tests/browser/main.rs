@@ -11,6 +11,7 @@ mod appearance;
 mod chord;
 mod cluster;
 mod faults;
+mod maelstrom;
 mod outage;
 mod overlay;
 mod overview;
@@ -47,11 +48,14 @@ const SCENARIOS: [(&str, Scenario); 10] = [
     ("login_requires_the_token", session::test),
 ];
 
+const MAELSTROM: &str = "maelstrom_page_partitions_nodes_and_its_report_draws_messages";
+
 fn main() -> ExitCode {
     let mut words: Vec<_> = std::env::args().skip(1).collect();
     let skips = words.extract_if(.., |word| word == "--skip").count() > 0;
     let of_system = |system| format!("one_screen_starts_uses_and_breaks_{system}");
     let mut names: Vec<_> = catalog::PANELS.iter().map(|panel| of_system(panel.system)).collect();
+    names.push(MAELSTROM.to_owned());
     names.extend(SCENARIOS.map(|(name, _)| name.to_owned()));
     for word in &words {
         assert!(names.iter().any(|name| name.contains(word)), "{word} matches none of {names:?}");
@@ -65,6 +69,9 @@ fn main() -> ExitCode {
         if is_wanted(&name) {
             results.push(run(&name, || systems::test(&mut page, system)));
         }
+    }
+    if is_wanted(MAELSTROM) {
+        results.push(run(MAELSTROM, || maelstrom::test(&mut page)));
     }
     let mut cluster = None;
     for (name, scenario) in SCENARIOS.iter().filter(|(name, _)| is_wanted(name)) {

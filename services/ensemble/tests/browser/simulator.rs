@@ -81,14 +81,14 @@ fn take_over(page: &Page, address: &str) {
     page.click("[data-action=drop]");
     page.expect_text("#sentence", "The network drops PreVote");
     assert_eq!(page.count(".packet"), 3);
-    page.click("[data-actor=n1] .actor-body");
+    page.click("[data-node=n1] .glyph-body");
     page.click("[data-action=partition]");
     page.expect_text("#sentence", "A partition separates n1");
     assert_eq!(page.count(".wall"), 4);
     page.click("#heal");
     page.expect_gone(".wall");
     page.click("[data-action=kill]");
-    page.expect("[data-actor=n1][data-status=down]");
+    page.expect("[data-node=n1][data-health=unreachable]");
     page.wait_until("the address has the run", "return location.hash.includes('kill+n1');", &[]);
     page.reload();
     page.expect_text("#sentence", "n1 is killed");
@@ -154,7 +154,7 @@ fn draw_by_default(page: &Page) {
     let address = listener.local_addr().expect("an address").to_string();
     runtime.spawn(page::serve(listener, routes));
     open(page, &address, "raft", "run=setup+nodes=3;until+becomes+leader&at=30");
-    page.expect("#picture [data-leads]");
+    page.expect("#picture .glyph[data-leads]");
     page.expect_text("#details", "follower");
     let mut problems = String::new();
     inspect(page, "simulator-default", &mut problems);

@@ -2,11 +2,13 @@
 // sender and the round for each node.
 
 import { CROWD, Curve, Paths, describeArrival, summarise } from "./spread.js";
-import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
-import { Flights, edge } from "/page/flights.js";
+import { element, setText, unit, widthOf } from "/page/dom.js";
+import { edge } from "/page/flights.js";
 import { truncate, some, span } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
-import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
+import { liveLook } from "/page/glyph.js";
+import { onCircle } from "/page/layout.js";
+import { Stage } from "/page/stage.js";
 import { byName, clamp, list, number, record, text } from "/page/values.js";
 
 const ROUND_MS = 450;
@@ -43,33 +45,10 @@ export const actions = [
 
 export class Drawing {
   constructor(app) {
-    this.flights = new Flights();
     this.paths = new Paths();
     this.curve = new Curve("Node ");
-    this.glyphs = svg("g");
-    this.picture = svg(
-      "svg.picture#gossip-circle",
-      { role: "group", "aria-label": "Members; arrow keys move between them" },
-      this.paths.element,
-      this.flights.layer,
-      this.glyphs,
-    );
-    this.frame = element("div.frame", this.picture);
-    this.keyed = new Keyed(
-      this.glyphs,
-      (_key, node) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: this.radius,
-          label: this.hasCaptions,
-        }),
-      (glyph, node) => {
-        glyph.place(this.positions.get(node.name));
-        const role = describeArrival(this.summary.arrivals.get(node.name));
-        glyph.update(node, app.now, app.chosen === node.key, { role });
-      },
-      leave,
-    );
-    walk(this.picture, () => [...this.keyed.elements.values()]);
+    const behind = [this.paths.element];
+    this.stage = new Stage(app, { id: "gossip-circle", label: "Members", behind });
     this.title = element("h3#gossip-rumor");
     this.rows = element("tbody#gossip-spread");
     const headings = ["Node", "Received from", "Round", "After", "Messages sent"];
@@ -80,7 +59,7 @@ export class Drawing {
     this.reports = element("div", this.title, element("section.scroll", scroll, table));
     this.element = element(
       "div.halves.gossip",
-      this.frame,
+      this.stage.frame,
       element("div.stack", this.curve.element, this.reports),
     );
     this.more = element("section", element("h2", "Latest rumors"), this.latest);
@@ -89,14 +68,12 @@ export class Drawing {
 
   update(app, jumped) {
     const nodes = nodesOf(app.state, "gossip");
-    const width = widthOf(this.frame);
+    const width = widthOf(this.stage.frame);
     if (nodes.length === 0 || width === 0) return;
     const key = `${width} ${app.drawingHeight} ${unit()} ${nodes.map((node) => node.name).join()}`;
     if (key !== this.layoutKey) {
       this.layoutKey = key;
       this.layOut(nodes, Math.min(width, app.drawingHeight));
-      // Glyphs keep the size that they were created with.
-      this.keyed.reset();
       this.version = null;
       this.drawnNodes = null;
     }
@@ -114,27 +91,30 @@ export class Drawing {
       this.summary,
       clamp(app.drawingHeight / unit() - 10 - 1.6 * nodes.length, 6, 14),
     );
-    this.keyed.show(nodes.map((node) => [node.key, node]));
-    enter(this.keyed.elements.values());
+    const look = (node) =>
+      liveLook(app, node, {
+        at: this.positions.get(node.name),
+        radius: this.radius,
+        lines: this.hasCaptions ? 1 : 0,
+        role: describeArrival(this.summary.arrivals.get(node.name)),
+      });
+    this.stage.show(nodes.map(look));
   }
 
   layOut(nodes, size) {
     const radius = size / 2 - unit() * 3.8;
-    const onCircle = (at) => {
-      const angle = (at / nodes.length) * 2 * Math.PI;
-      return { x: size / 2 + Math.sin(angle) * radius, y: size / 2 - Math.cos(angle) * radius };
-    };
+    const inCircle = (at) => onCircle(at, nodes.length, { x: size / 2, y: size / 2 }, radius);
     const columns = Math.ceil(Math.sqrt(nodes.length));
     const step = size / columns;
     const inGrid = (at) => ({
       x: ((at % columns) + 0.5) * step,
       y: (Math.floor(at / columns) + 0.5) * step,
     });
-    const position = nodes.length > CROWD ? inGrid : onCircle;
+    const position = nodes.length > CROWD ? inGrid : inCircle;
     this.hasCaptions = nodes.length <= CROWD || step >= unit() * 4.6;
     this.radius = unit() * (nodes.length <= 10 ? 1.5 : this.hasCaptions ? 1.1 : 0.85);
     this.positions = new Map(nodes.map((node, at) => [node.name, position(at)]));
-    set(this.picture, { viewBox: `0 0 ${size} ${size}`, width: size, height: size });
+    this.stage.resize(size, size);
   }
 
   /** Draws what the author of the latest rumor knows about its spread. */
@@ -150,7 +130,7 @@ export class Drawing {
     const version = `${text(record(spread.version).time)}.${text(record(spread.version).author)}`;
     this.reports.hidden = entries.length === 0;
     if (version !== this.version || jumped) {
-      this.flights.clear();
+      this.stage.flights.clear();
       this.reached = new Map();
     }
     const isNew = version !== this.version && this.version !== null;
@@ -185,7 +165,7 @@ export class Drawing {
     for (const entry of moving.filter(([, receipt]) => number(receipt.round) > 0)) {
       const [from, to] = endpoints(entry) ?? [];
       const after = (number(entry[1].round) - 1) * ROUND_MS;
-      this.flights.launch({ from, to, kind: "request", after, lasts: ROUND_MS });
+      this.stage.flights.launch({ from, to, kind: "request", after, lasts: ROUND_MS });
     }
     const messages = entries.reduce((sum, [, receipt]) => sum + number(receipt.sent), 0);
     const share = `${entries.length} of ${some(number(spread.members), "member")}`;
@@ -213,7 +193,7 @@ export class Drawing {
   }
 
   close() {
-    this.flights.clear();
+    this.stage.flights.clear();
   }
 }
 

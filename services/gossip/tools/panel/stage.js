@@ -2,6 +2,7 @@
 
 import { CROWD, Curve, Paths, describeArrival, summarise } from "./spread.js";
 import { truncate } from "/page/format.js";
+import { placeOnCircle } from "/page/stage.js";
 
 const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
 const COLOURS = { hot: 3, informed: 0, repaired: 1 };
@@ -32,16 +33,14 @@ export function describe({ name, state }, scene) {
 
 /** A few nodes stand in a circle. A crowd fills the area, like the seeds of a sunflower. */
 export function place(nodes, area) {
-  const { x, y, width, height, ring, rem } = area;
-  const isCrowd = nodes.length > CROWD;
-  const across = isCrowd
-    ? width / 2 - rem * 1.5
-    : Math.max(ring, Math.min(width / 2 - rem * 11, ring * 1.4));
-  const down = isCrowd ? height / 2 - rem * 1.5 : ring;
-  if (isCrowd) area.radius = Math.min(rem, 0.45 * Math.sqrt((across * down) / nodes.length));
+  if (nodes.length <= CROWD) return placeOnCircle(nodes, area);
+  const { x, y, width, height, rem } = area;
+  const across = width / 2 - rem * 1.5;
+  const down = height / 2 - rem * 1.5;
+  area.radius = Math.min(rem, 0.45 * Math.sqrt((across * down) / nodes.length));
   const position = (at) => {
-    const angle = isCrowd ? at * GOLDEN_ANGLE : (at / nodes.length) * 2 * Math.PI;
-    const distance = isCrowd ? Math.sqrt((at + 0.5) / nodes.length) : Math.sign(nodes.length - 1);
+    const angle = at * GOLDEN_ANGLE;
+    const distance = Math.sqrt((at + 0.5) / nodes.length);
     return { x: x + Math.sin(angle) * distance * across, y: y - Math.cos(angle) * distance * down };
   };
   return new Map(nodes.map((node, at) => [node.name, position(at)]));

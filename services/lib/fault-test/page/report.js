@@ -1,7 +1,9 @@
 // Draws a report. The data comes from the process that ran the test. It contains texts of the
 // tested system, so all of it becomes text nodes.
 
-/* global spaceTimeDiagram */
+import { spaceTimeDiagram } from "./messages.js";
+import { count, duration, placeTip, plural, timestamp, tip } from "./texts.js";
+import { element } from "/page/dom.js";
 
 const data = JSON.parse(document.querySelector("#data").textContent);
 const operations = data.operations.map((operation, index) => {
@@ -16,35 +18,7 @@ const NODE = 24;
 const CLIENT = 20;
 const total = Math.max(1, data.ended_us);
 
-/**
- * The element `tag.class#id`, with attributes and `on…` listeners if there are any, and children.
- */
-function element(selector, ...rest) {
-  const [tag, ...suffixes] = selector.split(/(?=[.#])/);
-  const target = document.createElement(tag);
-  for (const suffix of suffixes) {
-    if (suffix[0] === "#") target.id = suffix.slice(1);
-    else target.classList.add(suffix.slice(1));
-  }
-  const [attributes, ...children] = rest[0]?.constructor === Object ? rest : [{}, ...rest];
-  for (const [name, value] of Object.entries(attributes)) {
-    if (name.startsWith("on")) target.addEventListener(name.slice(2), value);
-    else target.setAttribute(name, value);
-  }
-  target.append(...children.flat().filter((child) => child !== null));
-  return target;
-}
-
 const ascending = (one, other) => one - other;
-const count = (value) => value.toLocaleString("en").replaceAll(",", "\u202f");
-const plural = (value, word) => `${count(value)} ${word}${value === 1 ? "" : "s"}`;
-function duration(us) {
-  if (us < 1000) return `${Math.round(us)} µs`;
-  if (us < 1e6) return `${(us / 1000).toFixed(us < 1e4 ? 1 : 0)} ms`;
-  if (us < 12e7) return `${(us / 1e6).toFixed(us < 1e7 ? 1 : 0)} s`;
-  return `${Math.round(us / 6e7)} min`;
-}
-const timestamp = (us) => `${(us / 1e6).toFixed(3)} s`;
 
 /** Formats JSON as `key=a value=7`. */
 function words(value) {
@@ -221,7 +195,6 @@ const clients = [...new Set(operations.map((operation) => operation.client))].to
 const byClient = new Map(
   clients.map((client) => [client, operations.filter((operation) => operation.client === client)]),
 );
-const tip = element("div#tip", { hidden: "" });
 const overview = element("canvas#overview", {
   role: "img",
   "aria-label": "Throughput over time. Drag to select a part.",
@@ -504,16 +477,6 @@ function textAt(event) {
   ].join("\n");
 }
 
-/** Shows a text beside a point of the window, or hides the tip if the text is empty. */
-function placeTip(text, x, y) {
-  tip.hidden = text === "";
-  tip.textContent = text;
-  const left = Math.min(x + 14, window.innerWidth - tip.offsetWidth - 8);
-  const below = y + 18;
-  const top = below + tip.offsetHeight > window.innerHeight ? y - tip.offsetHeight - 12 : below;
-  Object.assign(tip.style, { left: `${left}px`, top: `${top}px` });
-}
-
 function listen() {
   let dragStart = null;
   overview.addEventListener("pointerdown", (event) => {
@@ -658,7 +621,7 @@ document
       ? results
       : element("div.columns", results, element("div.stack", sideCards)),
     ...(data.counterexample.length === 0 ? [] : [counterexample()]),
-    ...[spaceTimeDiagram(), timeline(), logs()].filter(Boolean),
+    ...[spaceTimeDiagram(data), timeline(), logs()].filter(Boolean),
     element(
       "footer",
       element("span", "Repeat it: ", element("code", data.command)),

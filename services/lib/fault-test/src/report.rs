@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use page::{Files, bundle, shared_file};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -13,8 +14,7 @@ use crate::test_run::{Figure, Message, NodeLog, Outage, TestRun};
 
 const PAGE: &str = include_str!("../page/report.html");
 const STYLE: &str = include_str!("../page/report.css");
-const SCRIPT: &str =
-    concat!(include_str!("../page/messages.js"), include_str!("../page/report.js"));
+const SCRIPTS: Files = page::files!["page": "messages.js", "report.js", "texts.js"];
 /// The maximum number of operations that the page draws. Beyond that, the successful ones are
 /// sampled.
 const OPERATIONS_LIMIT: usize = 100_000;
@@ -120,7 +120,8 @@ pub fn html(system: &str, about: &str, command: String, test_run: &TestRun) -> S
     };
     // The data must not end the script element that contains it.
     let data = serde_json::to_string(&data).expect("the data is JSON").replace('<', "\\u003c");
-    let page = PAGE.replace("{style}", STYLE).replace("{script}", SCRIPT);
+    let style = [shared_file("palette.css"), shared_file("space-time.css"), STYLE].concat();
+    let page = PAGE.replace("{style}", &style).replace("{script}", &bundle(SCRIPTS, "report.js"));
     let title = system.replace('&', "&amp;").replace('<', "&lt;").replace('{', "&#123;");
     page.replace("{system}", &title).replace("{data}", &data)
 }

@@ -20,3 +20,10 @@ export function rows(total, max, width, stepX, stepY, top) {
   }
   return places;
 }
+
+/** The position of a node on a circle, clockwise from the top. A single node is in the middle. */
+export function onCircle(index, total, middle, across, down = across) {
+  if (total === 1) return { x: middle.x, y: middle.y };
+  const angle = (index / total) * 2 * Math.PI;
+  return { x: middle.x + Math.sin(angle) * across, y: middle.y - Math.cos(angle) * down };
+}

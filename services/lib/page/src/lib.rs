@@ -1,20 +1,24 @@
 //! What all web pages share: scripts, styles, and the protections of their servers.
 //!
 //! A page is plain JavaScript inside the program, so that Rust alone builds everything. It imports
-//! the shared modules in `../files` as `/page/NAME`. Each of them opens with what it does.
+//! the shared modules in `../files` as `/page/NAME`. Each of them opens with what it does. The two
+//! main drawings are `stage.js`, with nodes and their messages, and `space-time.js`.
 //!
 //! | module | content |
 //! |---|---|
 //! | `files` | the shared files, and how to serve those of one page |
+//! | `bundle` | joins modules into one script, for a page that is a single file |
 //! | `json` | requests and responses in JSON |
 //! | `protection` | rejects requests from other sites, and adds the security headers |
 //! | `server` | serves one page on loopback, without a login |
 
+mod bundle;
 mod files;
 mod json;
 mod protection;
 mod server;
 
+pub use self::bundle::{bundle, shared_file};
 pub use self::files::{FILES, Files, assert_all_listed, directory, file, shared_files};
 pub use self::json::{Json, json_response, reject};
 pub use self::protection::{Hosts, protect};

@@ -2,22 +2,20 @@
 
 import { Controls } from "./controls.js";
 import { Diagram } from "./diagram.js";
+import { Drawing } from "./drawing.js";
 import { Inspector } from "./inspector.js";
 import { Narration, chaptersOf } from "./narration.js";
 import * as plain from "./plain.js";
 import { Player } from "./player.js";
 import { Run } from "./run.js";
-import { Stage } from "./stage.js";
 import { byId, set, setText } from "/page/dom.js";
+import { HEALTH_OF_STATUS } from "/page/glyph.js";
 import { byName } from "/page/values.js";
 
-/** The statuses of the simulator as the health of a live node. */
-const HEALTH = { up: "serving", paused: "not_serving", down: "unreachable" };
-
 export class App {
-  /** `drawing` is the stage.js of the system. `onMove(isNewRun)` is called after each change. */
-  constructor(simulation, drawing, onMove = (_isNewRun) => {}) {
-    const module = { ...plain, ...drawing };
+  /** `exports` are those of the stage.js of the system. `onMove(isNewRun)` is called after each change. */
+  constructor(simulation, exports, onMove = (_isNewRun) => {}) {
+    const module = { ...plain, ...exports };
     this.simulation = simulation;
     this.onMove = onMove;
     this.selection = null;
@@ -30,7 +28,7 @@ export class App {
     setText(byId("title"), simulation.title);
     document.title = `${simulation.title} · Ensemble simulator`;
     this.player = new Player(() => this.draw(), showError);
-    this.stage = new Stage(this, byId("stage-frame"), module);
+    this.drawing = new Drawing(this, byId("stage-frame"), module);
     this.details = new module.Details(this);
     byId("details").replaceChildren(this.details.element);
     this.diagram = new Diagram(this, byId("diagram"));
@@ -39,7 +37,7 @@ export class App {
       new Narration(this),
       new Controls(this),
     ];
-    this.parts = [this.stage, this.details, this.diagram, ...others];
+    this.parts = [this.drawing, this.details, this.diagram, ...others];
     window.addEventListener("resize", () => this.draw());
   }
 
@@ -145,7 +143,7 @@ export class App {
     queueMicrotask(() => {
       this.isDue = false;
       this.scene = this.describeScene();
-      this.stage.layOut(this.scene);
+      this.drawing.layOut(this.scene);
       for (const part of this.parts) part.update(this.scene);
       this.onMove(false);
     });
@@ -154,7 +152,7 @@ export class App {
   /**
    * What is drawn: the run, its `setup` and its `latency`; the `index` of the present `event`, and
    * the `time`; the `nodes`, `messages`, `timers` and `partitions` at that time; the `selection`.
-   * The stage adds its layout. A node also has the fields of a live one, `key`, `health` and
+   * drawing.js adds its layout. A node also has the fields of a live one, `key`, `health` and
    * `view`, and is the same object while it does not change.
    */
   describeScene() {
@@ -165,7 +163,7 @@ export class App {
       if (known?.state === state && known.status === status) return known;
       const live = {
         key: `${this.simulation.system}/${name}`,
-        health: HEALTH[status],
+        health: HEALTH_OF_STATUS[status],
         view: state,
       };
       this.nodes.set(name, { name, status, state, ...live });

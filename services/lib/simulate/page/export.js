@@ -46,10 +46,10 @@ export async function exportRun({ simulation, player, lesson, lastIndex }) {
     violation,
     lesson,
   };
-  const { script, style } = drawingOf(simulation);
+  const { script } = drawingOf(simulation);
   const imports = {};
   await Promise.all([collect("/simulator/app.js", imports), collect(script, imports)]);
-  const sheets = ["/page/style.css", "/simulator/style.css", style].filter(Boolean);
+  const sheets = [...document.styleSheets].map((sheet) => sheet.href);
   const styles = await Promise.all(sheets.map(download));
   const head = `<link rel="icon" href="${dataUrl("image/svg+xml", await download("/page/favicon.svg"))}">
 <style>${styles.join("\n")}</style>

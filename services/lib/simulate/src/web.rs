@@ -32,6 +32,7 @@ const FILES: Files = page::files![
     "app.js",
     "controls.js",
     "diagram.js",
+    "drawing.js",
     "export.js",
     "index.html",
     "inspector.js",
@@ -41,7 +42,6 @@ const FILES: Files = page::files![
     "player.js",
     "run.js",
     "setup.js",
-    "stage.js",
     "style.css",
 ];
 

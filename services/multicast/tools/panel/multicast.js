@@ -2,11 +2,13 @@
 // clock of its sender, and arrows to the clocks at which the others received it.
 
 import { Queues, colourOf, idOf } from "./queues.js";
-import { Keyed, element, set, svg, unit, widthOf } from "/page/dom.js";
+import { Keyed, element, set, unit, widthOf } from "/page/dom.js";
 import { some, truncate } from "/page/format.js";
 import { run } from "/page/run.js";
 import { nodesOf } from "/page/state.js";
-import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
+import { liveLook } from "/page/glyph.js";
+import { SpaceTime } from "/page/space-time.js";
+import { Stage } from "/page/stage.js";
 import { clamp, list, number, record, text } from "/page/values.js";
 
 const MESSAGES_LIMIT = 200;
@@ -59,29 +61,12 @@ export class Drawing {
   constructor(app) {
     this.app = app;
     this.messages = new Map();
-    this.lines = svg("g", { "aria-hidden": "true" });
-    this.glyphs = svg("g");
-    this.picture = svg(
-      "svg.picture#multicast-diagram",
-      { role: "group", "aria-label": "The Lamport diagram: arrow keys walk among the nodes" },
-      this.lines,
-      this.glyphs,
-    );
-    this.keyed = new Keyed(
-      this.glyphs,
-      (_key, { node, radius }) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius,
-          label: false,
-        }),
-      (glyph, { node, spot }) => {
-        glyph.place(spot);
-        glyph.update(node, app.now, app.chosen === node.key);
-      },
-      leave,
-    );
-    walk(this.picture, () => [...this.keyed.elements.values()]);
-    this.frame = element("div.frame", this.picture);
+    this.spaceTime = new SpaceTime();
+    this.stage = new Stage(app, {
+      id: "multicast-diagram",
+      label: "The nodes of the Lamport diagram",
+      behind: [set(this.spaceTime.element, { "aria-hidden": "true" })],
+    });
     this.chat = element("ol#multicast-chat", { "aria-label": "Delivered messages", tabindex: 0 });
     this.keyedLines = new Keyed(
       this.chat,
@@ -93,7 +78,7 @@ export class Drawing {
       "div.halves.multicast",
       element(
         "div",
-        this.frame,
+        this.stage.frame,
         element("section.scroll", { "aria-label": "Queues", tabindex: 0 }, this.queues.element),
       ),
       element(
@@ -110,7 +95,7 @@ export class Drawing {
 
   update(app, jumped) {
     const nodes = nodesOf(app.state, "multicast");
-    const width = widthOf(this.frame);
+    const width = widthOf(this.stage.frame);
     if (nodes.length === 0 || width === 0) return;
     if (jumped) this.messages.clear();
     if (jumped || app.state.nodes !== this.shown) {
@@ -156,27 +141,26 @@ export class Drawing {
     const radius = size * (nodes.length > CROWD ? 0.75 : 1);
     const gap = clamp(size * room, radius * 2.1, size * 4.5);
     const [left, top, height] = [size * 3.4, gap / 2 + size * 0.3, gap * nodes.length + size * 0.6];
-    const rows = new Map(nodes.map((node, at) => [node.key, top + at * gap]));
+    const lanes = nodes.map((node, at) => ({ name: node.key, at: top + at * gap }));
     const { messages, clocks } = latestThatFit(
       [...this.messages.values()],
       width - left - size * 3.5,
     );
     const step = (width - left - size * 3.5) / Math.max(1, clocks.length - 1);
     const x = new Map(clocks.map((clock, at) => [clock, left + size + at * step]));
-    set(this.picture, { viewBox: `0 0 ${width} ${height}`, width, height });
-    const glyph = (node) => ({ node, radius, spot: { x: size * 1.8, y: rows.get(node.key) } });
-    // A glyph keeps the radius that it was created with.
-    this.keyed.show(nodes.map((node) => [`${node.key} ${radius}`, glyph(node)]));
-    enter(this.keyed.elements.values());
-    const drawn = [...rows.values()].map((y) =>
-      svg("line.tick", { x1: left, x2: width, y1: y, y2: y }),
-    );
-    const shapes = messages.map((message) => drawMessage(message, nodes, x, rows));
-    this.lines.replaceChildren(
-      ...drawn,
-      ...shapes.flatMap((it) => it.arrows),
-      ...shapes.flatMap((it) => it.events),
-    );
+    this.stage.resize(width, height);
+    const look = (node, index) =>
+      liveLook(this.app, node, { at: { x: size * 1.8, y: lanes[index].at }, radius, lines: 0 });
+    this.stage.show(nodes.map(look));
+    const shapes = messages.map((message) => describeMessage(message, nodes, x));
+    this.spaceTime.show({
+      lanes,
+      start: left,
+      end: width,
+      breadth: height,
+      arrows: shapes.flatMap((it) => it.arrows),
+      steps: shapes.flatMap((it) => it.steps),
+    });
   }
 }
 
@@ -196,43 +180,36 @@ function latestThatFit(all, width) {
 }
 
 /** The send and the receipts of a message, and the arrows between them. */
-function drawMessage(message, nodes, x, rows) {
+function describeMessage(message, nodes, x) {
   const { timestamp, received, members, delivered, waitsFor } = message;
   const sender = nodes.find((node) => idOf(node) === timestamp.sender);
-  if (!sender) return { arrows: [], events: [] };
-  const [size, colour] = [unit(), colourOf(timestamp.sender)];
+  if (!sender) return { arrows: [], steps: [] };
+  const colour = timestamp.sender % 8;
   const words =
     members.length > 0 ? `members ${members.join(", ")}` : `${message.name}: ${message.text}`;
-  const spot = (node, clock) => ({ x: x.get(clock), y: rows.get(node.key), clock });
-  const event = (at, radius, isFull) => {
-    const style = { fill: isFull ? colour : "var(--ground)", stroke: colour };
-    return svg(
-      "g.lamport-event",
-      { transform: `translate(${at.x} ${at.y})` },
-      svg("title", `clock ${at.clock}, ${words}`),
-      svg("circle", { r: size * radius, style }),
-      svg("text", { x: size * 0.2, y: -size * 0.55 }, String(at.clock)),
-    );
-  };
-  const from = spot(sender, timestamp.clock);
-  const shapes = { arrows: [], events: [event(from, 0.35, delivered)] };
-  for (const node of nodes.filter((it) => it !== sender && received.has(it.key))) {
-    const to = spot(node, received.get(node.key));
-    const isAcknowledged = waitsFor ? !waitsFor.includes(idOf(node)) : delivered;
-    shapes.arrows.push(arrow(from, to, colour));
-    shapes.events.push(event(to, 0.2, isAcknowledged));
-  }
-  return shapes;
-}
-
-function arrow(from, to, colour) {
-  const [size, dx, dy] = [unit(), to.x - from.x, to.y - from.y];
-  const length = Math.hypot(dx, dy) - size * 0.25;
-  return svg("path", {
-    d: `M0 0H${length}l${-size * 0.6} ${-size * 0.2}v${size * 0.4}L${length} 0`,
-    transform: `translate(${from.x} ${from.y}) rotate(${(Math.atan2(dy, dx) * 180) / Math.PI})`,
-    style: { stroke: colour, fill: colour },
+  const step = (node, clock, radius, isFull) => ({
+    lane: node.key,
+    at: x.get(clock),
+    radius: unit() * radius,
+    colour,
+    shape: isFull ? null : "ring",
+    tag: String(clock),
+    title: `clock ${clock}, ${words}`,
   });
+  const sending = step(sender, timestamp.clock, 0.35, delivered);
+  const receivers = nodes.filter((node) => node !== sender && received.has(node.key));
+  const receipts = receivers.map((node) => {
+    const isAcknowledged = waitsFor ? !waitsFor.includes(idOf(node)) : delivered;
+    return step(node, received.get(node.key), 0.2, isAcknowledged);
+  });
+  const arrow = ({ lane, at }) => ({
+    from: sending.lane,
+    to: lane,
+    sent: sending.at,
+    ended: at,
+    colour,
+  });
+  return { arrows: receipts.map(arrow), steps: [sending, ...receipts] };
 }
 
 /** Compares messages by their Lamport timestamps. */

@@ -2,7 +2,7 @@
 // squares go to the registry. A timeline of the results shows a failover as a gap.
 
 import { injectFault } from "/page/control.js";
-import { Diagram, dot, label, shift, wire, wireKind } from "/page/diagram.js";
+import { Diagram, dot, label, shift, wire, wireKind } from "/page/flow.js";
 import { count, truncate } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { list, number, record, text } from "/page/values.js";

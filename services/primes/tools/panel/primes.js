@@ -1,7 +1,7 @@
 // Draws the primes server: each connection has a task, which tests a small number at once. A large
 // number waits in the queue until a worker of the pool is free.
 
-import { Clients, Diagram, box, isDown, label, shift, wire, wireKind } from "/page/diagram.js";
+import { Clients, Diagram, box, isDown, label, shift, wire, wireKind } from "/page/flow.js";
 import { count } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { clamp, list, number, record } from "/page/values.js";

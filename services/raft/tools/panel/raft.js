@@ -2,7 +2,7 @@
 // that the views imply, and the history of leaders.
 
 import { Keyed, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
-import { Flights, edge } from "/page/flights.js";
+import { edge } from "/page/flights.js";
 import { age, count, truncate, some, words } from "/page/format.js";
 import { Links } from "/page/links.js";
 import { Log, legend, logLegend } from "./log.js";
@@ -10,7 +10,9 @@ import { isPartitioned, links, nodesOf } from "/page/state.js";
 import { Timeline } from "./timeline.js";
 import { leaderOf, inferMessages, isCandidate, viewOf, votersOf } from "./terms.js";
 import { Timers } from "./timers.js";
-import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
+import { liveLook } from "/page/glyph.js";
+import { onCircle } from "/page/layout.js";
+import { Stage } from "/page/stage.js";
 import { clamp, text } from "/page/values.js";
 
 /** Milliseconds of silence that complete the arc around a node. */
@@ -48,56 +50,24 @@ function successors(app) {
 
 export class Drawing {
   constructor(app) {
-    this.flights = new Flights();
     this.links = new Links();
-    this.glyphs = svg("g");
     this.arcs = svg("g.silences", { "aria-hidden": "true" });
     this.timers = new Timers();
     this.term = svg("text.big", { "text-anchor": "middle" });
     this.leaderLabel = svg("text.big-under", { "text-anchor": "middle" });
-    this.picture = svg(
-      "svg.picture#raft-ring",
-      { role: "group", "aria-label": "Raft nodes; arrow keys move between them" },
-      this.links.layer,
-      this.term,
-      this.leaderLabel,
-      this.arcs,
-      this.timers.layer,
-      this.flights.layer,
-      this.glyphs,
-    );
-    this.frame = element("div.frame", this.picture);
-    this.keyed = new Keyed(
-      this.glyphs,
-      (_key, node) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: this.radius,
-          detail: this.hasDetails,
-          gap: 0.55,
-        }),
-      (glyph, node) => {
-        glyph.place(this.places.get(node.key));
-        const view = viewOf(node);
-        const was = node.health === "unreachable" ? "was " : "";
-        glyph.update(node, app.now, app.chosen === node.key, {
-          role: this.crowded ? "" : was + words(view.role),
-          detail: view.seen ? `t${view.term}${voteLabel(view)}` : "",
-        });
-      },
-      leave,
-    );
+    const behind = [this.links.layer, this.term, this.leaderLabel, this.arcs, this.timers.layer];
+    this.stage = new Stage(app, { id: "raft-ring", label: "Raft nodes", behind });
     this.keyedArcs = new Keyed(
       this.arcs,
       () => svg("circle", { fill: "none", pathLength: 100 }),
       (circle, item) => arc(circle, item),
     );
-    walk(this.picture, () => [...this.keyed.elements.values()]);
     this.log = new Log();
     this.timeline = new Timeline(app);
     this.facts = element("p.soft.numbers#raft-facts");
     this.element = element(
       "div.halves.raft",
-      element("div", this.frame, ringLegend()),
+      element("div", this.stage.frame, ringLegend()),
       element(
         "div.stack",
         element(
@@ -125,14 +95,10 @@ export class Drawing {
     );
     const [x, y] = [width / 2, side / 2 - size * 0.6];
     this.places = new Map(
-      nodes.map((node, at) => {
-        const angle = (at / nodes.length) * 2 * Math.PI;
-        const distance = nodes.length > 1 ? ringRadius : 0;
-        return [node.key, { x: x + Math.sin(angle) * distance, y: y - Math.cos(angle) * distance }];
-      }),
+      nodes.map((node, at) => [node.key, onCircle(at, nodes.length, { x, y }, ringRadius)]),
     );
-    set(this.picture, { viewBox: `0 0 ${width} ${side}`, width, height: side });
-    set(this.picture, { "data-tight": width < size * 28 });
+    this.stage.resize(width, side);
+    set(this.stage.picture, { "data-tight": width < size * 28 });
     set(this.term, { x, y: y + size * 0.2 });
     set(this.leaderLabel, { x, y: y + size * 2.1 });
   }
@@ -141,19 +107,17 @@ export class Drawing {
     const nodes = nodesOf(app.state, "raft");
     // A jump in time is not animated, even if nothing can be drawn yet.
     if (jumped) {
-      this.flights.clear();
+      this.stage.flights.clear();
       this.before.clear();
     }
     if (nodes.length === 0) return;
-    const width = widthOf(this.frame);
+    const width = widthOf(this.stage.frame);
     if (width === 0) return;
     const size = unit();
     const key = `${width} ${app.drawingHeight} ${size} ${nodes.map((each) => each.key).join()}`;
     if (key !== this.layoutKey) {
       this.layoutKey = key;
-      const before = this.radius;
       this.layOut(nodes, width, app.drawingHeight, size);
-      if (before !== this.radius) this.keyed.reset();
       this.drawn = null;
     }
     const leader = leaderOf(nodes);
@@ -173,8 +137,7 @@ export class Drawing {
       app,
       nodes.map((node) => [node.key, { node, spot: this.places.get(node.key), radius }]),
     );
-    this.keyed.show(nodes.map((each) => [each.key, each]));
-    enter(this.keyed.elements.values());
+    this.stage.show(nodes.map((node) => this.lookOf(app, node)));
     this.animateMessages(nodes);
     // Each node has a row in the logs and a lane in the timeline.
     const room = (app.drawingHeight / size - TEXT_HEIGHT) / nodes.length;
@@ -193,6 +156,19 @@ export class Drawing {
     );
   }
 
+  lookOf(app, node) {
+    const view = viewOf(node);
+    const was = node.health === "unreachable" ? "was " : "";
+    return liveLook(app, node, {
+      at: this.places.get(node.key),
+      radius: this.radius,
+      lines: this.hasDetails ? 2 : 1,
+      gap: 0.55,
+      role: this.crowded ? "" : was + words(view.role),
+      detail: view.seen ? `t${view.term}${voteLabel(view)}` : "",
+    });
+  }
+
   animateMessages(nodes) {
     if (this.before.size > 0) {
       const messages = inferMessages(this.before, nodes);
@@ -205,7 +181,7 @@ export class Drawing {
         if (!a || !b || isPartitioned(...ends)) continue;
         const [delay, lasts] = FLIGHTS[kind];
         const after = !hasElection ? 0 : kind === "entry" ? ELECTION_MS : delay;
-        this.flights.launch({
+        this.stage.flights.launch({
           from: edge(a, b, this.radius),
           to: edge(b, a, this.radius),
           kind,
@@ -219,7 +195,7 @@ export class Drawing {
   }
 
   close() {
-    this.flights.clear();
+    this.stage.flights.clear();
   }
 }
 

@@ -1,7 +1,7 @@
 // Draws the masters and the workers as nodes, and the connection of each worker.
 
-import { Keyed, patch, svg, unit } from "/page/dom.js";
-import { NodeGlyph, enter, walk } from "/page/glyph.js";
+import { patch, svg, unit } from "/page/dom.js";
+import { Glyphs, liveLook } from "/page/glyph.js";
 import { activeFaults } from "/page/state.js";
 import { record } from "/page/values.js";
 
@@ -16,20 +16,9 @@ export const isCut = (node, now) =>
 export class Cluster {
   constructor(app) {
     this.wires = svg("g");
-    this.glyphs = new Keyed(
-      svg("g"),
-      (_key, { node, isSmall }) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: unit() * (isSmall ? 0.85 : 1.65),
-          label: false,
-        }),
-      (glyph, { node, spot }) => {
-        glyph.place(spot);
-        glyph.update(node, app.now, app.chosen === node.key);
-      },
-    );
-    this.element = svg("g", this.wires, this.glyphs.parent);
-    walk(this.element, () => this.glyphs.elements.values());
+    this.app = app;
+    this.glyphs = new Glyphs(app);
+    this.element = svg("g", this.wires, this.glyphs.layer);
   }
 
   /** Each member has a `node`, a `spot` and `isSmall`. Their wires meet at the point `hub`. */
@@ -44,8 +33,8 @@ export class Cluster {
     // Where wires share a way, one that works covers one that is cut.
     wires.sort((a, b) => b.hasAttribute("data-cut") - a.hasAttribute("data-cut"));
     patch(this.wires, wires);
-    // A glyph keeps the size that it was created with.
-    this.glyphs.show(members.map((each) => [`${each.node.key} ${Boolean(each.isSmall)}`, each]));
-    enter(this.glyphs.elements.values());
+    const look = ({ node, spot, isSmall }) =>
+      liveLook(this.app, node, { at: spot, radius: unit() * (isSmall ? 0.85 : 1.65), lines: 0 });
+    this.glyphs.show(members.map(look));
   }
 }

@@ -1,7 +1,7 @@
 // The page of the text service: its main actions, and a drawing with a lane for each method. It
 // draws only from the views that the servers report (`View` in service.rs), so a replay works too.
 
-import { Diagram, HOP_MS, box, label, shift, wire, wireKind } from "/page/diagram.js";
+import { Diagram, HOP_MS, box, label, shift, wire, wireKind } from "/page/flow.js";
 import { count, some } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
 import { number, record } from "/page/values.js";

@@ -2,11 +2,12 @@
 
 import { Holders } from "./holders.js";
 import { Leases, clientName, drawMarks, viewOf } from "./leases.js";
-import { Keyed, element, set, setText, svg, unit, widthOf } from "/page/dom.js";
-import { Flights } from "/page/flights.js";
+import { element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { run } from "/page/run.js";
 import { nodesOf } from "/page/state.js";
-import { NodeGlyph, enter, leave, walk } from "/page/glyph.js";
+import { liveLook } from "/page/glyph.js";
+import { onCircle } from "/page/layout.js";
+import { Stage } from "/page/stage.js";
 import { clamp, list, number, record, text } from "/page/values.js";
 
 /** Each one takes a connection, and a browser opens only six to the console. */
@@ -72,70 +73,45 @@ export const actions = [
 export class Drawing {
   constructor(app) {
     this.holders = new Holders();
-    this.flights = new Flights();
     this.rim = svg("circle.rim");
-    this.nodes = svg("g");
     this.marks = svg("g");
     this.leases = new Leases();
     this.fencingToken = svg("text.glyph-role", { "text-anchor": "middle" });
     this.lock = svg("text.big", { "text-anchor": "middle" });
-    this.picture = svg(
-      "svg.picture#token-ring",
-      { role: "group", "aria-label": "The ring and its token: arrow keys walk among the nodes" },
-      this.rim,
-      this.fencingToken,
-      this.lock,
-      this.nodes,
-      this.marks,
-      this.flights.layer,
-    );
-    this.frame = element("div.frame", this.picture);
+    this.stage = new Stage(app, {
+      id: "token-ring",
+      label: "The nodes of the ring",
+      behind: [this.rim, this.fencingToken, this.lock],
+      above: [this.marks],
+    });
     const note = element(
       "p.soft",
       "A node may use the token until its lease ends. The others promise not to vote for a new token before that.",
     );
     const details = element("div.stack", this.holders.element, this.leases.element, note);
-    this.element = element("div.halves.tokenring", this.frame, details);
-    this.keyed = new Keyed(
-      this.nodes,
-      (_key, { node }) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: unit() * 1.6,
-          gap: 0.4,
-        }),
-      (glyph, { node, spot, role }) => {
-        glyph.place(spot);
-        glyph.update(node, app.now, app.chosen === node.key, { role });
-      },
-      leave,
-    );
-    walk(this.picture, () => [...this.keyed.elements.values()]);
+    this.element = element("div.halves.tokenring", this.stage.frame, details);
   }
 
   update(app, jumped) {
-    const width = widthOf(this.frame);
+    const width = widthOf(this.stage.frame);
     const members = ring(nodesOf(app.state, "tokenring"));
     if (members.length === 0 || width === 0) return;
     const size = unit();
     const side = Math.min(width, app.drawingHeight);
     const [middle, radius] = [side / 2, side / 2 - size * 3.8];
     members.forEach((member, at) => {
-      const turn = (at / members.length) * 2 * Math.PI;
-      member.spot = {
-        x: middle + Math.sin(turn) * radius,
-        y: middle - Math.cos(turn) * radius,
-      };
+      member.spot = onCircle(at, members.length, { x: middle, y: middle }, radius);
     });
     if (side !== this.side) {
       this.side = side;
-      set(this.picture, { viewBox: `0 0 ${side} ${side}`, width: side, height: side });
+      this.stage.resize(side, side);
       set(this.rim, { cx: middle, cy: middle, r: radius });
       set(this.fencingToken, { x: middle, y: middle + size * 1.5 });
       set(this.lock, { x: middle, y: middle });
-      this.keyed.reset();
     }
-    this.keyed.show(members.map((member) => [member.node.key, member]));
-    enter(this.keyed.elements.values());
+    const look = ({ node, spot, role }) =>
+      liveLook(app, node, { at: spot, radius: size * 1.6, gap: 0.4, role });
+    this.stage.show(members.map(look));
     // The marks are above a node, because its caption is below.
     const marks = members.map(({ node, spot }) =>
       drawMarks(node, spot, { ...spot, y: 0 }, size * 1.6),
@@ -168,14 +144,20 @@ export class Drawing {
     if (!holder) return;
     const { spot } = holder;
     if (this.spot && !jumped && this.holder !== holder.node.key) {
-      this.flights.launch({ from: this.spot, to: spot, kind: "token", radius: 9, lasts: 250 });
+      this.stage.flights.launch({
+        from: this.spot,
+        to: spot,
+        kind: "token",
+        radius: 9,
+        lasts: 250,
+      });
     }
     this.spot = spot;
     this.holder = holder.node.key;
   }
 
   close() {
-    this.flights.clear();
+    this.stage.flights.clear();
   }
 }
 

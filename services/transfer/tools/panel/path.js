@@ -1,7 +1,8 @@
 // Draws the path between a client and the server: data one way, acknowledgements the other way.
 
-import { Keyed, patch, reduced, set, svg, unit } from "/page/dom.js";
-import { NodeGlyph, enter, walk } from "/page/glyph.js";
+import { patch, reduced, set, svg, unit } from "/page/dom.js";
+import { liveLook } from "/page/glyph.js";
+import { Stage } from "/page/stage.js";
 import { activeFaults } from "/page/state.js";
 
 /** The time in which a dot moves to the place of the next one. A dot stands for many datagrams. */
@@ -10,21 +11,11 @@ const STEP_MS = 600;
 export class Path {
   constructor(app) {
     this.lanes = svg("g");
-    this.glyphs = new Keyed(
-      svg("g"),
-      (_key, { node }) =>
-        new NodeGlyph(node, (key, byKeyboard) => app.choose(key, byKeyboard), {
-          radius: unit() * 1.7,
-          label: false,
-        }),
-      (glyph, { node, spot }) => {
-        glyph.place(spot);
-        glyph.update(node, app.now, app.chosen === node.key);
-      },
-    );
-    const attributes = { role: "group", "aria-label": "The client, the network and the server" };
-    this.element = svg("svg.picture.path", attributes, this.lanes, this.glyphs.parent);
-    walk(this.element, () => this.glyphs.elements.values());
+    this.app = app;
+    const label = "The servers at the end of the path from a client";
+    this.stage = new Stage(app, { label, behind: [this.lanes] });
+    this.element = this.stage.picture;
+    this.element.classList.add("path");
   }
 
   /** The first of `servers` is at the end of the path. `loss` is the share of lost packets. */
@@ -54,12 +45,8 @@ export class Path {
     };
     const faults = activeFaults(servers[0], now).map(([, words]) => words);
     const middle = (left + right) / 2;
-    set(this.element, {
-      width,
-      height,
-      viewBox: `0 0 ${width} ${height}`,
-      "data-cut": isCut(servers[0], now),
-    });
+    this.stage.resize(width, height);
+    set(this.element, { "data-cut": isCut(servers[0], now) });
     patch(
       this.lanes,
       svg("rect.client", { x: 1, y: y - rem * 1.4, width: rem * 4, height: rem * 2.8, rx: 8 }),
@@ -76,8 +63,9 @@ export class Path {
       lane(y + rem * 0.6, !isUpload, "ack", 0),
     );
     const spot = (at) => ({ x: right + rem * (2.4 + 4.6 * at), y });
-    this.glyphs.show(servers.map((node, at) => [node.key, { node, spot: spot(at) }]));
-    enter(this.glyphs.elements.values());
+    const look = (node, at) =>
+      liveLook(this.app, node, { at: spot(at), radius: rem * 1.7, lines: 0 });
+    this.stage.show(servers.map(look));
   }
 }
 

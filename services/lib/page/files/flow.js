@@ -2,8 +2,8 @@
 // It flows from left to right, or from top to bottom on a narrow screen.
 
 import { Keyed, element, patch, set, setText, svg, unit, widthOf } from "./dom.js";
-import { Flights } from "./flights.js";
-import { NodeGlyph, enter, leave, walk } from "./glyph.js";
+import { liveLook } from "./glyph.js";
+import { Stage } from "./stage.js";
 import { list, number } from "./values.js";
 
 /** The duration of one hop of a message. */
@@ -17,39 +17,19 @@ export class Diagram {
   constructor(app, { name, legend, narrowHeight }) {
     this.app = app;
     this.narrowHeight = narrowHeight;
-    this.flights = new Flights();
     this.shapes = svg("g");
-    const [chips, glyphs] = [svg("g"), svg("g")];
-    this.picture = svg(
-      "svg.picture",
-      { role: "group", "aria-label": `${name}: arrow keys move between the processes` },
-      [this.shapes, this.flights.layer, chips, glyphs],
-    );
+    const chips = svg("g");
+    this.stage = new Stage(app, { label: `${name}: processes`, behind: [this.shapes, chips] });
+    this.flights = this.stage.flights;
     this.figures = element("ul.diagram-figures.numbers");
     const swatches = Object.entries(legend).map(([kind, words]) =>
       element("li", element("i.swatch", { "data-kind": kind }), words),
     );
     this.element = element("div.flow-diagram", [
       this.figures,
-      this.picture,
+      this.stage.picture,
       element("ul.legend", { "aria-label": "Legend" }, swatches),
     ]);
-    const choose = (key, byKeyboard) => app.choose(key, byKeyboard);
-    this.glyphs = new Keyed(
-      glyphs,
-      (_key, { node, isSmall }) =>
-        new NodeGlyph(node, choose, {
-          radius: unit() * (isSmall ? 0.85 : 1.6),
-          label: !isSmall,
-          detail: true,
-        }),
-      (glyph, { node, at, role, detail }) => {
-        glyph.place(at);
-        const lines = isDown(node) ? { role: "down", detail: "" } : { role, detail };
-        glyph.update(node, app.now, app.chosen === node.key, lines);
-      },
-      leave,
-    );
     this.chips = new Keyed(chips, makeChip, (chip, { at, from, kind, text }) => {
       if (!chip.style.transform && from && !this.jumped) {
         moveTo(chip, from);
@@ -59,20 +39,18 @@ export class Diagram {
       moveTo(chip, at);
       setText(set(chip, { "data-kind": kind }).lastChild, text);
     });
-    walk(this.picture, () => [...this.glyphs.elements.values()]);
     this.counters = new Map();
   }
 
   /** Begins an update. Returns false while the diagram has no size. */
   begin(jumped) {
-    if (this.rem !== unit()) this.glyphs.reset();
     this.rem = unit();
     this.jumped = jumped;
     this.width = widthOf(this.element);
     this.isNarrow = this.width < 36 * this.rem;
     const { width, rem } = this;
     this.height = this.isNarrow ? this.narrowHeight * rem : this.app.drawingHeight - 4.5 * rem;
-    set(this.picture, { viewBox: `0 0 ${width} ${this.height}`, width, height: this.height });
+    this.stage.resize(width, this.height);
     if (jumped) {
       this.flights.clear();
       this.chips.reset();
@@ -114,9 +92,14 @@ export class Diagram {
     const items = figures.map(([value, words]) => element("li", element("b", value), " ", words));
     patch(this.figures, items);
     patch(this.shapes, shapes);
-    // A glyph keeps the size that it was created with.
-    this.glyphs.show(nodes.map((each) => [`${each.node.key} ${Boolean(each.isSmall)}`, each]));
-    enter(this.glyphs.elements.values());
+    const look = ({ node, at, role, detail, isSmall }) =>
+      liveLook(this.app, node, {
+        at,
+        radius: unit() * (isSmall ? 0.85 : 1.6),
+        lines: isSmall ? 0 : 2,
+        ...(isDown(node) ? { role: "down" } : { role, detail }),
+      });
+    this.stage.show(nodes.map(look));
     this.chips.show(chips.filter((each) => each.at).map((each) => [each.key, each]));
   }
 

@@ -1,0 +1,199 @@
+// The space-time diagram (Lamport, 1978): each participant is a lane, each step a dot, and each
+// message an arrow. Its user chooses the scale of time: real, by order, or by logical clocks. All
+// positions are in px, and all colours are values of `data-colour` in palette.css.
+
+import { patch, svg, unit } from "./dom.js";
+
+/**
+ * @typedef {object} Arrow
+ * @property {string} from The name of a lane.
+ * @property {string} to
+ * @property {number} sent The position on the time axis.
+ * @property {number} ended
+ * @property {string | number} colour
+ * @property {number} [progress] Below 1 while the message is on its way.
+ * @property {string} [fate] "lost" on the way, or "dropped" at its destination.
+ * @property {string} [weight] "faint" or "strong".
+ * @property {boolean} [isDashed]
+ * @property {string} [text] Written at its start.
+ * @property {string} [endText]
+ * @property {string} [description] With it, the arrow is an element that can take the focus.
+ */
+
+/**
+ * @typedef {object} Step
+ * @property {string} lane
+ * @property {number} at
+ * @property {number} radius
+ * @property {string | number} colour
+ * @property {string} [shape] "ring" or "cross". The default is a dot.
+ * @property {string} [tag] Written beside it.
+ * @property {string} [title]
+ */
+
+/** With more arrows, their lines are thinner, which a browser draws much faster. */
+const DENSE = 200;
+/** How far a message to its own sender bends away from the lane, in rem. */
+const BEND = 2.2;
+
+const round = (value) => Math.round(value * 10) / 10;
+const xy = ({ x, y }) => `${round(x)} ${round(y)}`;
+
+export class SpaceTime {
+  /** Time runs to the right, or downwards if `isVertical`. */
+  constructor({ isVertical = false } = {}) {
+    this.isVertical = isVertical;
+    this.element = svg("g.space-time");
+  }
+
+  point(time, across) {
+    return this.isVertical ? { x: across, y: time } : { x: time, y: across };
+  }
+
+  /**
+   * @param {object} diagram
+   * @param {{name: string, at: number, line?: string}[]} diagram.lanes `line`: "dashed" or "none".
+   * @param {number} diagram.start Where the lanes begin on the time axis.
+   * @param {number} diagram.end
+   * @param {number} diagram.breadth The size of the picture across the lanes.
+   * @param {{from: number, to?: number, colour: string, text?: string}[]} [diagram.periods] Bands
+   *   across all lanes, or lines if they have no end.
+   * @param {Arrow[]} diagram.arrows
+   * @param {Step[]} [diagram.steps]
+   */
+  show({ lanes, start, end, breadth, periods = [], arrows, steps = [] }) {
+    this.lanes = new Map(lanes.map(({ name, at }) => [name, at]));
+    this.gap = lanes.length > 1 ? Math.abs(lanes[1].at - lanes[0].at) : 0;
+    this.breadth = breadth;
+    const line = ({ at, line: style = null }) =>
+      svg("path.lifeline", {
+        d: `M${xy(this.point(start, at))}L${xy(this.point(end, at))}`,
+        "data-line": style,
+      });
+    // Shapes of one style share a path, because there may be thousands of them.
+    const arrowGroups = Map.groupBy(arrows, (it) =>
+      it.description ? it : `${it.colour} ${it.weight} ${it.isDashed}`,
+    );
+    const stepGroups = Map.groupBy(steps, (it) => (it.title ? it : `${it.colour} ${it.shape}`));
+    const tagged = steps.filter((step) => step.tag);
+    patch(
+      this.element,
+      svg(
+        "g",
+        periods.map((period) => this.period(period)),
+      ),
+      svg("g", lanes.filter((lane) => lane.line !== "none").map(line)),
+      svg(
+        "g",
+        { "data-dense": arrows.length > DENSE },
+        [...arrowGroups.values()].map((group) => this.arrows(group)),
+      ),
+      svg(
+        "g",
+        [...stepGroups.values()].map((group) => this.steps(group)),
+      ),
+      svg(
+        "g",
+        tagged.map((step) => this.tag(step)),
+      ),
+    );
+  }
+
+  period({ from, to = from, colour, text = "" }) {
+    const corner = this.point(from, 0);
+    const size = this.point(to - from, this.breadth);
+    return svg(
+      "g.period",
+      { "data-colour": colour },
+      from === to
+        ? svg("path", { d: `M${xy(corner)}l${xy(size)}` })
+        : svg("rect", { ...corner, width: size.x, height: size.y }),
+      text ? svg("text", { x: corner.x + 6, y: corner.y + 14 }, text) : null,
+    );
+  }
+
+  /** The ends of an arrow, and the point towards which it bends. */
+  course({ from, to, sent, ended, progress = 1, fate = "" }) {
+    const origin = this.lanes.get(from);
+    const distance = (this.lanes.get(to) ?? origin) - origin;
+    // A lost message ends between two lanes, so that it does not seem to reach one.
+    const reach = fate === "lost" ? distance - (Math.sign(distance) * this.gap) / 2 : distance;
+    const across = origin + reach * progress;
+    const bend = distance === 0 ? origin + BEND * unit() : (origin + across) / 2;
+    return {
+      start: this.point(sent, origin),
+      end: this.point(ended, across),
+      control: this.point((sent + ended) / 2, bend),
+      isBent: distance === 0,
+      side: distance < 0 ? -1 : 1,
+    };
+  }
+
+  /** Arrows of one style. */
+  arrows(group) {
+    const paths = { lines: "", heads: "", crosses: "" };
+    const texts = [];
+    for (const arrow of group) {
+      const { start, end, control, isBent, side } = this.course(arrow);
+      paths.lines += `M${xy(start)}${isBent ? `Q${xy(control)} ` : "L"}${xy(end)}`;
+      if (arrow.text) texts.push(this.label(arrow.text, start.x, start.y - 3, side));
+      if (arrow.endText) texts.push(this.label(arrow.endText, end.x, end.y + 4, side));
+      if (arrow.progress < 1) continue;
+      if (arrow.fate) paths.crosses += cross(end, unit() * 0.22);
+      else paths.heads += head(control, end);
+    }
+    const [{ colour, weight, isDashed, description }] = group;
+    const focusable = description ? { role: "img", tabindex: -1, "aria-label": description } : {};
+    return svg(
+      "g.message",
+      { "data-colour": colour, "data-weight": weight, "data-dashed": isDashed, ...focusable },
+      description ? svg("path.message-target", { d: paths.lines }) : null,
+      svg("path.message-line", { d: paths.lines }),
+      svg("path.message-head", { d: paths.heads }),
+      svg("path.message-cross", { d: paths.crosses }),
+      texts,
+    );
+  }
+
+  /** A text on one side of a point. It changes sides at the edge of the diagram. */
+  label(text, x, y, side) {
+    const reach = x + side * (text.length * unit() * 0.44 + 8);
+    const towards = this.isVertical && (reach < 0 || reach > this.breadth) ? -side : side;
+    const anchor = towards < 0 ? "end" : "start";
+    return svg("text", { x: x + towards * 8, y, "text-anchor": anchor }, text);
+  }
+
+  /** Steps of one style. */
+  steps(group) {
+    const [{ colour, shape, title }] = group;
+    const outline = shape === "cross" ? cross : circle;
+    const d = group.map((it) => outline(this.point(it.at, this.lanes.get(it.lane)), it.radius));
+    const attributes = { d: d.join(""), "data-colour": colour, "data-shape": shape };
+    return svg("path.step", attributes, title ? svg("title", title) : null);
+  }
+
+  tag({ lane, at, tag = "" }) {
+    const { x, y } = this.point(at, this.lanes.get(lane));
+    return svg("text.step-tag", { x: round(x), y: round(y - unit() * 0.5) }, tag);
+  }
+}
+
+function head(from, tip) {
+  const angle = Math.atan2(tip.y - from.y, tip.x - from.x);
+  const size = unit() * 0.55;
+  const corner = (turn) => ({
+    x: tip.x - size * Math.cos(angle + turn),
+    y: tip.y - size * Math.sin(angle + turn),
+  });
+  return `M${xy(tip)}L${xy(corner(-0.33))}L${xy(corner(0.33))}z`;
+}
+
+function cross({ x, y }, size) {
+  const side = round(2 * size);
+  return `M${xy({ x: x - size, y: y - size })}l${side} ${side}m0 ${-side}l${-side} ${side}`;
+}
+
+function circle({ x, y }, radius) {
+  const r = round(radius);
+  return `M${xy({ x: x - r, y })}a${r} ${r} 0 1 0 ${2 * r} 0a${r} ${r} 0 1 0 ${-2 * r} 0`;
+}
