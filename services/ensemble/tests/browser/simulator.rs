@@ -94,6 +94,12 @@ fn take_over(page: &Page, address: &str) {
     page.expect_text("#sentence", "n1 is killed");
     page.post("/back", &json!({}));
     page.expect_text("#sentence", "All partitions heal");
+    page.click("[data-node=n1] .glyph-body");
+    page.click("[data-action=wipe]");
+    page.expect_text("#sentence", "n1 is wiped");
+    page.click("[data-action=kill]");
+    page.click("[data-action=start]");
+    page.expect_text("#sentence", "n1 is started");
     page.click("#open-setup");
     page.fill("#setup [name=nodes]", "2");
     page.click("#setup-start");

@@ -74,8 +74,9 @@ export class Inspector {
       "div.row",
       all("up", "paused") && this.button("Kill", `kill ${names}`),
       all("down")
-        ? this.button("Start", `restart ${names}`, "Start with what is on the disk")
+        ? this.button("Start", `start ${names}`, "Start with what is on the disk")
         : this.button("Restart", `restart ${names}`, "Start again with what is on the disk"),
+      this.button("Wipe", `wipe ${names}`, "Start again with an empty disk"),
       all("up") && this.button("Pause", `pause ${names}`),
       all("paused") && this.button("Resume", `resume ${names}`),
       this.button("Partition", `partition ${names}`, "Separate from all other nodes"),

@@ -57,7 +57,10 @@ class Page {
       if (wanted.has("lesson") && !lesson)
         throw new Error(`There is no lesson ${wanted.get("lesson")}. Choose one from the list.`);
       // A counterexample opens at its violation.
-      const at = wanted.get("at") === "end" ? Infinity : Math.max(0, Math.floor(Number(wanted.get("at"))) || 0);
+      const at =
+        wanted.get("at") === "end"
+          ? Infinity
+          : Math.max(0, Math.floor(Number(wanted.get("at"))) || 0);
       const hasLesson = () => !lesson || run.events.at(-1).command >= commands.length;
       await run.loadUntil(() => this.loading !== run || (at <= run.last && hasLesson()));
       if (this.loading !== run) return;

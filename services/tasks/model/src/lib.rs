@@ -68,7 +68,7 @@ impl Model for TasksModel {
     const TESTS: &[RandomTest<Self>] = random_tests::ALL;
     const LESSONS: &[(&str, &str)] = simulator::lessons![
         "lease",
-        "frozen-worker",
+        "paused-worker",
         "at-most-once",
         "forgotten-lease",
         "unstored-assignment",
