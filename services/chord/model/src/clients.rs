@@ -15,6 +15,7 @@ use std::fmt::{self, Display};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chord_protocol::{Action, Id, IdSpace, Key, Operation, OperationError, Outcome, Value};
+use history::linearizability;
 use protocol::{NodeId, RequestId, Trace};
 use simulator::{Call, Violation, list};
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use chassis::client::channel::Connector;
 use command::watch::view;
 use command::{Failure, Frontend, Node};
+use history::{History, Outcome};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
@@ -15,7 +16,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
 
-use crate::history::{History, Outcome, Recorder};
+use crate::recorder::Recorder;
 
 /// How long a client waits at its start for nodes that do not respond.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

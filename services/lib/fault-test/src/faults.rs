@@ -1,49 +1,9 @@
-//! The kinds of faults, and what a system declares about those that it tolerates.
+//! What a system declares about the faults that it tolerates.
 
 use std::time::Duration;
 
-use clap::ValueEnum;
-use serde::Serialize;
+use history::FaultKind;
 use serde_json::Value;
-
-/// A kind of fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub enum FaultKind {
-    /// Kills processes without warning. They restart later and keep their disks
-    Kill,
-    /// Kills all processes at once
-    KillAll,
-    /// Kills all processes at once, and loses the writes that they have not synced
-    PowerLoss,
-    /// Replaces processes by ones with empty disks
-    Wipe,
-    /// Stops some processes in order, and starts them again
-    Restart,
-    /// Stops all processes in order, and starts them again
-    RestartAll,
-    /// Makes the disk of one process stop responding
-    Stall,
-    /// Pauses processes, which later continue as if no time had passed
-    #[value(alias = "freeze")]
-    Pause,
-    /// Pauses a majority of the processes
-    MajorityLoss,
-    /// Splits the nodes into two groups that cannot reach each other
-    Partition,
-    /// Blocks the messages between two groups in one direction
-    OneWayPartition,
-    /// Splits the nodes into two groups, and one node that still reaches both
-    Bridge,
-    /// Delays each message of some nodes by up to 200 ms, which reorders them
-    Delay,
-    /// Drops 30 % of the messages of some nodes
-    Loss,
-    /// Limits the links to some nodes to 1 Mbit/s
-    Bandwidth,
-    /// Delivers 30 % of the messages of some nodes twice
-    Duplication,
-}
 
 /// The faults that a system tolerates, and how the nemesis injects them.
 #[derive(Clone, Copy, Debug)]
@@ -104,93 +64,5 @@ impl NemesisConfig {
             timing: Timing::with_long_fault(Duration::from_secs(5)),
             quick_timing: Timing::with_long_fault(Duration::from_millis(1_500)),
         }
-    }
-}
-
-/// One fault, from its injection until the system has recovered.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Fault {
-    /// The kind of the fault.
-    pub kind: FaultKind,
-    /// The affected services. For a partition, the smaller group.
-    pub nodes: Vec<String>,
-    /// The fault in words, such as `raft-1, raft-2 | raft-3, raft-4, raft-5`.
-    pub description: String,
-    /// When it began, in microseconds since the start.
-    pub began_us: u64,
-    /// When it was healed, in microseconds since the start.
-    pub ended_us: u64,
-    /// When the system had recovered, in microseconds since the start.
-    pub recovered_us: u64,
-    /// Why it had no effect, if it had none. Such a fault does not count.
-    pub problem: Option<String>,
-}
-
-impl FaultKind {
-    /// The faults for processes without named peers. A partition isolates such a process from
-    /// everything, its clients included.
-    pub const WITHOUT_PEERS: &'static [Self] = &[
-        Self::Kill,
-        Self::KillAll,
-        Self::Restart,
-        Self::RestartAll,
-        Self::Pause,
-        Self::Partition,
-        Self::OneWayPartition,
-        Self::Delay,
-        Self::Loss,
-    ];
-
-    /// The faults for peers that keep their data in memory, so that some must survive.
-    pub const IN_MEMORY: &'static [Self] = &[
-        Self::Kill,
-        Self::Restart,
-        Self::Pause,
-        Self::MajorityLoss,
-        Self::Partition,
-        Self::OneWayPartition,
-        Self::Bridge,
-        Self::Delay,
-        Self::Loss,
-        Self::Bandwidth,
-    ];
-
-    /// The name, as on the command line.
-    pub fn name(self) -> String {
-        self.to_possible_value().expect("no kind is hidden").get_name().to_owned()
-    }
-
-    /// Whether the fault affects messages instead of processes.
-    pub fn is_network_fault(self) -> bool {
-        matches!(
-            self,
-            Self::Partition
-                | Self::OneWayPartition
-                | Self::Bridge
-                | Self::Delay
-                | Self::Loss
-                | Self::Bandwidth
-                | Self::Duplication
-        )
-    }
-
-    /// Whether the fault removes some nodes from the rest of the system.
-    pub(crate) fn isolates_nodes(self) -> bool {
-        matches!(self, Self::Kill | Self::Pause | Self::Partition | Self::OneWayPartition)
-    }
-
-    /// Whether the fault ends processes without warning.
-    pub fn kills_process(self) -> bool {
-        matches!(self, Self::Kill | Self::KillAll | Self::PowerLoss | Self::Wipe)
-    }
-
-    /// Whether the fault ends processes in any way, so that they lose their memory.
-    pub fn ends_process(self) -> bool {
-        self.kills_process() || matches!(self, Self::Restart | Self::RestartAll)
-    }
-
-    /// Whether a process applies the fault to itself until it is healed.
-    pub fn is_applied_by_process(self) -> bool {
-        self.is_network_fault() || self == Self::Stall
     }
 }

@@ -8,16 +8,13 @@
 //!
 //! A system exports one static, its [`Workload`].
 
-mod check_result;
 mod client;
 mod faults;
-mod history;
-mod history_file;
 mod load;
-mod models;
 mod nemesis;
 pub mod network;
 mod observer;
+mod recorder;
 mod report;
 mod run;
 mod schedule;
@@ -27,14 +24,14 @@ use std::fmt::{self, Debug};
 use std::pin::Pin;
 
 pub use command::Failure;
+pub use history::{
+    CheckResult, Fault, FaultKind, History, HistoryFile, Operation, Outcome, SequentialModel,
+    Verdict, Violation, is_history, json_lines, read_history,
+};
 
-pub use self::check_result::{CheckResult, Verdict, Violation};
 pub use self::client::{Client, PendingOperation};
-pub use self::faults::{Fault, FaultKind, NemesisConfig, Timing};
-pub use self::history::{History, Operation, Outcome};
-pub use self::history_file::{HistoryFile, is_history, json_lines, read_history};
+pub use self::faults::{NemesisConfig, Timing};
 pub use self::load::Load;
-pub use self::models::SequentialModel;
 pub use self::nemesis::Cluster;
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::report::{html, is_report};

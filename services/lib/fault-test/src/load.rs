@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use command::{Failure, Frontend};
+use history::History;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::watch;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::Workload;
 use crate::client::Client;
-use crate::history::{History, Recorder};
+use crate::recorder::Recorder;
 
 /// The time for the last operations. It is long, because an operation that is cut off may violate
 /// a guarantee of progress.

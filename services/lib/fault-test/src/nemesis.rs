@@ -9,13 +9,14 @@ use chassis::client::inject::{self, Direction, Injection};
 use chassis::platform::Signal;
 use command::Failure;
 use command::{Frontend, Node};
+use history::{Fault, FaultKind};
 use rand::Rng as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::faults::{Fault, FaultKind, NemesisConfig};
-use crate::history::Recorder;
+use crate::faults::NemesisConfig;
 use crate::observer::Observer;
+use crate::recorder::Recorder;
 use crate::schedule::{Episode, Schedule};
 use crate::{Work, network};
 

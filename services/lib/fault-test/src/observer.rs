@@ -9,13 +9,13 @@ use anyhow::Context as _;
 use command::checks::{Checker, Guarantee, Observation};
 use command::watch::{Report, Update, now, watch};
 use command::{Frontend, Node, Panel};
+use history::{CheckResult, Violation};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::check_result::{CheckResult, Violation};
-use crate::history::Recorder;
+use crate::recorder::Recorder;
 
 /// The maximum number of events of all nodes.
 const EVENTS_LIMIT: usize = 20_000;

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use history::{Fault, Operation, Outcome, Verdict};
 use page::{Files, bundle, shared_file};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::check_result::Verdict;
-use crate::faults::Fault;
-use crate::history::{Operation, Outcome};
 use crate::observer::{NodeEvent, NodeTimeline};
 use crate::test_run::{Figure, Message, NodeLog, Outage, TestRun};
 

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use command::{Failure, Panel};
+use history::{CheckResult, Fault, FaultKind, Violation};
 use tokio::time::{sleep, timeout};
 
 use crate::Workload;
-use crate::check_result::{CheckResult, Violation};
-use crate::faults::{Fault, FaultKind, Timing};
-use crate::history::{Recorder, microseconds};
+use crate::faults::Timing;
 use crate::load::Load;
 use crate::nemesis::{Cluster, Nemesis};
 use crate::observer::Observer;
+use crate::recorder::{Recorder, microseconds};
 use crate::schedule::Schedule;
 use crate::test_run::TestRun;
 

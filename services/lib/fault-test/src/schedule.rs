@@ -6,11 +6,10 @@
 
 use std::time::Duration;
 
+use history::FaultKind;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
-
-use crate::faults::FaultKind;
 
 /// A fault, and possibly a second one during it.
 #[derive(Clone, Copy, Debug, PartialEq)]

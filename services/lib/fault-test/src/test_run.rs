@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use history::{CheckResult, Fault, FaultKind, History, Verdict};
 use serde::Serialize;
 
-use crate::check_result::{CheckResult, Verdict};
-use crate::faults::{Fault, FaultKind};
-use crate::history::History;
 use crate::observer::{NodeEvent, NodeTimeline};
 
 /// The result of a fault test.

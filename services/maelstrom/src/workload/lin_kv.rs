@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fault_test::{CheckResult, History, Operation, Outcome, Violation};
-use linearizability::register::{self, Input};
+use history::linearizability;
+use history::linearizability::register::{self, Input};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};

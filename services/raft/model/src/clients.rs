@@ -22,8 +22,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use ::history::linearizability::store::{self as model, Bytes, Condition, Input};
 use anyhow::{Context as _, Result, bail, ensure};
-use linearizability::store::{self as model, Bytes, Condition, Input};
 use protocol::{NodeId, RequestId};
 use raft_protocol::store::{
     Action, Command, KeyRange, LeaseId, Operation, Output, Put, Query, Range, Revision, SessionId,

@@ -21,17 +21,8 @@ const COLUMNS: usize = 100;
 /// Names that do not tell what a module or a package contains.
 const VAGUE_NAMES: [&str; 7] = ["common", "helper", "helpers", "misc", "shared", "util", "utils"];
 /// The only dependencies of a protocol, so that it cannot use a clock, a socket or a task.
-const PROTOCOL_DEPENDENCIES: [&str; 9] = [
-    "bytes",
-    "foca",
-    "linearizability",
-    "protocol",
-    "rand",
-    "rangemap",
-    "rmp-serde",
-    "serde",
-    "simulator",
-];
+const PROTOCOL_DEPENDENCIES: [&str; 9] =
+    ["bytes", "foca", "history", "protocol", "rand", "rangemap", "rmp-serde", "serde", "simulator"];
 /// What a model and the simulator may use in addition, beside the protocol of their system.
 const MODEL_DEPENDENCIES: [&str; 2] = ["anyhow", "serde_json"];
 /// Signs of code for one operating system.
@@ -277,9 +268,12 @@ fn protocols_and_models_do_no_input_and_output() {
         if VAGUE_NAMES.contains(&name) {
             violations.push(format!("the package name {name} does not tell what it contains"));
         }
-        let is_model = name == "simulator" || name.ends_with("-model");
+        let is_model = name == "history" || name == "simulator" || name.ends_with("-model");
         if is_model || name == "protocol" || name.ends_with("-protocol") {
-            let names = dependencies(package).map(|dependency| text(&dependency["name"]));
+            // The one exception is the feature of `history` for command lines, which no model uses.
+            let is_exempt = |it: &&Value| name == "history" && it["optional"] == true;
+            let required = dependencies(package).filter(|it| !is_exempt(it));
+            let names = required.map(|dependency| text(&dependency["name"]));
             let is_for_models =
                 |it: &str| MODEL_DEPENDENCIES.contains(&it) || it.ends_with("-protocol");
             let forbidden = names.filter(|it| {

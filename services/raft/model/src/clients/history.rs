@@ -1,8 +1,8 @@
 //! Records the operations on single keys for the linearizability checker, and translates between
 //! its model of a store and the real one.
 
-use linearizability::store::{self, Bytes, Condition, Input, KeyedOperation, Output};
-use linearizability::{Operation, Outcome};
+use history::linearizability::store::{self, Bytes, Condition, Input, KeyedOperation, Output};
+use history::linearizability::{Operation, Outcome};
 use raft_protocol::store::{self as real, Item, Key, KeyRange, Operand, StoreResponse};
 use simulator::{Call, EventCounts, Violation, list};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use linearizability::store::Bytes;
+use history::linearizability::store::Bytes;
 use protocol::NodeId;
 use raft_protocol::Notification;
 use raft_protocol::store::{Event, LeaseId, Revision};

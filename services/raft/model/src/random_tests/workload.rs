@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use linearizability::store::{Item, Output as KeyOutput};
+use ::history::linearizability::store::{Item, Output as KeyOutput};
 use protocol::{NodeId, RequestId};
 use raft_protocol::store::{LeaseId, Output, Revision, StoreError, StoreResponse};
 use raft_protocol::{Error, Notification};

@@ -1,7 +1,7 @@
 //! Compares the search with one that tries every order, on histories of a register.
 
-use linearizability::register::{self, Input};
-use linearizability::{Operation, Outcome};
+use history::linearizability::register::{self, Input};
+use history::linearizability::{Operation, Outcome};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 

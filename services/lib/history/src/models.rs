@@ -1,18 +1,18 @@
-//! Checks a [`History`] for linearizability: translates its JSON for the models of the crate
-//! `linearizability`, and their outcomes back.
+//! Checks a [`History`] for linearizability: translates its JSON for the models in
+//! [`linearizability`], and their outcomes back.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
-use clap::ValueEnum;
-use linearizability::{register, store};
 use serde_json::Value;
 
 use crate::check_result::{CheckResult, Violation};
-use crate::history::{History, Operation, Outcome};
+use crate::linearizability::{self, register, store};
+use crate::operations::{History, Operation, Outcome};
 
 /// A sequential model, and the operations that it has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 pub enum SequentialModel {
     /// One register that is null at first: read, write VALUE, and cas [EXPECTED, NEW]
     Register,

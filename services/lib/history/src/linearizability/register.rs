@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{Model, Operation, Outcome};
+use super::{Model, Operation, Outcome};
 
 /// The model. Its state is the value of the register.
 #[derive(Debug)]
@@ -64,5 +64,5 @@ pub fn check(history: &[Operation<Input, Option<u64>>]) -> Outcome<Vec<u64>> {
             operation.input = Input::Read;
         }
     }
-    crate::check::<Register>(&history)
+    super::check::<Register>(&history)
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 pub use self::read::{HistoryFile, read_history};
-use crate::history::{History, Outcome};
+use crate::operations::{History, Outcome};
 
 /// Writes the history with one JSON object per line.
 pub fn json_lines(history: &History) -> String {
@@ -82,7 +82,7 @@ pub fn is_history(beginning: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Operation;
+    use crate::operations::Operation;
 
     #[test]
     fn process_is_replaced_after_an_unknown_outcome() {

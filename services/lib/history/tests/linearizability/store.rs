@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use linearizability::store::{self, Bytes, Condition, Input, Item, KeyedOperation, Output};
-use linearizability::{Operation, Outcome};
+use history::linearizability::store::{
+    self, Bytes, Condition, Input, Item, KeyedOperation, Output,
+};
+use history::linearizability::{Operation, Outcome};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};

@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, bail};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::history::{History, OPERATIONS_LIMIT, Operation, Outcome};
+use crate::operations::{History, OPERATIONS_LIMIT, Operation, Outcome};
 
 /// The maximum length of a line, in bytes.
 const LINE_LIMIT: u64 = 1 << 20;

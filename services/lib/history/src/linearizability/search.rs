@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::{History, Model};
+use super::{History, Model};
 
 /// The limit of the search: a constant, and an amount for each operation. One unit is about one
 /// call of the model, or one byte of memory.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use crate::{Model, Operation, Outcome};
+use super::{Model, Operation, Outcome};
 
 /// A key or a value.
 pub type Bytes = Arc<[u8]>;
@@ -243,7 +243,7 @@ pub fn check(history: &[KeyedOperation]) -> Outcome<String> {
     for (key, indexes) in keys {
         let operations: Vec<_> = indexes.iter().map(|at| &history[*at].1).collect();
         let operations = narrow_unknown_puts(&operations);
-        match crate::check::<Key>(&operations) {
+        match super::check::<Key>(&operations) {
             Outcome::Linearizable { unknown_taken } => total = total.map(|it| it + unknown_taken),
             // Another key may still have a violation.
             Outcome::Inconclusive => total = None,
