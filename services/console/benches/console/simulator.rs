@@ -59,7 +59,7 @@ pub(super) async fn measure() -> anyhow::Result<Section> {
         let about = format!("each algorithm with its most nodes, at event {EVENTS} or its last");
         let mut section = Section::new(format!("Simulator: {about}"), "");
         for simulation in catalog::simulations() {
-            let nodes = simulation.parameters.iter().find(|it| it.name == "nodes");
+            let nodes = simulation.parameters().into_iter().find(|it| it.name == "nodes");
             let script = nodes.map_or("setup".to_owned(), |it| format!("setup nodes={}", it.max));
             let link = simulate::link(address, simulation.system, Some(("run", &script)));
             browser.go_to(&format!("{link}&at={EVENTS}"));

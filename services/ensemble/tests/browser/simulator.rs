@@ -95,11 +95,11 @@ fn take_over(page: &Page, address: &str) {
     page.post("/back", &json!({}));
     page.expect_text("#sentence", "All partitions heal");
     page.click("[data-node=n1] .glyph-body");
-    page.click("[data-action=wipe]");
-    page.expect_text("#sentence", "n1 is wiped");
     page.click("[data-action=kill]");
     page.click("[data-action=start]");
     page.expect_text("#sentence", "n1 is started");
+    page.click("[data-action=wipe]");
+    page.expect_text("#sentence", "n1 is wiped");
     page.click("#open-setup");
     page.fill("#setup [name=nodes]", "2");
     page.click("#setup-start");
@@ -112,7 +112,7 @@ fn open_failed_test(cluster: &Cluster, page: &Page, address: &str) {
     let fragment = text.split_once("/simulate/raft#").and_then(|(_, rest)| rest.lines().next());
     open(page, address, "raft", fragment.expect("the test prints a link"));
     page.expect_text("#end", "Violated: No Stale Reads");
-    page.expect_text("#recent", "serves a read alone");
+    page.expect_text("#recent", "serves the read alone");
 }
 
 fn reject_hostile_links(page: &mut Page, address: &str) {
