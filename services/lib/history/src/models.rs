@@ -187,3 +187,28 @@ fn text(object: &Value, field: &str) -> anyhow::Result<store::Bytes> {
 fn number(object: &Value, field: &str) -> anyhow::Result<u64> {
     object[field].as_u64().with_context(|| format!("\"{field}\" must be a whole number"))
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn read_of_a_store_must_see_the_write_before_it() {
+        let operation = |name, input, at, response| {
+            let outcome = Outcome::Succeeded(response);
+            Operation { client: 0, name, input, began_us: at, ended_us: at + 1, outcome }
+        };
+        let item = json!({ "value": "red", "version": 2, "created": 2 });
+        for (found, is_violated) in [(item, false), (Value::Null, true)] {
+            let operations = vec![
+                operation("put", json!({ "key": "x", "value": "red" }), 0, json!({ "version": 2 })),
+                operation("get", json!({ "key": "x" }), 5, json!({ "found": found })),
+            ];
+            let history = History { operations, faults: Vec::new() };
+            let result = SequentialModel::Store.check(&history, "id", "title").unwrap();
+            assert_eq!(result.violation.is_some(), is_violated, "{result:?}");
+        }
+    }
+}
