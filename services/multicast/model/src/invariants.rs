@@ -312,17 +312,15 @@ fn check_clock_condition(node: NodeId, multicast: &Multicast) -> Result<(), Viol
 
 /// Starts the nodes, lets the clients retry, and checks that all work together again.
 pub(crate) fn check_recovery(run: &mut Run<MulticastModel>) -> Result<(), Stop> {
-    // The nodes that have left stay down, unless the others need them.
-    let needs_all = !run.model().invariants.survives_without(&[]);
-    for node in run.cluster().members() {
-        if needs_all || !run.model().invariants.left.contains(&node) {
-            run.start_node(node);
-        }
-    }
     let setup = run.setup();
     let time =
         4 * setup.duration("suspect") + 2 * setup.duration("spike_max") + 10 * slowest(setup);
+    start_needed_nodes(run);
     retry_for(run, time / 2)?;
+    // A node that was still leaving has exited meanwhile.
+    if start_needed_nodes(run) {
+        retry_for(run, time / 2)?;
+    }
     for node in running(run) {
         run.request(node, "send again")?;
     }
@@ -335,6 +333,16 @@ pub(crate) fn check_recovery(run: &mut Run<MulticastModel>) -> Result<(), Stop> 
     let waiting = model.clients.unconfirmed.keys();
     require!(waiting.len() == 0, PROGRESS, "The text of client {} is not confirmed", list(waiting));
     Ok(())
+}
+
+/// The nodes that have left stay down, unless the others need them. Returns whether any starts.
+fn start_needed_nodes(run: &mut Run<MulticastModel>) -> bool {
+    let needs_all = !run.model().invariants.survives_without(&[]);
+    let mut needed = run.cluster().members();
+    needed.retain(|node| !run.cluster().is_up(*node));
+    needed.retain(|node| needs_all || !run.model().invariants.left.contains(node));
+    needed.iter().for_each(|node| run.start_node(*node));
+    !needed.is_empty()
 }
 
 /// Lets the nodes run, while each client retries through one of them.
