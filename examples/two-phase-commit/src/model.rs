@@ -20,8 +20,8 @@ const TERMINATION: Invariant =
 
 pub(crate) struct TwoPhaseCommit {
     nodes: u64,
-    /// The first decision about each transaction, and the node that has reported it.
-    decisions: BTreeMap<Transaction, (Status, NodeId)>,
+    /// The first decision about each transaction, with its node and its event.
+    decisions: BTreeMap<Transaction, (Status, NodeId, usize)>,
 }
 
 impl Model for TwoPhaseCommit {
@@ -75,8 +75,12 @@ impl Model for TwoPhaseCommit {
     fn check(&mut self, step: &Observation<'_, Node>) -> Result<(), Violation> {
         let node = step.node;
         for &(id, status) in step.notifications.iter().filter(|it| it.1 != Status::Prepared) {
-            let (first, other) = *self.decisions.entry(id).or_insert((status, node));
-            require!(first == status, ATOMICITY, "{id} is {status:?} at {node}, not at {other}");
+            let (first, other, event) =
+                *self.decisions.entry(id).or_insert((status, node, step.event));
+            if first != status {
+                let reason = format!("Transaction {id} is {status:?} at {node}, not at {other}");
+                return Err(ATOMICITY.violated(reason).contradicts(event));
+            }
         }
         Ok(())
     }

@@ -228,6 +228,11 @@ impl Model for ChordModel {
         invariants::recover(run)
     }
 
+    fn exceeded_limit(&self) -> Option<&'static str> {
+        let reason = "too many nodes were lost at once, or the clocks drift too far";
+        self.checker.has_lost_state.then_some(reason)
+    }
+
     fn counts(&self) -> EventCounts {
         self.counts.clone()
     }

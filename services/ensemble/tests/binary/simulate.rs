@@ -45,6 +45,13 @@ fn printed_run_of_a_fault_test_ends_at_its_violation() {
 }
 
 #[test]
+fn run_says_when_its_faults_exceed_the_limits_of_the_algorithm() {
+    let script = "setup nodes=3; run 1s; wipe n1 n2 n3; run 1s";
+    let text = Sandbox::empty().succeed(&["simulate", "raft", "--print", "--run", script]);
+    assert_eq!(text.matches("no longer checked, because a node has lost its disk").count(), 1);
+}
+
+#[test]
 fn seeds_of_the_random_tests_can_be_chosen() {
     let text = Sandbox::empty().succeed(&["simulate", "raft", "--seeds", "7..9", "--test", "mild"]);
     assert_eq!(text.trim(), "raft mild: seeds 7..9 passed");

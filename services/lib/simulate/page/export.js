@@ -44,6 +44,7 @@ export async function exportRun({ simulation, player, lesson, lastIndex }) {
     commands: run.commands,
     events: run.events.slice(0, last + 1),
     violation,
+    unchecked_from: run.uncheckedFrom,
     lesson,
   };
   const { script } = drawingOf(simulation);

@@ -78,8 +78,12 @@ export class Narration {
     set(byId("recent"), { "data-marked": violation !== null });
     this.recent.show(listed.map((at) => [`${scene.runNumber} ${at}`, at]));
     const summary = byId("invariants").firstElementChild;
-    set(summary, { "data-state": violation ? "failed" : "passed" });
-    const holds = `${this.app.simulation.invariants.length} invariants hold`;
+    const isChecked = run.uncheckedFrom === null || scene.index < run.uncheckedFrom;
+    const state = isChecked ? "passed" : "stale";
+    set(summary, { "data-state": violation ? "failed" : state });
+    const holds = isChecked
+      ? `${this.app.simulation.invariants.length} invariants hold`
+      : "Some invariants are not checked";
     setText(summary, violation ? "Invariant violated" : holds);
     this.updateChapter();
   }

@@ -63,6 +63,8 @@ export class Run {
     this.events = [];
     this.end = null;
     this.violation = null;
+    /** The index of the event from which on some invariants are not checked. */
+    this.uncheckedFrom = null;
     /** Each message by its id, and how it ended: {index, at, dropped}. */
     this.messages = new Map();
     this.fates = new Map();
@@ -94,7 +96,13 @@ export class Run {
     }
   }
 
-  append({ events, end, violation, has_spare_nodes: hasSpareNodes = false }) {
+  append({
+    events,
+    end,
+    violation,
+    unchecked_from: uncheckedFrom,
+    has_spare_nodes: hasSpareNodes = false,
+  }) {
     for (const event of events) {
       const index = this.events.push(event) - 1;
       for (const message of event.sent ?? []) {
@@ -107,6 +115,7 @@ export class Run {
     }
     this.end = end;
     this.violation = violation;
+    this.uncheckedFrom = uncheckedFrom ?? null;
     this.hasSpareNodes = hasSpareNodes;
     this.marked = new Set(violation?.marked);
   }

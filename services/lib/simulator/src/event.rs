@@ -18,6 +18,8 @@ pub struct Recording {
     pub end: Option<String>,
     /// The invariant that the last event of the run violates.
     pub violation: Option<ViolationReport>,
+    /// The index of the event from which on some invariants are not checked.
+    pub unchecked_from: Option<usize>,
     /// Whether the setup leaves room for the command `add`.
     pub has_spare_nodes: bool,
 }

@@ -44,7 +44,8 @@ pub struct Violation {
 }
 
 impl Violation {
-    /// Adds an earlier [`Observation::event`] that the last step contradicts.
+    /// Adds an earlier [`Observation::event`] that the last step contradicts, so that the
+    /// counterexample shows both.
     #[must_use]
     pub fn contradicts(mut self, event: usize) -> Self {
         self.related.push(event);
@@ -66,7 +67,7 @@ macro_rules! require {
 
 /// The whole system after one step of a node, or after a sync of its disk.
 pub struct Observation<'a, P: Protocol> {
-    /// The index of the step's event, for [`Violation::contradicts`].
+    /// Identifies the step, for [`Violation::contradicts`].
     pub event: usize,
     /// The time since the start of the run.
     pub now: Duration,
@@ -83,6 +84,8 @@ pub struct Observation<'a, P: Protocol> {
 
 /// One step of a node, before its effects are performed.
 pub struct Transition<'a, P: Protocol> {
+    /// Identifies the step, for [`Violation::contradicts`].
+    pub event: usize,
     /// The time since the start of the run.
     pub now: Duration,
     /// The node.

@@ -180,6 +180,12 @@ pub trait Model: Sized + 'static {
     /// The command `fire` ends a timer before its time, which no real clock does.
     fn on_fire(&mut self, _node: NodeId, _timer: Timer<Self>) {}
 
+    /// Says why some invariants are no longer checked, if the run has had faults that the algorithm
+    /// does not tolerate. The words follow "because".
+    fn exceeded_limit(&self) -> Option<&'static str> {
+        None
+    }
+
     /// How often notable events have happened in this run, for [`RandomTest::covers`].
     fn counts(&self) -> EventCounts {
         EventCounts::default()

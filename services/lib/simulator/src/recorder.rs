@@ -102,6 +102,10 @@ pub(crate) struct Recorder<M: Model> {
     continuations: BTreeMap<(NodeId, Timer<M>), usize>,
     /// The last step of each node that was not routine. A sync of its disk continues that step.
     last_steps: BTreeMap<NodeId, usize>,
+    /// The event of each step, by its number.
+    pub(crate) step_events: Vec<usize>,
+    /// The event from which on some invariants are not checked.
+    pub(crate) unchecked_from: Option<usize>,
     /// Whether changes are collected for one event, instead of one event for each step.
     pub(crate) is_skipping: bool,
     /// What the injected bug has last done in a step that has no event of its own.
@@ -127,6 +131,8 @@ impl<M: Model> Recorder<M> {
             messages: BTreeMap::new(),
             continuations: BTreeMap::new(),
             last_steps: BTreeMap::new(),
+            step_events: Vec::new(),
+            unchecked_from: None,
             is_skipping: false,
             skipped_bug: None,
             position: Position::default(),
@@ -187,13 +193,8 @@ impl<M: Model> Recorder<M> {
         self.emit(now, None, Sentence::new(text, "").into(), None);
     }
 
-    /// Adds the events of a journal: faults and losses, and at most one step. Returns the index of
-    /// the step's event.
-    pub(crate) fn add(
-        &mut self,
-        journal: Journal<M>,
-        mut narration: Option<Narration<M>>,
-    ) -> usize {
+    /// Adds the events of a journal: faults and losses, and at most one step.
+    pub(crate) fn add(&mut self, journal: Journal<M>, mut narration: Option<Narration<M>>) {
         let mut journal = journal.into_iter().peekable();
         let mut step_index = self.len();
         while let Some((at, change)) = journal.next() {
@@ -228,7 +229,7 @@ impl<M: Model> Recorder<M> {
             }
             self.emit(at, Some(node), narration, cause);
         }
-        step_index
+        self.step_events.push(step_index);
     }
 
     /// Adds an event for a change outside a step: the loss of a message, or a kill in a step.

@@ -274,7 +274,7 @@ impl<M: Model> Run<M> {
                 run.setup = run.setup.with_network(&["loss=0"])?;
                 run.cluster.end_faults();
                 M::recover(run)?;
-                Ok("All faults end, and the nodes recover".to_owned())
+                Ok("All faults end, and the nodes have time to recover".to_owned())
             }),
             Command::Show(detail) => {
                 self.host.borrow_mut().shows_effects = *detail == Detail::Effects;
@@ -322,6 +322,20 @@ impl<M: Model> Run<M> {
     fn finish_command(&mut self, text: String) {
         if let Some(recorder) = &mut self.recorder {
             recorder.finish_command(self.cluster.now(), self.cluster.take_journal(), text);
+        }
+        self.report_exceeded_limit();
+    }
+
+    /// Says so once, because a reader would otherwise trust a run that passes.
+    fn report_exceeded_limit(&mut self) {
+        if let Some(recorder) = &mut self.recorder
+            && recorder.unchecked_from.is_none()
+            && !recorder.is_skipping
+            && let Some(reason) = self.host.borrow().model.exceeded_limit()
+        {
+            recorder.unchecked_from = Some(recorder.len());
+            let text = format!("Some invariants are no longer checked, because {reason}");
+            recorder.add_action(self.cluster.now(), Vec::new(), text);
         }
     }
 
@@ -387,13 +401,18 @@ impl<M: Model> Run<M> {
                 recorder.add_action(step.now, self.cluster.take_journal(), text);
             }
         }
+        self.report_exceeded_limit();
         Ok(Some(step))
     }
 
-    /// Returns the index of the step's event.
+    /// Returns the number of the step.
     fn record_step(&mut self) -> usize {
-        let Some(recorder) = &mut self.recorder else { return 0 };
-        recorder.add(self.cluster.take_journal(), self.host.borrow_mut().narration.take())
+        let mut host = self.host.borrow_mut();
+        if let Some(recorder) = &mut self.recorder {
+            recorder.add(self.cluster.take_journal(), host.narration.take());
+        }
+        host.step_number += 1;
+        host.step_number - 1
     }
 
     fn check(&self, step: &Step<M::Protocol>, event: usize) -> Result<(), Violation> {

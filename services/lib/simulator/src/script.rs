@@ -139,6 +139,7 @@ impl<'a> Command<'a> {
             ["skip", time, ref text @ ..] => Self::Skip(duration(time)?, text.join(" ")),
             ["step", count] => Self::Step(count.parse().ok().context("write step 5")?),
             ["until", _, ..] => Self::Until(words[1..].join(" ")),
+            ["setup", ..] => bail!("only the first command is a setup"),
             ["recover"] => Self::Recover,
             ["show", "actions"] => Self::Show(Detail::Actions),
             ["show", "sentences"] => Self::Show(Detail::Sentences),
@@ -210,7 +211,7 @@ fn duration(word: &str) -> Result<Duration> {
         (Ok(number), "us") => Duration::from_micros(number),
         (Ok(number), "ms") => Duration::from_millis(number),
         (Ok(number), "s") => Duration::from_secs(number),
-        _ => bail!("{word} is no duration; write 250us, 500ms or 2s"),
+        _ => bail!("{word} is no duration; write a whole number, as in 250us, 500ms or 2s"),
     };
     ensure!(duration <= TIME_LIMIT, "a run lasts at most {} s", TIME_LIMIT.as_secs());
     Ok(duration)

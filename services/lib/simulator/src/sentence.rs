@@ -59,8 +59,8 @@ impl<'a, M: Model> NarratedStep<'a, M> {
         })
     }
 
-    /// Names the input, the messages and the notifications. A step without any effect on the state
-    /// or on a caller is routine.
+    /// Names the input, the messages and the notifications. A step that changes nothing and sends
+    /// nothing is routine.
     pub(crate) fn default_sentence(&self) -> Sentence {
         let mut clauses = vec![match self.trigger {
             Trigger::Start => "starts".to_owned(),
@@ -80,7 +80,8 @@ impl<'a, M: Model> NarratedStep<'a, M> {
         clauses.extend(self.notifications().map(|it| format!("reports {it:?}")));
         let text = format!("{} {}", M::name(self.node), clauses.join(", and "));
         let is_start = matches!(self.trigger, Trigger::Start | Trigger::Restart);
-        if !is_start && self.before == self.after && self.notifications().next().is_none() {
+        let is_silent = self.notifications().next().is_none() && sent.is_empty();
+        if !is_start && self.before == self.after && is_silent {
             return Sentence::routine(text, "");
         }
         Sentence::new(text, "")

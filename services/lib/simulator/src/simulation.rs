@@ -320,7 +320,7 @@ impl Display for Counterexample {
         writeln!(f, "Violated: {invariant}. {reason}.\n")?;
         write!(
             f,
-            "This is seed {seed} of the test {test}, shrunk from {before} to {after} actions."
+            "Shrunk from seed {seed} of the test {test}; actions: {before} before, {after} now."
         )
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::{fs, thread};
 
 use crate::lesson::Lesson;
-use crate::simulation::{Simulation, TestSummary};
+use crate::simulation::{Counterexample, Simulation, TestSummary};
 
 /// Defines the tests of a [`Simulation`]: `simulator::model_tests!(raft_model::SIMULATION);`.
 #[macro_export]
@@ -55,11 +55,13 @@ fn failure(simulation: &Simulation, test: TestSummary) -> Option<String> {
             let (event, min) = test.covers.iter().find(|(event, min)| counts.of(event) < *min)?;
             Some(format!("{} must cause at least {min} times `{event}`: {counts:?}", test.name))
         }
-        Ok(Err(found)) => {
-            Some(format!("{found} To step through it:\n  cargo run -- {}", found.open_arguments()))
-        }
+        Ok(Err(found)) => Some(describe(&found)),
         Err(error) => Some(format!("{error:#}")),
     }
+}
+
+fn describe(found: &Counterexample) -> String {
+    format!("{found} To step through it:\n  cargo run -- {}", found.open_arguments())
 }
 
 /// Asserts that the seeds of `cargo test` catch each injected bug with one of the model's
@@ -72,7 +74,7 @@ pub fn assert_bugs_are_caught(simulation: &Simulation) {
     for bug in simulation.bugs() {
         let found = simulation.catch_bug(bug.name, None).unwrap_or_else(|it| panic!("{it:#}"));
         let script = &found.script;
-        println!("{}, after {} seeds:\n{found}\n{script}\n", bug.name, found.attempts);
+        println!("The bug {} (seeds tried: {}):\n{}\n", bug.name, found.attempts, describe(&found));
         assert!(!found.events.is_empty(), "the page cannot open {script}");
         let shows_bug = found.events.iter().any(|(_, sentence)| sentence.contains(" Bug: "));
         assert!(shows_bug, "no event shows what {} has done:\n{found}", bug.name);

@@ -166,6 +166,10 @@ impl Model for MulticastModel {
         self.invariants.on_down(node);
     }
 
+    fn exceeded_limit(&self) -> Option<&'static str> {
+        self.invariants.is_state_lost.then_some("no majority has kept its state")
+    }
+
     fn counts(&self) -> EventCounts {
         let mut counts = self.invariants.counts.clone();
         counts.add("retries", self.clients.retries);

@@ -176,6 +176,10 @@ impl Model for RaftModel {
         self.clients.on_down(node);
     }
 
+    fn exceeded_limit(&self) -> Option<&'static str> {
+        self.has_lost_disk.then_some("a node has lost its disk")
+    }
+
     fn counts(&self) -> EventCounts {
         let mut counts = self.invariants.counts.clone();
         counts.merge(&self.clients.counts);

@@ -61,7 +61,7 @@ pub(crate) struct Checker {
     longest_lease: Duration,
     /// How many records each node had after its last step.
     records: BTreeMap<NodeId, usize>,
-    are_limits_exceeded: bool,
+    pub(crate) are_limits_exceeded: bool,
 }
 
 impl Checker {

@@ -127,6 +127,11 @@ impl Model for TasksModel {
         invariants::check_progress(run)
     }
 
+    fn exceeded_limit(&self) -> Option<&'static str> {
+        let reason = "a node has lost its disk, or the clocks drift too far";
+        self.checker.are_limits_exceeded.then_some(reason)
+    }
+
     fn counts(&self) -> EventCounts {
         self.checker.counts.clone()
     }

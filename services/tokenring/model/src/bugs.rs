@@ -92,7 +92,7 @@ impl Mutation<TokenRing> for RegenerateAlone {
             };
             // The first token of a ring replaces none.
             (1 < token.round()).then(|| {
-                format!("{node} misses the token, and creates token {token} without a majority")
+                format!("{node} misses the token, and creates {token:?} without a majority")
             })
         })
     }

@@ -156,6 +156,11 @@ impl Model for TokenRingModel {
         invariants::check_progress(run)
     }
 
+    fn exceeded_limit(&self) -> Option<&'static str> {
+        let reason = "too many disks were lost, or the clocks drift too far";
+        self.limits.are_exceeded().then_some(reason)
+    }
+
     fn counts(&self) -> EventCounts {
         let mut counts = self.clients.counts.clone();
         counts.add("wipes", self.limits.wipes);

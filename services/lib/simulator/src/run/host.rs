@@ -23,6 +23,8 @@ pub(super) struct Host<M: Model> {
     /// Whether steps are described. That takes longer than the steps themselves.
     is_narrated: bool,
     pub(super) shows_effects: bool,
+    /// The number of the next step.
+    pub(super) step_number: usize,
     /// The state of each node after its last described step.
     states: BTreeMap<NodeId, M::State>,
     /// The description of the last step, until the run takes it.
@@ -40,6 +42,7 @@ impl<M: Model> Host<M> {
             started: BTreeSet::new(),
             is_narrated,
             shows_effects: false,
+            step_number: 0,
             states: BTreeMap::new(),
             narration: None,
             violation: None,
@@ -76,7 +79,8 @@ impl<M: Model> Host<M> {
         }
         let Some(trigger) = &trigger else { return };
         let effects = outbox.effects();
-        let transition = Transition { now, node, clock, trigger, protocol, effects };
+        let transition =
+            Transition { event: self.step_number, now, node, clock, trigger, protocol, effects };
         if self.is_narrated {
             self.narration = Some(self.narrate(&transition, bug));
         }

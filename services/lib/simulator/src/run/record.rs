@@ -36,7 +36,9 @@ pub(crate) fn record<M: Model>(script: &str, extent: Extent) -> Result<Recording
     let (end, violation) = match stop {
         Stop::Enough => (None, None),
         Stop::Limit(limit) => (Some(limit), None),
-        Stop::Violated(Violation { invariant, reason, mut related }) => {
+        Stop::Violated(Violation { invariant, reason, related }) => {
+            let events = related.iter().filter_map(|step| recorder.step_events.get(*step));
+            let mut related: Vec<_> = events.copied().collect();
             if related.is_empty() {
                 // The check of `recover` belongs to no step.
                 related.push(recorder.len().saturating_sub(1));
@@ -47,7 +49,13 @@ pub(crate) fn record<M: Model>(script: &str, extent: Extent) -> Result<Recording
         }
         Stop::Invalid(error) => return Err(error),
     };
-    Ok(Recording { events: recorder.events, end, violation, has_spare_nodes })
+    Ok(Recording {
+        events: recorder.events,
+        unchecked_from: recorder.unchecked_from,
+        end,
+        violation,
+        has_spare_nodes,
+    })
 }
 
 impl<M: Model> Run<M> {
