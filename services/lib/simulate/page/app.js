@@ -59,10 +59,11 @@ export class App {
   }
 
   /** Shows an exported run. */
-  replay({ commands, events, violation, lesson }) {
+  replay({ commands, events, violation, unchecked_from: uncheckedFrom, lesson }) {
     document.body.dataset.exported = "";
     const run = new Run(commands, null);
-    run.append({ events, violation, end: "The exported run ends here" });
+    const end = "The exported run ends here";
+    run.append({ events, violation, unchecked_from: uncheckedFrom, end });
     this.open(run, 0, lesson);
   }
 

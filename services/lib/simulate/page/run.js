@@ -100,7 +100,7 @@ export class Run {
     events,
     end,
     violation,
-    unchecked_from: uncheckedFrom,
+    unchecked_from: uncheckedFrom = null,
     has_spare_nodes: hasSpareNodes = false,
   }) {
     for (const event of events) {
@@ -115,7 +115,7 @@ export class Run {
     }
     this.end = end;
     this.violation = violation;
-    this.uncheckedFrom = uncheckedFrom ?? null;
+    this.uncheckedFrom = uncheckedFrom;
     this.hasSpareNodes = hasSpareNodes;
     this.marked = new Set(violation?.marked);
   }
