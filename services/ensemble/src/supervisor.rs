@@ -147,6 +147,8 @@ struct Services {
     downtimes: BTreeMap<String, watch::Sender<Duration>>,
     /// The services that are paused by SIGSTOP.
     paused: BTreeSet<String>,
+    /// The services that were told to start while they were still stopping.
+    pending_starts: BTreeSet<String>,
     /// The latest events, for the console.
     events: VecDeque<console::supervisor::Event>,
     /// The runners of active services.
@@ -192,6 +194,7 @@ impl Services {
             stop_order: StopOrder::default(),
             downtimes: BTreeMap::new(),
             paused: BTreeSet::new(),
+            pending_starts: BTreeSet::new(),
             events: VecDeque::new(),
             runners: JoinSet::new(),
             ended: Vec::new(),
@@ -314,7 +317,23 @@ impl Services {
             self.set_phase(position, Phase::Waiting);
             self.stop_modes[position].send_replace(StopMode::No);
             self.runners.spawn(runner.run());
+        } else if *self.stop_modes[position].borrow() != StopMode::No {
+            self.pending_starts.insert(name.clone());
         }
+    }
+
+    /// Keeps the runner of a service that has ended, and starts it again if a user has asked.
+    fn on_ended(&mut self, runner: ServiceRunner) -> Result<()> {
+        let name = runner.unit.service.clone();
+        self.ended.push(runner);
+        if self.pending_starts.remove(&name)
+            && self.stopping == StopMode::No
+            && let Some(position) = self.position(&name)
+        {
+            self.start(position);
+            self.write_state()?;
+        }
+        Ok(())
     }
 
     /// Stops a service until a user starts it again.
@@ -326,6 +345,7 @@ impl Services {
         if self.ended.iter().any(|runner| runner.unit.service == service) {
             self.set_phase(position, Phase::Stopped);
         }
+        self.pending_starts.remove(&service);
         self.stop_order.request(&service);
     }
 
@@ -481,7 +501,7 @@ impl Services {
                     self.continue_stopping();
                 }
                 Some(runner) = self.runners.join_next() => {
-                    self.ended.push(runner.context("a service runner failed")?);
+                    self.on_ended(runner.context("a service runner failed")?)?;
                 }
                 Some(()) = signals.recv() => self.request_stop(),
                 Some((request, responder)) = requests.recv() => self.serve(request, responder),

@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::process::Stdio;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::sandbox::{Sandbox, eventually, is_alive, send};
 
@@ -61,6 +62,33 @@ fn stopped_service_stays_down_until_start() {
     assert_eq!(sandbox.wait_for_exit(), Some(0));
     let error = sandbox.fail(&["start", "green"], 1);
     assert_eq!(error, "ensemble: the cluster is not running; start it with `ensemble up`\n");
+}
+
+#[test]
+fn start_of_a_service_that_is_still_stopping_takes_effect_afterwards() {
+    let mut sandbox = two_profiles();
+    sandbox.up(&["one"]);
+    let old = sandbox.pids()["green"];
+    // A paused process cannot finish its shutdown.
+    send(old, Signal::STOP);
+    let commands = [("stop", "stopping green"), ("start", "starting green")].map(|(verb, line)| {
+        let logged = || sandbox.succeed(&["logs", "ensemble"]).matches(line).count();
+        let before = logged();
+        let command =
+            sandbox.command(&[verb, "green"]).stdout(Stdio::null()).spawn().expect("started");
+        eventually(line, || (before < logged()).then_some(()));
+        command
+    });
+    // The supervisor may have continued or killed it already.
+    let pid = Pid::from_raw(old as i32).expect("a process id");
+    let _ = kill_process(pid, Signal::CONT);
+    eventually("a new process runs", || {
+        sandbox.service("green")["pid"].as_u64().filter(|pid| *pid != u64::from(old))
+    });
+    for mut command in commands {
+        let _ = command.kill();
+        command.wait().expect("it ends");
+    }
 }
 
 #[test]
