@@ -17,7 +17,7 @@ use std::fmt::Debug;
 use serde_json::Value;
 
 pub use self::fields::{clock, field, hash, list, number, optional};
-pub use self::processes::{Changes, NODES_LIMIT, Processes, is_surely_running};
+pub use self::processes::{Changes, NODES_LIMIT, Processes, is_restart, is_surely_running};
 pub use self::verdict::{Guarantee, Verdict};
 
 /// A gap between two calls counts as this many milliseconds at most, so that a computer that wakes

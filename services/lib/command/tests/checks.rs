@@ -1,7 +1,7 @@
 //! Tests of the behaviour that the checks of all systems share.
 
 use anyhow::anyhow;
-use command::checks::{NODES_LIMIT, ViewChecks, field};
+use command::checks::{NODES_LIMIT, ViewChecks, field, is_restart};
 use serde_json::{Value, json};
 use testing::checks::{BEGIN, CheckHarness, ObservedNode};
 
@@ -87,4 +87,11 @@ fn evidence_is_shortened() {
     harness.observe(&ObservedNode { key: format!("example/{}", "ü".repeat(290)), ..node(2) });
     let evidence = harness.guarantee(LIMIT).evidence;
     assert!(evidence.iter().all(|text| text.chars().count() <= 401));
+}
+
+#[test]
+fn restart_is_noticed_after_a_short_life_and_a_delay_is_none() {
+    assert!(is_restart(5_000, 5_600, 5_900));
+    assert!(!is_restart(5_000, 60_000, 5_900));
+    assert!(is_restart(5_000, 60_000, 60_100));
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use command::checks::{Checker, Guarantee, Observation};
+use command::checks::{Checker, Guarantee, Observation, is_restart};
 use command::watch::{Report, Update, now, watch};
 use command::{Frontend, Node, Panel};
 use history::{CheckResult, Violation};
@@ -72,6 +72,8 @@ struct ObservedNode {
     timeline: NodeTimeline,
     key: String,
     started: Option<u64>,
+    /// When it has last reported, in milliseconds since 1970.
+    seen: u64,
     view: Option<Value>,
     is_faulty: bool,
     is_connected: bool,
@@ -93,6 +95,7 @@ impl Observer {
             },
             key: String::new(),
             started: None,
+            seen: 0,
             view: None,
             is_faulty: false,
             is_connected: false,
@@ -188,14 +191,14 @@ impl ObserverState {
         let at_us = self.recorder.elapsed_us();
         let node = &mut self.nodes[index];
         node.key = report.key;
-        // The start time is computed from two clocks, so it varies with the delay of a report. Only
-        // a new connection can lead to a new process.
+        // Only a new connection can lead to a new process.
         let is_new_connection = !std::mem::replace(&mut node.is_connected, true);
         if is_new_connection
-            && node.started.is_none_or(|known| known.abs_diff(report.started) > 1_000)
+            && node.started.is_none_or(|known| is_restart(known, node.seen, report.started))
         {
             node.started = Some(report.started);
         }
+        node.seen = now();
         match report.update {
             Update::View(view) => {
                 let is_leader = (self.is_target)(&view);

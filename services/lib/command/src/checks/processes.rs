@@ -101,3 +101,13 @@ impl Processes {
 pub fn is_surely_running(started: u64, at: u64) -> bool {
     started.saturating_add(CERTAIN_MS) <= at
 }
+
+/// Whether a new connection leads to another process than the one that has started at `known` and
+/// has last reported at `seen`. All times are milliseconds.
+///
+/// A start time is computed from two clocks, so it varies by up to a second with the delay of a
+/// report. A process that was killed soon after its start has a successor within that second.
+pub fn is_restart(known: u64, seen: u64, started: u64) -> bool {
+    let tolerance = (seen.saturating_sub(known) / 2).min(1_000);
+    tolerance < known.abs_diff(started)
+}
