@@ -54,11 +54,15 @@ function resultIcon() {
   return icon;
 }
 
+/** A run with an injected bug has only its counterexample, and no history. */
+const hasHistory = data.operations.length > 0 || data.counterexample.length === 0;
+
 function header() {
   const faults = data.faults.length;
   const during = faults === 0 ? "without faults" : `with ${plural(faults, "fault")}`;
   const verdict = data.verdict === "inconclusive" ? "is inconclusive" : data.verdict;
   const all = data.counts.reduce((sum, value) => sum + value, 0);
+  const summary = `${plural(all, "operation")} in ${duration(total)}, ${during}.`;
   return element(
     "header",
     { class: `hero ${data.verdict}` },
@@ -66,10 +70,7 @@ function header() {
     element(
       "div",
       element("h1", `${data.system} ${verdict}`),
-      element(
-        "p.soft",
-        `${plural(all, "operation")} in ${duration(total)}, ${during}. ${data.about}`,
-      ),
+      element("p.soft", hasHistory ? `${summary} ${data.about}` : data.about),
       data.inconclusive_reasons.map((reason) => element("p.reason", `Inconclusive: ${reason}`)),
     ),
   );
@@ -616,12 +617,12 @@ document
   .querySelector("#main")
   .replaceChildren(
     header(),
-    figures(),
+    ...(hasHistory ? [figures()] : []),
     sideCards.length === 0
       ? results
       : element("div.columns", results, element("div.stack", sideCards)),
     ...(data.counterexample.length === 0 ? [] : [counterexample()]),
-    ...[spaceTimeDiagram(data), timeline(), logs()].filter(Boolean),
+    ...[spaceTimeDiagram(data), hasHistory && timeline(), logs()].filter(Boolean),
     element(
       "footer",
       element("span", "Repeat it: ", element("code", data.command)),
@@ -632,6 +633,8 @@ document
     ),
   );
 document.body.append(tip);
-readColours();
-listen();
-draw();
+if (hasHistory) {
+  readColours();
+  listen();
+  draw();
+}
