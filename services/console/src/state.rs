@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use chassis::client::inject::Injection;
-use command::checks::{Checker, Observation, is_restart};
+use command::checks::{Checker, Observation};
 use command::is_of_system;
 use proto::ensemble::observe::v1::{LogLevel, LogLine};
 use serde_json::Value;
@@ -312,8 +312,12 @@ impl ClusterState {
             view: None,
             viewed: at,
         });
-        let starts = node.started.zip(identity.started);
-        if starts.is_none_or(|(known, started)| is_restart(known, node.viewed, started)) {
+        // Clocks differ a little, and a clock may be set back: a difference of more than a second
+        // means a restart.
+        let is_restarted = |one: Option<u64>, other: Option<u64>| {
+            one.zip(other).is_none_or(|(one, other)| other.abs_diff(one) > 1_000)
+        };
+        if is_restarted(node.started, identity.started) {
             node.started = identity.started;
             node.faults = ActiveFaults::default();
         }
