@@ -36,6 +36,7 @@ pub use self::nemesis::Cluster;
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::report::{html, is_report};
 pub use self::run::{Options, Progress, run};
+pub use self::schedule::{Episode, Groups, Schedule};
 pub use self::test_run::{Figure, Message, NodeLog, Outage, TestRun};
 
 /// The work of one client, which ends when [`Client::next`] returns false.

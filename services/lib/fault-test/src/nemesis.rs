@@ -5,19 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use chassis::client::inject::{self, Direction, Injection};
+use chassis::client::inject::{self, Injection};
 use chassis::platform::Signal;
 use command::Failure;
 use command::{Frontend, Node};
 use history::{Fault, FaultKind};
-use rand::Rng as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::faults::NemesisConfig;
 use crate::observer::Observer;
 use crate::recorder::Recorder;
-use crate::schedule::{Episode, Schedule};
+use crate::schedule::{Episode, Groups, Schedule};
 use crate::{Work, network};
 
 /// How long the nemesis tries to heal a node, and waits to see that a process has died.
@@ -83,14 +82,6 @@ pub(crate) struct ActiveFault {
     is_injected: bool,
 }
 
-/// The nodes of a fault: those that it hits, and for a partition those on the other side.
-struct Groups {
-    hit: Vec<Node>,
-    others: Vec<Node>,
-    direction: Direction,
-    description: String,
-}
-
 impl Nemesis<'_> {
     /// Injects the faults of an episode, and waits for its duration. [`Self::heal`] ends it.
     pub(crate) async fn run(&mut self, episode: Episode) {
@@ -128,48 +119,15 @@ impl Nemesis<'_> {
         self.cluster.frontend().nodes(self.config.role)
     }
 
-    fn choose(&mut self, kind: FaultKind) -> Groups {
+    fn choose(&mut self, kind: FaultKind) -> Groups<Node> {
         let targets = self.observer.targets();
         let mut hit = self.schedule.order(&self.nodes(), |node| targets.contains(&node.service));
         if kind == FaultKind::Stall {
             // The others hardly notice the disk of a node that does not lead.
             hit.sort_by_key(|node| !targets.contains(&node.service));
         }
-        let count = hit.len();
-        let size = match kind {
-            FaultKind::KillAll | FaultKind::RestartAll | FaultKind::PowerLoss => count,
-            FaultKind::Stall => 1,
-            FaultKind::MajorityLoss => count / 2 + 1,
-            FaultKind::Kill | FaultKind::Restart | FaultKind::Wipe | FaultKind::Pause => {
-                self.schedule.group_size((self.config.max_faulty)(count))
-            }
-            // Guarantees of progress apply to the others while one node is faulty.
-            FaultKind::OneWayPartition if self.schedule.is_first_round() => 1,
-            FaultKind::Partition | FaultKind::OneWayPartition => {
-                self.schedule.group_size(count / 2)
-            }
-            FaultKind::Bridge => (count - 1) / 2,
-            FaultKind::Delay | FaultKind::Loss | FaultKind::Bandwidth | FaultKind::Duplication => {
-                self.schedule.group_size(count)
-            }
-        };
-        let mut others = hit.split_off(size.min(count));
-        let bridge = others.pop_if(|_| kind == FaultKind::Bridge);
-        let direction = match (kind, self.schedule.random.random()) {
-            (FaultKind::OneWayPartition, true) => Direction::In,
-            (FaultKind::OneWayPartition, false) => Direction::Out,
-            _ => Direction::Both,
-        };
-        let left = services(&hit).join(", ");
-        let right = services(&others).join(", ");
-        let description = match (bridge, direction) {
-            (Some(bridge), _) => format!("{left} | {right}, and {} reaches both", bridge.service),
-            (None, Direction::In) => format!("no messages to {left}"),
-            (None, Direction::Out) => format!("no messages from {left}"),
-            _ if kind == FaultKind::Partition && !others.is_empty() => format!("{left} | {right}"),
-            _ => left,
-        };
-        Groups { hit, others, direction, description }
+        let max_faulty = (self.config.max_faulty)(hit.len());
+        self.schedule.split(kind, hit, max_faulty)
     }
 
     async fn begin(&mut self, kind: FaultKind, duration: Duration) {
@@ -177,7 +135,7 @@ impl Nemesis<'_> {
         let fault = Fault {
             kind,
             nodes: services(&groups.hit),
-            description: groups.description.clone(),
+            description: groups.describe(kind, |node| node.service.clone()),
             began_us: self.recorder.elapsed_us(),
             ended_us: u64::MAX,
             recovered_us: u64::MAX,
@@ -208,7 +166,7 @@ impl Nemesis<'_> {
     async fn inject(
         &mut self,
         kind: FaultKind,
-        groups: &Groups,
+        groups: &Groups<Node>,
         duration: Duration,
     ) -> anyhow::Result<()> {
         let Groups { hit, others, direction, .. } = groups;

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use chassis::client::inject::Direction;
 use history::FaultKind;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
@@ -13,18 +14,35 @@ use rand::{Rng as _, SeedableRng as _};
 
 /// A fault, and possibly a second one during it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Episode {
+pub struct Episode {
     /// The time without faults before it.
-    pub(crate) pause: Duration,
-    pub(crate) kind: FaultKind,
-    pub(crate) duration: Duration,
+    pub pause: Duration,
+    /// The kind of the fault.
+    pub kind: FaultKind,
+    /// How long the fault lasts.
+    pub duration: Duration,
     /// A fault of processes during the middle half of this fault of the network.
-    pub(crate) overlap: Option<FaultKind>,
+    pub overlap: Option<FaultKind>,
+}
+
+/// The nodes of a fault.
+#[derive(Clone, Debug)]
+pub struct Groups<T> {
+    /// The nodes that it hits.
+    pub hit: Vec<T>,
+    /// For a partition, the nodes on the other side.
+    pub others: Vec<T>,
+    /// The node that still reaches both sides.
+    pub bridge: Option<T>,
+    /// The blocked messages, as the nodes in `hit` see them.
+    pub direction: Direction,
 }
 
 /// Draws faults from a seed.
-pub(crate) struct Schedule {
-    pub(crate) random: StdRng,
+#[derive(Debug)]
+pub struct Schedule {
+    /// The source of all choices.
+    pub random: StdRng,
     /// The mean duration of a short fault, and of the pause before a fault.
     short: Duration,
     long: Duration,
@@ -32,13 +50,14 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn new(seed: u64, short: Duration, long: Duration) -> Self {
+    /// Creates a schedule with the mean duration of a short fault, and the least of a long one.
+    pub fn new(seed: u64, short: Duration, long: Duration) -> Self {
         Self { random: StdRng::seed_from_u64(seed), short, long, rounds: 0 }
     }
 
     /// Returns the next round. In the first one, the partitions, the pause and the stall are long,
     /// or else another fault. In later ones, a third of the faults is long.
-    pub(crate) fn round(&mut self, kinds: &[FaultKind]) -> Vec<Episode> {
+    pub fn round(&mut self, kinds: &[FaultKind]) -> Vec<Episode> {
         let is_usually_long = |kind: &FaultKind| {
             matches!(
                 kind,
@@ -87,7 +106,7 @@ impl Schedule {
     }
 
     /// Returns the nodes in a random order. Half of the time the first one is a target.
-    pub(crate) fn order<T: Clone>(
+    pub fn order<T: Clone>(
         &mut self,
         nodes: &[T],
         is_target: impl Fn(&T) -> bool,
@@ -103,14 +122,59 @@ impl Schedule {
         order
     }
 
-    pub(crate) fn is_first_round(&self) -> bool {
-        self.rounds == 1
+    /// Divides the nodes for a fault. It hits the first ones, and the last one is the bridge. A
+    /// kill or a pause hits at most `max_faulty` nodes.
+    pub fn split<T>(&mut self, kind: FaultKind, mut hit: Vec<T>, max_faulty: usize) -> Groups<T> {
+        let count = hit.len();
+        let size = match kind {
+            FaultKind::KillAll | FaultKind::RestartAll | FaultKind::PowerLoss => count,
+            FaultKind::Stall => 1,
+            FaultKind::MajorityLoss => count / 2 + 1,
+            FaultKind::Kill | FaultKind::Restart | FaultKind::Wipe | FaultKind::Pause => {
+                self.group_size(max_faulty)
+            }
+            // Guarantees of progress apply to the others while one node is faulty.
+            FaultKind::OneWayPartition if self.rounds == 1 => 1,
+            FaultKind::Partition | FaultKind::OneWayPartition => self.group_size(count / 2),
+            FaultKind::Bridge => (count - 1) / 2,
+            FaultKind::Delay | FaultKind::Loss | FaultKind::Bandwidth | FaultKind::Duplication => {
+                self.group_size(count)
+            }
+        };
+        let mut others = hit.split_off(size.min(count));
+        let bridge = others.pop_if(|_| kind == FaultKind::Bridge);
+        let direction = match (kind, self.random.random()) {
+            (FaultKind::OneWayPartition, true) => Direction::In,
+            (FaultKind::OneWayPartition, false) => Direction::Out,
+            _ => Direction::Both,
+        };
+        Groups { hit, others, bridge, direction }
     }
 
     /// Draws the size of a group of 1 to `max` nodes. The largest size is the most frequent.
-    pub(crate) fn group_size(&mut self, max: usize) -> usize {
+    fn group_size(&mut self, max: usize) -> usize {
         let max = max.max(1);
         self.random.random_range(1..=max + 1).min(max)
+    }
+}
+
+impl<T> Groups<T> {
+    /// Describes a fault of these nodes, such as `n0, n1 | n2, n3, n4`.
+    pub fn describe(&self, kind: FaultKind, name: impl Fn(&T) -> String) -> String {
+        let list = |nodes: &[T]| {
+            let mut names: Vec<_> = nodes.iter().map(&name).collect();
+            names.sort();
+            names.join(", ")
+        };
+        let left = list(&self.hit);
+        let right = list(&self.others);
+        match (&self.bridge, self.direction) {
+            (Some(bridge), _) => format!("{left} | {right}, and {} reaches both", name(bridge)),
+            (None, Direction::In) => format!("no messages to {left}"),
+            (None, Direction::Out) => format!("no messages from {left}"),
+            _ if kind == FaultKind::Partition && !right.is_empty() => format!("{left} | {right}"),
+            _ => left,
+        }
     }
 }
 
