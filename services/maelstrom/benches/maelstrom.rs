@@ -1,4 +1,5 @@
-//! Measures the host: its start, its verdict, its routing and its memory.
+//! Measures the host: its start, its verdict, its routing and its memory, and how often it catches
+//! a mistake.
 //!
 //! This program also runs itself as the host, and the host runs it as the nodes.
 
@@ -6,8 +7,13 @@
 mod machines;
 #[path = "../tests/workloads/node.rs"]
 mod node;
+#[path = "../tests/workloads/raft.rs"]
+mod raft;
 #[path = "../tests/workloads/replication.rs"]
 mod replication;
+#[expect(dead_code, reason = "the benchmark does not look at the effects")]
+#[path = "../tests/workloads/simulation.rs"]
+mod simulation;
 #[expect(dead_code, reason = "the benchmark has no nodes with mistakes")]
 #[path = "../tests/workloads/stores.rs"]
 mod stores;
@@ -91,6 +97,8 @@ enum Part {
     Challenges,
     /// Messages between nodes per second of the host's CPU time
     Routing,
+    /// How often the test of the chapter catches each typical mistake in a Raft
+    Mistakes,
 }
 
 /// What the host has used. It prints this as its last line.
@@ -118,6 +126,7 @@ fn main() -> ExitCode {
             Part::Start => start(if options.quick { 1 } else { 9 }).await,
             Part::Challenges => challenges(options.quick).await,
             Part::Routing => routing(if options.quick { 1 } else { 10 }).await,
+            Part::Mistakes => Ok(mistakes(if options.quick { 2 } else { 100 })),
         })),
     }
 }
@@ -166,6 +175,21 @@ async fn routing(seconds: u32) -> Result<Vec<Section>> {
     section.add(Figure::new("peak memory of the host", "MiB", peak_mib));
     section.note("10 µs are 100,000 messages per second on one core.");
     Ok(vec![section])
+}
+
+fn mistakes(runs: u64) -> Vec<Section> {
+    let count = |mistake, verdict| {
+        let run = |seed| simulation::simulate(raft::FLAGS, || raft::raft(mistake, true), seed);
+        (0..runs).filter(|seed| run(*seed).result.verdict() == verdict).count() as f64
+    };
+    let mut section = Section::new(format!("{runs} runs of a learner's Raft"), "");
+    section.add(Figure::new("no mistake", "runs passed", count(None, Verdict::Passed)));
+    for (mistake, what) in raft::MISTAKES {
+        section.add(Figure::new(what, "runs failed", count(Some(mistake), Verdict::Failed)));
+    }
+    section.note(format!("The options are `{}`.", raft::FLAGS));
+    section.note("The nodes run in virtual time, with election timeouts of 0.5 to 1 s.");
+    vec![section]
 }
 
 /// Runs a test in a new process, which must pass.

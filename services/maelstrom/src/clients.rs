@@ -3,7 +3,7 @@
 //! The clients of the workload come first. Each node then has one client for its final reads, and
 //! one for `init` and the setup of the workload.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fault_test::{History, Operation, Outcome};
 use rand::Rng as _;
@@ -27,6 +27,8 @@ pub(crate) struct Clients {
     pub(crate) outcomes: [usize; 3],
     /// How many operations have had a response, or an error.
     pub(crate) responses: usize,
+    /// When the newest successful request of each kind began, apart from the final ones.
+    pub(crate) last_success_us: BTreeMap<&'static str, u64>,
     nodes: Vec<String>,
     clients: Vec<Client>,
     /// The number of the clients of the workload.
@@ -42,6 +44,8 @@ struct Client {
     last_id: u64,
     responses: u64,
     pending: Option<Pending>,
+    /// The last request that has not succeeded. Only a final one is repeated.
+    unsuccessful: Option<Request>,
 }
 
 struct Pending {
@@ -74,6 +78,7 @@ impl Clients {
             history: History::default(),
             outcomes: [0; 3],
             responses: 0,
+            last_success_us: BTreeMap::new(),
             clients: (0..count + 2 * nodes.len()).map(|_| Client::default()).collect(),
             nodes,
             count,
@@ -113,10 +118,28 @@ impl Clients {
         self.deadlines.first().map(|(deadline_us, _)| *deadline_us)
     }
 
-    /// Draws an idle client of the workload and its next request.
-    pub(crate) fn draw(&mut self, random: &mut StdRng) -> (usize, Request) {
-        let client = self.idle.swap_remove(random.random_range(0..self.idle.len()));
-        (client, self.workload.request(client, random))
+    /// Draws an idle client of the workload and its next request, unless its node admits none.
+    pub(crate) fn draw(
+        &mut self,
+        random: &mut StdRng,
+        admits_requests: impl Fn(usize) -> bool,
+    ) -> Option<(usize, Request)> {
+        let index = random.random_range(0..self.idle.len());
+        admits_requests(self.node_of(self.idle[index])).then(|| {
+            let client = self.idle.swap_remove(index);
+            (client, self.workload.request(client, random))
+        })
+    }
+
+    /// The next final request to a node. One that has not succeeded is repeated.
+    pub(crate) fn final_request(&mut self, node: usize) -> Option<Request> {
+        let client = self.final_client(node);
+        self.clients[client].unsuccessful.take().or_else(|| self.workload.final_request(client))
+    }
+
+    /// Whether the last final request to a node has ended without success.
+    pub(crate) fn has_final_request_failed(&self, node: usize) -> bool {
+        self.clients[self.final_client(node)].unsuccessful.is_some()
     }
 
     /// Records that a client sends a request, and returns its body.
@@ -157,6 +180,12 @@ impl Clients {
             self.idle.push(client);
         }
         let Some(operation) = pending.operation else { return };
+        if !matches!(outcome, Outcome::Succeeded(_)) {
+            self.clients[client].unsuccessful = Some(pending.request);
+        } else if client < self.count {
+            let last_us = self.last_success_us.entry(pending.request.name).or_default();
+            *last_us = pending.began_us.max(*last_us);
+        }
         self.outcomes[match outcome {
             Outcome::Succeeded(_) => 0,
             Outcome::Failed(_) => 1,
@@ -167,7 +196,7 @@ impl Clients {
         operation.outcome = outcome;
     }
 
-    /// Handles a message to a client. Returns the name of the request of the setup that it ends.
+    /// Handles a message to a client. Returns the name of the request that has thereby succeeded.
     pub(crate) fn receive(
         &mut self,
         now_us: u64,
@@ -215,8 +244,9 @@ impl Clients {
             }
         };
         self.responses += usize::from(!is_setup);
+        let has_succeeded = matches!(outcome, Outcome::Succeeded(_));
         self.end(now_us, index, outcome);
-        Ok(is_setup.then_some(request))
+        Ok(has_succeeded.then_some(request))
     }
 
     /// Ends the next request that has timed out.

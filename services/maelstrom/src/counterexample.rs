@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 
-use fault_test::{FaultKind, Message, Operation, TestRun};
+use fault_test::{Message, Operation, TestRun};
 use serde_json::Value;
 
 use crate::journal::{Entry, Journal};
@@ -36,7 +36,7 @@ pub(crate) fn explain(
         Some(lost) => {
             let added = &history.operations[lost.operation];
             let trail = Trail::follow(lost, added, journal)?;
-            let mut kills = history.faults.iter().filter(|it| it.kind == FaultKind::Kill);
+            let mut kills = history.faults.iter().filter(|it| it.kind.kills_process());
             let kill =
                 kills.find(|it| added.began_us < it.ended_us && it.nodes.contains(&lost.node));
             if !journal.is_full() {

@@ -1,8 +1,10 @@
 //! The host of a test, as a value without I/O: it takes one input and returns ordered effects.
 //!
-//! It initialises the nodes, sends requests and injects faults until the time limit, heals all
-//! faults, and reads from all nodes until they agree. A mistake in the protocol ends it early.
+//! It initialises the nodes, and sends requests and injects faults until the time limit. It then
+//! heals all faults, waits until requests succeed again, and reads from all nodes until they agree.
+//! A mistake in the protocol ends it early.
 
+mod ending;
 mod faults;
 mod results;
 
@@ -13,13 +15,15 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
+use self::faults::ActiveFault;
 use crate::clients::{Clients, Timeout};
 use crate::live::Command;
 use crate::message::{Address, Envelope, Names};
 use crate::mistake::Mistake;
-use crate::nemesis::{Injection, Nemesis};
+use crate::nemesis::Nemesis;
 use crate::network::{Network, involves_client};
 use crate::options::Options;
+use crate::progress::Outage;
 use crate::services::Services;
 use crate::workload::{self, Request};
 
@@ -87,7 +91,11 @@ enum Phase {
     Running {
         until_us: u64,
         request_us: u64,
-        fault_us: u64,
+    },
+    /// Sends requests without faults, until each kind has succeeded since `since_us`.
+    Recovering {
+        since_us: u64,
+        request_us: u64,
     },
     /// Waits for the outcomes of all requests.
     Draining,
@@ -131,9 +139,15 @@ pub struct Host {
     nemesis: Nemesis,
     random: StdRng,
     service_random: StdRng,
-    /// The fault that is not healed yet. It is the last one of `faults`.
-    active: Option<Injection>,
+    /// The faults that are not healed yet, from the oldest to the newest.
+    active: Vec<ActiveFault>,
     faults: Vec<Fault>,
+    /// When the last fault was healed.
+    healed_us: u64,
+    /// The kinds of request that have not succeeded again after the faults.
+    outage: Option<Outage>,
+    /// The nodes that must still serve a final request.
+    silent_nodes: Vec<usize>,
     /// The node that has broken the protocol, and how.
     mistake: Option<(usize, Mistake)>,
     problems: Vec<String>,
@@ -162,11 +176,14 @@ impl Host {
             clients,
             network: Network::new(options.latency, options.latency_dist, random()),
             services: Services::default(),
-            nemesis: Nemesis::new(options, random()),
+            nemesis: Nemesis::new(options, random().random()),
             random: random(),
             service_random: random(),
-            active: None,
+            active: Vec::new(),
             faults: Vec::new(),
+            healed_us: 0,
+            outage: None,
+            silent_nodes: Vec::new(),
             mistake: None,
             problems: Vec::new(),
             first_timeout: None,
@@ -197,10 +214,14 @@ impl Host {
 
     /// When the host needs [`Input::Timeout`], as the time since the start.
     pub fn next_deadline(&self) -> Option<Duration> {
+        let when_idle = |request_us| if self.clients.has_idle() { request_us } else { u64::MAX };
         let phase_us = match self.phase {
-            Phase::Running { until_us, request_us, fault_us } => {
-                let request_us = if self.clients.has_idle() { request_us } else { u64::MAX };
-                Some(until_us.min(request_us).min(fault_us))
+            Phase::Running { until_us, request_us } => {
+                let fault_us = self.nemesis.next_deadline_us().unwrap_or(u64::MAX);
+                Some(until_us.min(when_idle(request_us)).min(fault_us))
+            }
+            Phase::Recovering { since_us, request_us } => {
+                Some(when_idle(request_us).min(since_us + self.recovery_timeout_us()))
             }
             Phase::Converging { round_us, .. } => round_us,
             Phase::Diagnosing { kill_us, .. } => (kill_us != u64::MAX).then_some(kill_us),
@@ -270,6 +291,11 @@ impl Host {
                 self.fail(node, Mistake::MisdirectedInit { line });
             }
             (Ok((src, to, body)), _) => {
+                // A step that waits for this message comes before it.
+                if let Address::Node(to) = to {
+                    self.nemesis.on_message(self.now_us, node, to);
+                    self.run_nemesis();
+                }
                 self.send(Address::Node(node), src, to, body);
                 if NETWORK_MIB << 20 < self.network.bytes {
                     self.fail(node, Mistake::TooMuchOutput { mebibytes: NETWORK_MIB });
@@ -293,6 +319,7 @@ impl Host {
             }
             Phase::Starting
             | Phase::Running { .. }
+            | Phase::Recovering { .. }
             | Phase::Draining
             | Phase::Converging { .. }
             | Phase::Diagnosing { .. }
@@ -343,16 +370,17 @@ impl Host {
     fn deliver_to_client(&mut self, client: usize, envelope: &Envelope) {
         self.effects.push(Effect::Delivered(envelope.clone()));
         let node = self.clients.node_of(client);
+        let sender = if let Address::Node(sender) = envelope.from { sender } else { node };
         match self.clients.receive(self.now_us, client, &envelope.body) {
-            Ok(None) => (),
-            Ok(Some(request)) => match self.clients.workload.setup() {
-                Some(setup) if request == "init" => self.request(client, setup),
-                _ => self.statuses[node] = Status::Ready,
-            },
-            Err(mistake) => {
-                let sender = if let Address::Node(sender) = envelope.from { sender } else { node };
-                self.fail(sender, mistake);
+            Ok(Some(request)) if client == self.clients.setup_client(node) => {
+                match self.clients.workload.setup() {
+                    Some(setup) if request == "init" => self.request(client, setup),
+                    _ => self.statuses[node] = Status::Ready,
+                }
             }
+            Ok(None | Some("read")) => (),
+            Ok(Some(_)) => self.nemesis.on_acknowledgement(self.now_us, sender),
+            Err(mistake) => self.fail(sender, mistake),
         }
     }
 
@@ -402,39 +430,34 @@ impl Host {
             Phase::Starting if is_quiet => {
                 let until_us = now_us + self.options.time_limit.as_micros() as u64;
                 let request_us = if self.options.rate == 0.0 { u64::MAX } else { now_us };
-                let fault_us = now_us + self.nemesis.draw_interval_us();
-                self.phase = Phase::Running { until_us, request_us, fault_us };
+                self.phase = Phase::Running { until_us, request_us };
                 self.progress("all nodes are ready".to_owned());
                 self.advance();
             }
-            Phase::Running { until_us, .. } if until_us <= now_us => self.stop_requests(),
-            Phase::Running { until_us, request_us, mut fault_us } => {
-                if fault_us <= now_us {
-                    self.change_fault();
-                    fault_us = now_us + self.nemesis.draw_interval_us();
+            Phase::Running { until_us, .. } if until_us <= now_us => self.end_faults(),
+            Phase::Running { until_us, request_us } => {
+                if self.note_recovery() {
+                    self.nemesis.begin_plan(now_us, until_us);
                 }
-                let request_us = self.send_due_requests(request_us);
-                self.phase = Phase::Running { until_us, request_us, fault_us };
+                self.run_nemesis();
+                let request_us = self.send_due_requests(request_us, self.options.rate);
+                self.phase = Phase::Running { until_us, request_us };
                 if OPERATIONS_LIMIT <= self.clients.history.operations.len() {
                     self.report_problem(format!("stopped at {OPERATIONS_LIMIT} operations"));
+                    self.heal();
                     self.stop_requests();
                 }
             }
+            Phase::Recovering { since_us, request_us } => self.recover(since_us, request_us),
             Phase::Draining if is_quiet => match self.first_timeout.take() {
                 Some(timeout) if self.clients.responses == 0 => self.diagnose(timeout),
-                _ => self.send_final_reads(now_us),
+                _ => self.begin_final_reads(),
             },
             Phase::Converging { since_us, round_us: Some(at_us), .. } if at_us <= now_us => {
                 self.send_final_reads(since_us);
             }
             Phase::Converging { since_us, round_us: None, is_last } if is_quiet => {
-                // The first rounds follow each other quickly, because most nodes agree already.
-                let max_us = self.clients.workload.final_interval().as_micros() as u64;
-                let round_us = Some(now_us + ((now_us - since_us) / 5 + 5_000).min(max_us));
-                self.phase = Phase::Converging { since_us, round_us, is_last };
-                if is_last || self.clients.workload.has_converged(&self.clients.history) {
-                    self.phase = Phase::Done;
-                }
+                self.end_round(since_us, is_last);
             }
             Phase::Diagnosing { ref timeout, ref mut kill_us } if *kill_us <= now_us => {
                 *kill_us = u64::MAX;
@@ -449,34 +472,16 @@ impl Host {
     }
 
     /// Returns when the next request is due.
-    fn send_due_requests(&mut self, due_us: u64) -> u64 {
+    fn send_due_requests(&mut self, due_us: u64, rate: f64) -> u64 {
         let mut due_us = due_us.max(self.now_us.saturating_sub(MAX_LAG_US));
         while due_us <= self.now_us && self.clients.has_idle() {
-            let (client, request) = self.clients.draw(&mut self.random);
-            self.request(client, request);
-            due_us += self.random.random_range(0..=(2e6 / self.options.rate) as u64);
+            let admits_requests = |node| self.nemesis.admits_requests(node);
+            if let Some((client, request)) = self.clients.draw(&mut self.random, admits_requests) {
+                self.request(client, request);
+            }
+            due_us += self.random.random_range(0..=(2e6 / rate) as u64);
         }
         due_us
-    }
-
-    fn stop_requests(&mut self) {
-        self.heal();
-        self.progress("the requests have ended; waiting for the last responses".to_owned());
-        self.phase = Phase::Draining;
-        self.advance();
-    }
-
-    fn send_final_reads(&mut self, since_us: u64) {
-        let timeout_us = self.options.convergence_timeout.as_micros() as u64;
-        let is_last = since_us + timeout_us <= self.now_us;
-        self.phase = Phase::Done;
-        for node in 0..self.statuses.len() {
-            let client = self.clients.final_client(node);
-            if let Some(request) = self.clients.workload.final_request(client) {
-                self.request(client, request);
-                self.phase = Phase::Converging { since_us, round_us: None, is_last };
-            }
-        }
     }
 
     fn progress(&mut self, text: String) {

@@ -6,8 +6,9 @@
 //! | `clients` | sends requests, matches responses and records the history |
 //! | [`workload`] | what the clients request, and the checkers |
 //! | `network` | latency, partitions, loss and duplication |
-//! | `nemesis` | which fault comes when |
+//! | `nemesis` | which fault comes when, aimed by the traffic |
 //! | `services` | `lin-kv`, `seq-kv`, `lww-kv` and `lin-tso` |
+//! | `progress` | checks that requests succeed, also after the faults |
 //! | [`message`], `mistake` | the lines of JSON, and what a beginner does wrong |
 //! | `run`, `program`, `process`, `log` | runs a host with real processes |
 //! | `journal`, `counterexample` | records all messages, and explains a violation with them |
@@ -27,6 +28,7 @@ mod network;
 mod options;
 mod process;
 mod program;
+mod progress;
 mod run;
 pub mod scaffold;
 mod services;

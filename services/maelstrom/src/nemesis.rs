@@ -1,152 +1,298 @@
-//! The nemesis: draws which fault comes next, which nodes it hits, and when it begins and ends.
+//! The nemesis: follows the schedule of `ensemble test`, and aims its faults by the traffic.
 //!
-//! Faults do not overlap. They come in rounds, and a round has each chosen fault once.
+//! A round of the schedule has each chosen fault first in the form that finds the most mistakes,
+//! such as a kill of all nodes, and then in its other forms. The short partitions of [`plans`] come
+//! in addition. Each plan begins when the nodes have recovered from the previous one.
 
-use std::collections::BTreeSet;
+mod plans;
 
-use fault_test::FaultKind;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use fault_test::{Episode, FaultKind, Groups, Schedule};
 use rand::Rng as _;
-use rand::rngs::StdRng;
-use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
-use crate::network::NetworkFault;
+use self::plans::{Action, Aim, Requests, Step, Trigger};
 use crate::options::{NemesisName, Options};
 
-const DEFAULT_INTERVAL_US: u64 = 10_000_000;
+/// Maelstrom's mean duration of a fault.
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
+/// The time that a node needs to respond to a message, apart from the latency.
+const RESPONSE_TIME: Duration = Duration::from_millis(50);
 
-/// A fault and its nodes.
+/// A change of the faults, which the host performs.
 #[derive(Debug)]
-pub(crate) struct Injection {
-    pub(crate) kind: FaultKind,
-    /// The nodes that it hits.
-    pub(crate) hit: Vec<usize>,
-    /// For a partition, the nodes on the other side. A bridge is on neither side.
-    pub(crate) others: Vec<usize>,
+pub(crate) enum Change {
+    /// Injects a fault. One of the network replaces the previous one.
+    Inject(FaultKind, Groups<usize>),
+    /// Holds the messages between the bridge and these nodes, and releases all others.
+    Hold(Vec<usize>),
+    HealNewest,
+    Heal,
 }
 
 pub(crate) struct Nemesis {
-    chosen: BTreeSet<NemesisName>,
-    nodes: usize,
-    interval_us: u64,
-    round: Vec<NemesisName>,
-    rounds: u64,
-    random: StdRng,
+    /// The chosen faults that are possible with this number of nodes.
+    chosen: Vec<NemesisName>,
+    schedule: Schedule,
+    /// The least duration of a fault of the schedule.
+    interval: Duration,
+    /// The mean pause between two faults, and the unit of the other short times.
+    short: Duration,
+    /// The time after which the responses to a message have been sent.
+    settling: Duration,
+    /// Whether faults end early if not all chosen ones would fit otherwise.
+    may_shorten: bool,
+    /// The remaining plans of this round.
+    round: VecDeque<Vec<Step>>,
+    /// How many of them must begin, so that each chosen fault has taken effect.
+    required_plans: u64,
+    /// The remaining steps of the current plan.
+    steps: VecDeque<Step>,
+    /// When the current plan has to end.
+    plan_deadline_us: u64,
+    /// When the delay of the next step ends, and whether its trigger has come since.
+    armed_us: u64,
+    is_triggered: bool,
+    /// The nodes of the current fault of the network.
+    groups: Option<Groups<usize>>,
+    /// The messages of each node to other nodes since the last step.
+    sent: Vec<u64>,
+    /// The messages on each link since `armed_us`.
+    sent_by_link: BTreeMap<(usize, usize), u64>,
 }
 
 impl Nemesis {
-    pub(crate) fn new(options: &Options, random: StdRng) -> Self {
-        let chosen: BTreeSet<_> = options.nemesis.iter().copied().collect();
-        // A fault and the time before it take at most three intervals, so the first round fits.
-        let fitting_us = options.time_limit.as_micros() as u64 / (3 * chosen.len() as u64 + 2);
-        let interval_us = options.nemesis_interval.map(|interval| interval.as_micros() as u64);
-        let interval_us = interval_us.unwrap_or(fitting_us.min(DEFAULT_INTERVAL_US));
+    pub(crate) fn new(options: &Options, seed: u64) -> Self {
         let nodes = options.node_names().len();
-        Self { chosen, nodes, interval_us, round: Vec::new(), rounds: 0, random }
+        let chosen: BTreeSet<_> = options.nemesis.iter().copied().collect();
+        let is_possible = |name: &NemesisName| min_nodes(kinds(*name)[0]) <= nodes;
+        let chosen: Vec<_> = chosen.into_iter().filter(is_possible).collect();
+        let interval = options.nemesis_interval.unwrap_or(DEFAULT_INTERVAL);
+        let share = options.time_limit / chosen.len().max(1) as u32;
+        let short = (interval / 5).min(share / 10);
+        let required_plans = chosen.len() + usize::from(chosen.contains(&NemesisName::Partition));
+        Self {
+            chosen,
+            schedule: Schedule::new(seed, short, interval),
+            interval,
+            short,
+            settling: RESPONSE_TIME + 2 * Duration::from_millis(options.latency),
+            may_shorten: options.nemesis_interval.is_none(),
+            round: VecDeque::new(),
+            required_plans: required_plans as u64,
+            steps: VecDeque::new(),
+            plan_deadline_us: u64::MAX,
+            armed_us: 0,
+            is_triggered: false,
+            groups: None,
+            sent: vec![0; nodes],
+            sent_by_link: BTreeMap::new(),
+        }
     }
 
-    /// Draws how long a fault lasts, or the time between two.
-    pub(crate) fn draw_interval_us(&mut self) -> u64 {
-        self.random.random_range(self.interval_us / 2..=self.interval_us * 3 / 2)
-    }
-
-    /// Draws the next fault, unless none was chosen that fits the number of nodes.
-    pub(crate) fn draw(&mut self) -> Option<Injection> {
+    /// Begins the next plan, unless one is running. The requests end at `until_us`.
+    pub(crate) fn begin_plan(&mut self, now_us: u64, until_us: u64) {
+        if self.chosen.is_empty() || !self.steps.is_empty() {
+            return;
+        }
         if self.round.is_empty() {
-            let is_possible = |name: &NemesisName| min_nodes(kind(*name)) <= self.nodes;
-            self.round = self.chosen.iter().copied().filter(is_possible).collect();
-            self.round.shuffle(&mut self.random);
-            self.rounds += 1;
+            self.round = self.draw_round();
         }
-        let mut kind = kind(self.round.pop()?);
-        if kind == FaultKind::Partition && 1 < self.rounds {
-            let shapes = [kind, kind, FaultKind::OneWayPartition, FaultKind::Bridge];
-            let shape = shapes.choose(&mut self.random).filter(|it| min_nodes(**it) <= self.nodes);
-            kind = shape.copied().unwrap_or(kind);
-        }
-        let mut hit: Vec<_> = (0..self.nodes).collect();
-        hit.shuffle(&mut self.random);
-        let max = if kind == FaultKind::Partition {
-            self.nodes / 2
-        } else if kind == FaultKind::OneWayPartition || is_impairment(kind) {
-            self.nodes - 1
+        // The required plans share the remaining time.
+        self.plan_deadline_us = if self.may_shorten && 1 < self.required_plans {
+            now_us + (until_us - now_us) / self.required_plans
         } else {
-            ((self.nodes - 1) / 2).max(1)
+            u64::MAX
         };
-        // The largest group is the most frequent.
-        let mut others = hit.split_off(self.random.random_range(1..=max + 1).min(max));
-        others.pop_if(|_| kind == FaultKind::Bridge);
-        hit.sort_unstable();
-        others.sort_unstable();
-        Some(Injection { kind, hit, others })
+        self.required_plans = self.required_plans.saturating_sub(1);
+        self.steps = self.round.pop_front().unwrap_or_default().into();
+        self.prepare_step(now_us);
     }
 
-    /// Describes the chosen faults that are not among those that took effect.
-    pub(crate) fn missing(&self, injected: &[FaultKind]) -> Vec<String> {
-        let missing = self.chosen.iter().map(|name| kind(*name));
-        let describe = |kind: FaultKind| match min_nodes(kind) {
-            min if self.nodes < min => {
-                format!("a {} needs {min} nodes; raise --node-count", kind.name())
-            }
-            _ => format!(
-                "no {} took effect; raise --time-limit, or lower --nemesis-interval",
-                kind.name()
-            ),
+    /// Abandons the current plan, because all faults have been healed.
+    pub(crate) fn end_plan(&mut self) {
+        self.steps.clear();
+        self.groups = None;
+    }
+
+    fn draw_round(&mut self) -> VecDeque<Vec<Step>> {
+        let nodes = self.sent.len();
+        let all = self.chosen.iter().flat_map(|name| kinds(*name)).copied();
+        let all: BTreeSet<_> = all.filter(|kind| min_nodes(*kind) <= nodes).collect();
+        let mut episodes = self.schedule.round(&Vec::from_iter(all));
+        for episode in &mut episodes {
+            // Maelstrom's faults last between nothing and twice the interval.
+            let duration = self.schedule.random.random_range(Duration::ZERO..2 * self.interval);
+            episode.duration = duration.max(self.interval);
+        }
+        let is_first = |episode: &Episode| {
+            episode.overlap.is_none() && self.chosen.iter().any(|it| kinds(*it)[0] == episode.kind)
         };
-        missing.filter(|kind| !injected.contains(kind)).map(describe).collect()
+        let (first, others): (Vec<_>, _) = episodes.into_iter().partition(is_first);
+        let aim = if 0 < self.required_plans { Aim::Busiest } else { Aim::Any };
+        let mut round: VecDeque<_> =
+            first.into_iter().map(|episode| plans::episode(episode, aim, self.short)).collect();
+        let has_partitions = self.chosen.contains(&NemesisName::Partition);
+        if has_partitions {
+            round.push_front(plans::lost_responses(self.short));
+        }
+        if has_partitions && min_nodes(FaultKind::Bridge) <= nodes {
+            let kills = self.chosen.contains(&NemesisName::Kill);
+            round.push_back(plans::stale_follower(self.short));
+            round.push_back(plans::two_candidates(self.short, self.settling, kills));
+            round.push_back(plans::three_leaders(self.short, self.settling));
+        }
+        round.extend(others.into_iter().map(|it| plans::episode(it, Aim::Any, self.short)));
+        round
+    }
+
+    fn prepare_step(&mut self, now_us: u64) {
+        let delay = self.steps.front().map_or(Duration::ZERO, |step| step.delay);
+        self.armed_us = now_us + delay.as_micros() as u64;
+        self.is_triggered = false;
+        self.sent.fill(0);
+        self.sent_by_link.clear();
+    }
+
+    /// The trigger that the nemesis waits for.
+    fn trigger(&self, now_us: u64) -> Option<Trigger> {
+        self.steps.front().filter(|_| self.armed_us <= now_us).map(|step| step.trigger)
+    }
+
+    /// Notes that a node is about to send a message to another one.
+    pub(crate) fn on_message(&mut self, now_us: u64, from: usize, to: usize) {
+        self.sent[from] += 1;
+        let (Some(trigger), Some(groups)) = (self.trigger(now_us), &self.groups) else { return };
+        *self.sent_by_link.entry((from, to)).or_default() += 1;
+        let has_sent_to_bridge = |node: &usize| {
+            groups.bridge.is_some_and(|bridge| self.sent_by_link.contains_key(&(*node, bridge)))
+        };
+        self.is_triggered |= match trigger {
+            Trigger::SecondMessage => {
+                let is_outside = !groups.hit.contains(&from) && !groups.hit.contains(&to);
+                is_outside && self.sent_by_link[&(from, to)] == 2
+            }
+            Trigger::MessageFromIsolated => groups.hit.contains(&from),
+            Trigger::MessagesToBridge => {
+                [&groups.hit, &groups.others].iter().all(|it| it.iter().any(has_sent_to_bridge))
+            }
+            // Its messages to the other side are still held.
+            Trigger::MessageFromBridge => groups.bridge == Some(from) && groups.hit.contains(&to),
+            Trigger::Immediately | Trigger::Acknowledgement => false,
+        };
+    }
+
+    /// Notes that a node has acknowledged a request other than a read.
+    pub(crate) fn on_acknowledgement(&mut self, now_us: u64, node: usize) {
+        if self.trigger(now_us) == Some(Trigger::Acknowledgement) {
+            self.is_triggered |= self.busiest() == node;
+        }
+    }
+
+    /// The node outside the fault of the network that has sent the most messages.
+    fn busiest(&self) -> usize {
+        let nodes = 0..self.sent.len();
+        let busiest = nodes.max_by_key(|node| (!self.is_isolated(*node), self.sent[*node]));
+        busiest.expect("a test has nodes")
+    }
+
+    fn is_isolated(&self, node: usize) -> bool {
+        self.groups.as_ref().is_some_and(|groups| groups.hit.contains(&node))
+    }
+
+    /// Whether the clients of a node may send requests now.
+    pub(crate) fn admits_requests(&self, node: usize) -> bool {
+        match self.steps.front().map_or(Requests::All, |step| step.requests) {
+            Requests::All => true,
+            Requests::Isolated => self.is_isolated(node),
+            Requests::None => false,
+        }
+    }
+
+    /// When the next step is due without its trigger.
+    pub(crate) fn next_deadline_us(&self) -> Option<u64> {
+        let is_immediate = self.steps.front()?.trigger == Trigger::Immediately;
+        let timeout = if is_immediate { Duration::ZERO } else { 2 * self.short };
+        Some(self.plan_deadline_us.min(self.armed_us + timeout.as_micros() as u64))
+    }
+
+    /// Takes the next step if it is due, and returns its changes.
+    pub(crate) fn step(&mut self, now_us: u64) -> Option<Vec<Change>> {
+        self.next_deadline_us().filter(|due_us| *due_us <= now_us || self.is_triggered)?;
+        let step = self.steps.pop_front()?;
+        let action = if self.plan_deadline_us <= now_us { Action::Heal } else { step.action };
+        let changes = match action {
+            Action::Inject(kind, aim) => vec![self.inject(kind, aim)],
+            Action::Move if self.is_triggered => {
+                vec![self.inject(FaultKind::Partition, Aim::Busiest)]
+            }
+            Action::Hold => {
+                let bridge = self.inject(FaultKind::Bridge, Aim::Busiest);
+                vec![bridge, Change::Hold((0..self.sent.len()).collect())]
+            }
+            Action::ReleaseOneSide => {
+                vec![Change::Hold(self.groups.iter().flat_map(|it| it.others.clone()).collect())]
+            }
+            Action::Release => vec![Change::Hold(Vec::new())],
+            Action::HealNewest => vec![Change::HealNewest],
+            Action::Move | Action::Heal => vec![Change::Heal],
+        };
+        self.prepare_step(now_us);
+        Some(changes)
+    }
+
+    fn inject(&mut self, kind: FaultKind, aim: Aim) -> Change {
+        let nodes = Vec::from_iter(0..self.sent.len());
+        let busiest = self.busiest();
+        let mut order = self.schedule.order(&nodes, |node| *node == busiest);
+        match aim {
+            Aim::Any => (),
+            Aim::Busiest if kind == FaultKind::Bridge => order.sort_by_key(|it| *it == busiest),
+            // The nodes that were isolated so far come last, so that they return.
+            Aim::Busiest => order.sort_by_key(|node| (*node != busiest, self.is_isolated(*node))),
+            Aim::Other => order.sort_by_key(|node| *node == busiest),
+            Aim::Bridge => order = self.groups.iter().flat_map(|groups| groups.bridge).collect(),
+        }
+        // The others replace a paused leader only if they are a majority.
+        let count = nodes.len();
+        let max_faulty = if kind == FaultKind::Pause { (count - 1) / 2 } else { count / 2 + 1 };
+        let groups = self.schedule.split(kind, order, max_faulty);
+        if kind.is_network_fault() {
+            self.groups = Some(groups.clone());
+        }
+        Change::Inject(kind, groups)
     }
 }
 
-impl Injection {
-    /// What the fault does to the network.
-    pub(crate) fn network_fault(&self) -> NetworkFault {
-        let mut fault = NetworkFault::default();
-        if is_impairment(self.kind) {
-            fault.impaired = Some((self.kind, self.hit.clone()));
-        } else if self.kind.is_network_fault() {
-            for (one, other) in
-                self.hit.iter().flat_map(|a| self.others.iter().map(move |b| (a, b)))
-            {
-                fault.blocked.insert((*one, *other));
-                if self.kind != FaultKind::OneWayPartition {
-                    fault.blocked.insert((*other, *one));
-                }
-            }
+/// Describes the chosen faults that are not among those that took effect.
+pub(crate) fn missing(options: &Options, injected: &[FaultKind]) -> Vec<String> {
+    let missing = options.nemesis.iter().map(|name| kinds(*name)[0]);
+    let missing: BTreeSet<_> = missing.filter(|kind| !injected.contains(kind)).collect();
+    let describe = |kind: FaultKind| match min_nodes(kind) {
+        min if options.node_names().len() < min => {
+            format!("a {} needs {min} nodes; raise --node-count", kind.name())
         }
-        fault
-    }
-
-    /// Such as `n0, n1 | n2, n3, n4`.
-    pub(crate) fn describe(&self, names: &[String]) -> String {
-        let list = |nodes: &[usize]| {
-            nodes.iter().map(|node| names[*node].as_str()).collect::<Vec<_>>().join(", ")
-        };
-        let hit = list(&self.hit);
-        let others = list(&self.others);
-        let is_bridge = |node: &usize| !self.hit.contains(node) && !self.others.contains(node);
-        match (self.kind, (0..names.len()).find(is_bridge)) {
-            (_, Some(bridge)) => format!("{hit} | {others}, and {} reaches both", names[bridge]),
-            (FaultKind::Partition, _) => format!("{hit} | {others}"),
-            (FaultKind::OneWayPartition, _) => format!("no messages from {hit} to {others}"),
-            _ => hit,
-        }
-    }
+        _ => format!(
+            "no {} took effect; raise --time-limit, or lower --nemesis-interval",
+            kind.name()
+        ),
+    };
+    missing.into_iter().map(describe).collect()
 }
 
-fn kind(name: NemesisName) -> FaultKind {
+/// The forms of a fault that the user can choose. The first one finds the most mistakes.
+fn kinds(name: NemesisName) -> &'static [FaultKind] {
     match name {
-        NemesisName::Partition => FaultKind::Partition,
-        NemesisName::OneWayPartition => FaultKind::OneWayPartition,
-        NemesisName::Bridge => FaultKind::Bridge,
-        NemesisName::Delay => FaultKind::Delay,
-        NemesisName::Loss => FaultKind::Loss,
-        NemesisName::Duplication => FaultKind::Duplication,
-        NemesisName::Pause => FaultKind::Pause,
-        NemesisName::Kill => FaultKind::Kill,
+        NemesisName::Partition => &[FaultKind::Partition, FaultKind::Bridge],
+        NemesisName::OneWayPartition => &[FaultKind::OneWayPartition],
+        NemesisName::Bridge => &[FaultKind::Bridge],
+        NemesisName::Delay => &[FaultKind::Delay],
+        NemesisName::Loss => &[FaultKind::Loss],
+        NemesisName::Duplication => &[FaultKind::Duplication],
+        NemesisName::Pause => &[FaultKind::Pause, FaultKind::MajorityLoss],
+        NemesisName::Kill => &[FaultKind::KillAll, FaultKind::Kill],
     }
-}
-
-fn is_impairment(kind: FaultKind) -> bool {
-    matches!(kind, FaultKind::Delay | FaultKind::Loss | FaultKind::Duplication)
 }
 
 fn min_nodes(kind: FaultKind) -> usize {

@@ -1,11 +1,12 @@
-//! The network: delays, drops and duplicates messages.
+//! The network: delays, holds, drops and duplicates messages.
 //!
 //! Messages to and from clients arrive at once, because their delay would only hide anomalies.
 //! Those to and from services have latency. Faults affect only the messages between two nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fault_test::FaultKind;
+use chassis::client::inject::Direction;
+use fault_test::{FaultKind, Groups};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -19,17 +20,36 @@ const MAX_EXTRA_DELAY_US: u64 = 200_000;
 const OVERHEAD_BYTES: usize = 160;
 
 /// The fault of the network. The default is a healthy network.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct NetworkFault {
     /// The links that drop all messages, from one node to another.
     pub(crate) blocked: BTreeSet<(usize, usize)>,
+    /// The links that keep their messages, in order, until the fault changes.
+    pub(crate) held: BTreeSet<(usize, usize)>,
     /// A delay, a loss or a duplication, and the nodes whose messages it affects.
     pub(crate) impaired: Option<(FaultKind, Vec<usize>)>,
 }
 
+impl NetworkFault {
+    pub(crate) fn new(kind: FaultKind, groups: &Groups<usize>) -> Self {
+        let mut fault = Self::default();
+        if matches!(kind, FaultKind::Delay | FaultKind::Loss | FaultKind::Duplication) {
+            fault.impaired = Some((kind, groups.hit.clone()));
+            return fault;
+        }
+        for &hit in &groups.hit {
+            for &other in &groups.others {
+                fault.blocked.extend((groups.direction != Direction::In).then_some((hit, other)));
+                fault.blocked.extend((groups.direction != Direction::Out).then_some((other, hit)));
+            }
+        }
+        fault
+    }
+}
+
 pub(crate) struct Network {
     pub(crate) latency_ms: u64,
-    pub(crate) fault: NetworkFault,
+    fault: NetworkFault,
     /// The memory of the messages on their way, in bytes.
     pub(crate) bytes: usize,
     distribution: LatencyDistribution,
@@ -37,13 +57,26 @@ pub(crate) struct Network {
     /// The messages by the time at which they are due, and then by the order of sending.
     queue: BTreeMap<(u64, u64), Envelope>,
     queued: u64,
+    /// The messages that were due on a held link, with their keys in the queue.
+    held: BTreeMap<(u64, u64), Envelope>,
 }
 
 impl Network {
     pub(crate) fn new(latency_ms: u64, distribution: LatencyDistribution, random: StdRng) -> Self {
         let fault = NetworkFault::default();
         let queue = BTreeMap::new();
-        Self { latency_ms, fault, bytes: 0, distribution, random, queue, queued: 0 }
+        let held = BTreeMap::new();
+        Self { latency_ms, fault, bytes: 0, distribution, random, queue, queued: 0, held }
+    }
+
+    pub(crate) fn fault(&self) -> &NetworkFault {
+        &self.fault
+    }
+
+    /// Replaces the fault, and releases the messages that the new one does not hold.
+    pub(crate) fn set_fault(&mut self, fault: NetworkFault) {
+        self.fault = fault;
+        self.queue.append(&mut self.held);
     }
 
     /// Sets when the message is due, and queues it. An error says what has dropped it.
@@ -75,9 +108,15 @@ impl Network {
 
     /// Removes the next message that is due.
     pub(crate) fn pop(&mut self, now_us: u64) -> Option<Envelope> {
-        let envelope = self.queue.first_entry().filter(|first| first.key().0 <= now_us)?.remove();
-        self.bytes -= envelope.body.len() + OVERHEAD_BYTES;
-        Some(envelope)
+        loop {
+            let first = self.queue.first_entry().filter(|first| first.key().0 <= now_us)?;
+            let (key, envelope) = first.remove_entry();
+            if !link(&envelope).is_some_and(|link| self.fault.held.contains(&link)) {
+                self.bytes -= envelope.body.len() + OVERHEAD_BYTES;
+                return Some(envelope);
+            }
+            self.held.insert(key, envelope);
+        }
     }
 
     pub(crate) fn next_due_us(&self) -> Option<u64> {

@@ -47,11 +47,11 @@ pub struct Options {
     /// The distribution of that delay
     #[arg(long, value_name = "NAME", default_value = "constant")]
     pub latency_dist: LatencyDistribution,
-    /// The faults to inject, one after the other
+    /// The faults to inject
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     pub nemesis: Vec<NemesisName>,
-    /// The mean duration of a fault, and of the time between two [default: 10, or less so that
-    /// all faults fit into the time limit]
+    /// The least duration of a fault. Half of them last up to twice as long [default: 10, or less
+    /// if a chosen fault would not begin within the time limit]
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub nemesis_interval: Option<Duration>,
     /// The fraction of the requests that must succeed: total, or 0 to 1
@@ -79,7 +79,8 @@ pub struct Options {
     #[arg(long, value_name = "NUMBER", default_value_t = 16,
         value_parser = value_parser!(u32).range(1..))]
     pub max_writes_per_key: u32,
-    /// How long the nodes may take to agree after the last fault is healed
+    /// How long the nodes may take to agree after the last fault is healed. They get three times
+    /// as long to serve requests again
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     pub convergence_timeout: Duration,
     /// Repeat the faults and the random choices of the clients of an earlier run
@@ -124,7 +125,7 @@ pub enum WorkloadName {
 /// A fault that the user can choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum NemesisName {
-    /// Splits the nodes into two groups. After the first time, also one-way or with a bridge
+    /// Splits the nodes into two groups, aimed at the busiest node. Later also with a bridge
     Partition,
     /// Blocks the messages between two groups in one direction
     OneWayPartition,
@@ -137,10 +138,10 @@ pub enum NemesisName {
     Loss,
     /// Delivers 30 % of the messages of some nodes twice
     Duplication,
-    /// Pauses a minority of the nodes, at least one
+    /// Pauses a minority of the nodes, at least one. Later also a majority
     #[value(alias = "freeze")]
     Pause,
-    /// Kills a minority of the nodes, at least one, and restarts them
+    /// Kills all nodes, and restarts them. Later also only some
     Kill,
 }
 

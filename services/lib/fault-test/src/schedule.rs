@@ -106,11 +106,7 @@ impl Schedule {
     }
 
     /// Returns the nodes in a random order. Half of the time the first one is a target.
-    pub fn order<T: Clone>(
-        &mut self,
-        nodes: &[T],
-        is_target: impl Fn(&T) -> bool,
-    ) -> Vec<T> {
+    pub fn order<T: Clone>(&mut self, nodes: &[T], is_target: impl Fn(&T) -> bool) -> Vec<T> {
         let mut order = nodes.to_vec();
         order.shuffle(&mut self.random);
         // The number of random draws does not depend on the targets, which differ from run to run.

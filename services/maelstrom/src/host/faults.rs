@@ -1,25 +1,33 @@
 //! How the host injects and heals faults, those of the nemesis and those of the user.
 
-use fault_test::{Fault, FaultKind, Outcome};
+use chassis::client::inject::Direction;
+use fault_test::{Fault, FaultKind, Groups, Outcome};
 
 use super::{Effect, Host, Phase, Status};
 use crate::live::Command;
-use crate::nemesis::Injection;
+use crate::nemesis::Change;
 use crate::network::NetworkFault;
 use crate::options::LATENCY_LIMIT_MS;
 
+/// A fault that is not healed yet.
+pub(super) struct ActiveFault {
+    /// The index in [`Host::faults`].
+    index: usize,
+    groups: Groups<usize>,
+}
+
 impl Host {
-    /// Heals the current fault, or else injects the next one.
-    pub(super) fn change_fault(&mut self) {
-        if self.options.nemesis.is_empty() {
-            return;
-        }
-        if self.active.is_some() {
-            self.heal();
-        } else if !self.statuses.contains(&Status::Starting)
-            && let Some(injection) = self.nemesis.draw()
-        {
-            self.inject(injection);
+    /// Performs the steps of the nemesis that are due.
+    pub(super) fn run_nemesis(&mut self) {
+        while let Some(changes) = self.nemesis.step(self.now_us) {
+            for change in changes {
+                match change {
+                    Change::Inject(kind, groups) => self.inject(kind, groups),
+                    Change::Hold(nodes) => self.hold(&nodes),
+                    Change::HealNewest => self.heal_newest(),
+                    Change::Heal => self.heal(),
+                }
+            }
         }
     }
 
@@ -30,68 +38,108 @@ impl Host {
                 let is_hit = |node: &usize| nodes.contains(&self.names.nodes[*node]);
                 let (hit, others): (Vec<_>, _) = (0..self.statuses.len()).partition(is_hit);
                 if !hit.is_empty() && !others.is_empty() {
-                    let kind =
-                        if is_one_way { FaultKind::OneWayPartition } else { FaultKind::Partition };
+                    let (kind, direction) = if is_one_way {
+                        (FaultKind::OneWayPartition, Direction::Out)
+                    } else {
+                        (FaultKind::Partition, Direction::Both)
+                    };
                     self.heal();
-                    self.inject(Injection { kind, hit, others });
+                    self.inject(kind, Groups { hit, others, bridge: None, direction });
                 }
             }
             Command::Heal => self.heal(),
             Command::Latency { milliseconds } => {
                 self.network.latency_ms = milliseconds.min(LATENCY_LIMIT_MS)
             }
-            Command::Finish if is_running => self.stop_requests(),
+            Command::Finish if is_running => self.end_faults(),
             Command::Finish if matches!(self.phase, Phase::Starting) => self.phase = Phase::Done,
             Command::Partition { .. } | Command::Finish => (),
         }
     }
 
-    fn inject(&mut self, injection: Injection) {
-        let kind = injection.kind;
-        let description = injection.describe(&self.names.nodes);
+    fn inject(&mut self, kind: FaultKind, mut groups: Groups<usize>) {
+        groups.hit.sort_unstable();
+        let description = groups.describe(kind, |node| self.names.nodes[*node].clone());
         self.progress(format!("{:<17} {description}", kind.name()));
-        self.network.fault = injection.network_fault();
-        for &node in &injection.hit {
-            if kind == FaultKind::Kill {
-                self.statuses[node] = Status::Down;
-                self.effects.push(Effect::Kill(node));
-                let outcome = || Outcome::Unknown("the node was killed".to_owned());
-                for client in 0..self.clients.total() {
-                    if self.clients.node_of(client) == node {
-                        self.clients.end(self.now_us, client, outcome());
-                    }
-                }
-            } else if kind == FaultKind::Pause {
+        if kind.is_network_fault() {
+            self.end_newest_fault();
+            self.network.set_fault(NetworkFault::new(kind, &groups));
+        } else if kind.kills_process() {
+            groups.hit.iter().for_each(|node| self.kill(*node));
+        } else {
+            for &node in &groups.hit {
                 self.statuses[node] = Status::Paused;
                 self.effects.push(Effect::SetPaused(node, true));
             }
         }
         self.faults.push(Fault {
             kind,
-            nodes: injection.hit.iter().map(|node| self.names.nodes[*node].clone()).collect(),
+            nodes: groups.hit.iter().map(|node| self.names.nodes[*node].clone()).collect(),
             description,
             began_us: self.now_us,
             ended_us: u64::MAX,
             recovered_us: u64::MAX,
             problem: None,
         });
-        self.active = Some(injection);
+        self.active.push(ActiveFault { index: self.faults.len() - 1, groups });
     }
 
+    fn kill(&mut self, node: usize) {
+        self.statuses[node] = Status::Down;
+        self.effects.push(Effect::Kill(node));
+        for client in 0..self.clients.total() {
+            if self.clients.node_of(client) == node {
+                let outcome = Outcome::Unknown("the node was killed".to_owned());
+                self.clients.end(self.now_us, client, outcome);
+            }
+        }
+    }
+
+    /// Holds the messages between the bridge and these nodes, and releases all others.
+    fn hold(&mut self, nodes: &[usize]) {
+        let Some(ActiveFault { index, groups }) = self.active.first() else { return };
+        let Some(bridge) = groups.bridge else { return };
+        if self.network.fault().held.is_empty() && !nodes.is_empty() {
+            let text = format!("the messages of {} are held at first", self.names.nodes[bridge]);
+            self.faults[*index].description += &format!("; {text}");
+            self.effects.push(Effect::Progress(text));
+        }
+        let held = nodes.iter().flat_map(|node| [(bridge, *node), (*node, bridge)]).collect();
+        self.network.set_fault(NetworkFault { held, ..self.network.fault().clone() });
+    }
+
+    /// Heals all faults.
     pub(super) fn heal(&mut self) {
-        let Some(Injection { kind, hit, .. }) = self.active.take() else { return };
-        self.progress("healed".to_owned());
-        self.network.fault = NetworkFault::default();
-        for node in hit {
-            if kind == FaultKind::Kill {
-                self.start(node);
-            } else if kind == FaultKind::Pause {
+        self.nemesis.end_plan();
+        if !self.active.is_empty() {
+            self.progress("healed".to_owned());
+        }
+        while !self.active.is_empty() {
+            self.end_newest_fault();
+        }
+    }
+
+    fn heal_newest(&mut self) {
+        if let Some(active) = self.active.last() {
+            self.progress(format!("healed the {}", self.faults[active.index].kind.name()));
+            self.end_newest_fault();
+        }
+    }
+
+    fn end_newest_fault(&mut self) {
+        let Some(ActiveFault { index, groups }) = self.active.pop() else { return };
+        self.healed_us = self.now_us;
+        self.faults[index].ended_us = self.now_us;
+        let kind = self.faults[index].kind;
+        if kind.is_network_fault() {
+            self.network.set_fault(NetworkFault::default());
+        } else if kind.kills_process() {
+            groups.hit.into_iter().for_each(|node| self.start(node));
+        } else {
+            for node in groups.hit {
                 self.statuses[node] = Status::Ready;
                 self.effects.push(Effect::SetPaused(node, false));
             }
         }
-        let fault = self.faults.last_mut().expect("the active fault is recorded");
-        fault.ended_us = self.now_us;
-        fault.recovered_us = self.now_us;
     }
 }

@@ -1,7 +1,5 @@
 //! What the host reports: the view of a running test, and the results of a finished one.
 
-use std::collections::BTreeMap;
-
 use fault_test::{
     CheckResult, Fault, Figure, History, NodeEvent, NodeStatus, NodeTimeline, TestRun, Violation,
 };
@@ -10,10 +8,8 @@ use super::{Host, Phase, Status};
 use crate::live::View;
 use crate::workload::operations::is_final;
 use crate::workload::{Findings, LostValue};
+use crate::{nemesis, progress};
 
-/// A kind of request that never succeeds fails the test from this number of attempts on. A few
-/// attempts may all meet a fault, or a condition that is false.
-const MIN_ATTEMPTS: usize = 10;
 const STALE_READ: &str = "; seq-kv has returned an old value for a final read, which it may do \
     until the node writes a new value to some key";
 
@@ -30,11 +26,13 @@ impl Host {
             phase: match self.phase {
                 Phase::Starting | Phase::Diagnosing { .. } => "starting",
                 Phase::Running { .. } => "running",
-                Phase::Draining | Phase::Converging { .. } => "converging",
+                Phase::Recovering { .. } | Phase::Draining | Phase::Converging { .. } => {
+                    "converging"
+                }
                 Phase::Done => "done",
             },
             nodes: self.names.nodes.iter().cloned().zip(self.statuses.iter().map(status)).collect(),
-            blocked: self.network.fault.blocked.iter().copied().collect(),
+            blocked: self.network.fault().blocked.iter().copied().collect(),
             latency_ms: self.network.latency_ms,
             outcomes: self.clients.outcomes,
             faults: self.faults.clone(),
@@ -51,7 +49,7 @@ impl Host {
         let events = self.faults.iter().flat_map(kill_events).collect();
         for fault in &mut self.faults {
             fault.ended_us = fault.ended_us.min(ended_us);
-            fault.recovered_us = fault.ended_us;
+            fault.recovered_us = fault.recovered_us.min(ended_us);
         }
         history.faults = self.faults.clone();
         let nodes = &self.names.nodes;
@@ -67,12 +65,14 @@ impl Host {
             if let Some(violation) = violation.filter(|_| self.services.has_held_back_a_read()) {
                 violation.reason += STALE_READ;
             }
-            findings.results.push(check_progress(&history));
-            let availability = self.options.availability;
-            findings.results.extend(availability.map(|it| check_availability(&history, it)));
+            findings.results.push(progress::check_each_kind(&history));
+            findings.results.push(progress::check_recovery(&history, self.outage.as_ref()));
+            if let Some(required) = self.options.availability {
+                findings.results.push(progress::check_availability(&history, required));
+            }
             findings.figures.extend(self.figures(&history));
             let kinds: Vec<_> = history.faults.iter().map(|fault| fault.kind).collect();
-            self.problems.extend(self.nemesis.missing(&kinds));
+            self.problems.extend(nemesis::missing(&self.options, &kinds));
         }
         let Findings { mut results, figures, lost } = findings;
         let title = "The nodes keep running, and follow the protocol";
@@ -115,44 +115,4 @@ fn timeline(node: &String, history: &History) -> NodeTimeline {
         statuses.extend([(fault.began_us, NodeStatus::Down), (fault.ended_us, NodeStatus::Up)]);
     }
     NodeTimeline { node: node.clone(), statuses }
-}
-
-/// A node that rejects every request violates no guarantee of safety, so this is checked too.
-fn check_progress(history: &History) -> CheckResult {
-    let mut attempts = BTreeMap::<_, Vec<_>>::new();
-    for (index, operation) in history.operations.iter().enumerate() {
-        attempts.entry(operation.name).or_default().push(index);
-    }
-    let checked = attempts.len();
-    attempts.retain(|name, _| history.succeeded(name).next().is_none());
-    let result = |violation| {
-        CheckResult::new("test/progress", "Each kind of request succeeds", checked, violation)
-    };
-    let Some((name, indexes)) = attempts.into_iter().max_by_key(|(_, it)| it.len()) else {
-        return result(None);
-    };
-    let reason = format!("no {name} has succeeded, of {} that were sent", indexes.len());
-    if indexes.len() < MIN_ATTEMPTS {
-        result(None).inconclusive(format!("{reason}; raise --rate or --time-limit"))
-    } else {
-        result(Some(Violation { reason, operations: indexes[..3].to_vec() }))
-    }
-}
-
-fn check_availability(history: &History, required: f64) -> CheckResult {
-    let operations = history.operations.iter().enumerate().filter(|(_, it)| !is_final(it));
-    let total = operations.clone().count();
-    let unsuccessful = operations.filter(|(_, operation)| operation.response().is_none());
-    let unsuccessful: Vec<_> = unsuccessful.map(|(index, _)| index).collect();
-    let is_violated = ((total - unsuccessful.len()) as f64) < required * total as f64;
-    let violation = is_violated.then(|| Violation {
-        reason: format!("{} of {total} requests did not succeed", unsuccessful.len()),
-        operations: unsuccessful.into_iter().take(3).collect(),
-    });
-    let title = if required < 1.0 {
-        format!("At least {} % of the requests succeed", (required * 1e4).round() / 1e2)
-    } else {
-        "Every request succeeds".to_owned()
-    };
-    CheckResult::new("test/availability", title, total, violation)
 }

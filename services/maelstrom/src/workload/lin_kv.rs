@@ -3,7 +3,7 @@
 //! Linearizability is local (Herlihy and Wing, 1990), so each key is checked on its own. No value
 //! is written twice to a key, so that a stale read cannot pass as the result of a later write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use fault_test::{CheckResult, History, Operation, Outcome, Violation};
@@ -19,7 +19,8 @@ use crate::options::Options;
 
 /// The search for an order is exponential in the number of concurrent operations on a key.
 const CLIENTS_PER_KEY: usize = 10;
-const REQUESTS_PER_KEY: u64 = 64;
+/// Few, because the next write hides a lost one, while the last one of a key is read in the end.
+const REQUESTS_PER_KEY: u64 = 16;
 /// The check ends when the search has given up on this many keys.
 const INCONCLUSIVE_KEYS_LIMIT: usize = 3;
 const KEY_DOES_NOT_EXIST: i64 = 20;
@@ -29,6 +30,10 @@ struct LinKv {
     /// The keys in use. All clients share them.
     keys: Vec<Key>,
     next_key: u64,
+    /// The keys with an acknowledged write, and the first one. Each node reads them in the end.
+    written: BTreeSet<u64>,
+    /// The first key that each client of the final reads has not read yet.
+    unread: BTreeMap<usize, u64>,
 }
 
 #[derive(Default)]
@@ -48,6 +53,8 @@ pub(super) fn new(options: &Options) -> Box<dyn Workload> {
         timeout: Duration::from_millis((10 * options.latency).max(1_000)),
         keys: (0..count).map(|name| Key { name, ..Key::default() }).collect(),
         next_key: count,
+        written: BTreeSet::from([0]),
+        unread: BTreeMap::new(),
     })
 }
 
@@ -91,7 +98,24 @@ impl Workload for LinKv {
             let value = value.as_u64().filter(|value| *value <= key.last_sent);
             key.last_seen = value.unwrap_or(key.last_seen);
         }
+        self.written.extend(fields["key"].as_u64().filter(|_| request.name != "read"));
         Ok(if request.name == "read" { value.clone() } else { "ok".into() })
+    }
+
+    fn final_request(&mut self, client: usize) -> Option<Request> {
+        let unread = self.unread.entry(client).or_default();
+        let key = *self.written.range(*unread..).next()?;
+        *unread = key + 1;
+        Some(Request { name: "read", fields: json!({"key": key}) })
+    }
+
+    fn final_interval(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// The nodes read in step, apart from those that reject the reads because they do not lead.
+    fn has_converged(&self, _history: &History) -> bool {
+        self.unread.values().any(|unread| self.written.range(*unread..).next().is_none())
     }
 
     fn response_from_error(&mut self, request: &Request, code: i64) -> Option<Value> {

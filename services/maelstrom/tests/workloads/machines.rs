@@ -102,6 +102,19 @@ pub(crate) fn lists(state: &mut Value, request: &Value) -> Value {
     json!({ "txn": txn })
 }
 
+pub(crate) fn lin_kv(state: &mut Value, request: &Value) -> Value {
+    let value = &mut state[key(&request["key"])];
+    match request["type"].as_str().expect("a type") {
+        "read" | "cas" if value.is_null() => json!({ "type": "error", "code": 20 }),
+        "read" => json!({ "value": value }),
+        "cas" if *value != request["from"] => json!({ "type": "error", "code": 22 }),
+        _ => {
+            *value = request.get("to").unwrap_or(&request["value"]).clone();
+            json!({})
+        }
+    }
+}
+
 /// Returns the new value.
 pub(crate) fn add(number: &mut Value, delta: i64) -> i64 {
     let sum = number.as_i64().unwrap_or(0) + delta;

@@ -6,6 +6,7 @@
 mod faults;
 mod machines;
 mod node;
+mod raft;
 mod replication;
 mod simulation;
 mod stores;

@@ -1,5 +1,6 @@
 //! A node without I/O: it takes lines and ticks, and returns lines.
 
+use std::any::Any;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -22,9 +23,17 @@ impl Message {
 
 /// What a node does after `init`.
 pub(crate) trait Program {
+    /// Is called on `init`, when the names and the disk are known.
+    fn start(&mut self, _out: &mut Outbox) {}
+
     fn receive(&mut self, message: Message, out: &mut Outbox);
 
     fn tick(&mut self, _out: &mut Outbox) {}
+
+    /// Is called after a kill, and returns what the node has written to its disk.
+    fn into_disk(self: Box<Self>) -> Option<Box<dyn Any>> {
+        None
+    }
 }
 
 /// The names of the nodes, and the lines that this one has written.
@@ -33,6 +42,10 @@ pub(crate) struct Outbox {
     pub(crate) id: String,
     pub(crate) nodes: Vec<String>,
     pub(crate) lines: Vec<String>,
+    /// What the previous process of this node has left.
+    pub(crate) disk: Option<Box<dyn Any>>,
+    /// Differs between the processes of a simulation.
+    pub(crate) seed: u64,
     last_msg_id: u64,
 }
 
@@ -74,7 +87,7 @@ fn line(src: &str, dest: &str, body: &Value) -> String {
 
 pub(crate) struct Node {
     pub(crate) out: Outbox,
-    program: Box<dyn Program>,
+    pub(crate) program: Box<dyn Program>,
 }
 
 impl Node {
@@ -88,6 +101,7 @@ impl Node {
             "init" => {
                 self.out.id = String::deserialize(&message.body["node_id"]).expect("an id");
                 self.out.nodes = Vec::deserialize(&message.body["node_ids"]).expect("ids");
+                self.program.start(&mut self.out);
                 self.out.respond(&message, json!({}));
             }
             "topology" => self.out.respond(&message, json!({})),

@@ -1,6 +1,7 @@
 //! Runs a test in virtual time, with nodes in memory instead of processes.
 
-use std::collections::VecDeque;
+use std::any::Any;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use clap::Parser as _;
@@ -50,23 +51,32 @@ impl Process {
     }
 }
 
-struct Simulation {
+struct Simulation<'a> {
     host: Host,
-    new_node: fn() -> Node,
+    new_node: &'a dyn Fn() -> Node,
     processes: Vec<Option<Process>>,
+    disks: BTreeMap<usize, Box<dyn Any>>,
     now: Duration,
     random: StdRng,
     effects: Vec<(u64, Effect)>,
 }
 
 /// Runs `maelstrom test` with these flags.
-pub(crate) fn simulate(flags: &str, new_node: fn() -> Node, seed: u64) -> Run {
+pub(crate) fn simulate(flags: &str, new_node: impl Fn() -> Node, seed: u64) -> Run {
     let arguments = ["test", "--bin", "node"].into_iter().chain(flags.split_whitespace());
     let host = Host::new(&Options::parse_from(arguments), seed);
     let processes = host.names.nodes.iter().map(|_| None).collect();
     let now = Duration::ZERO;
     let random = StdRng::seed_from_u64(!seed);
-    let mut simulation = Simulation { host, new_node, processes, now, random, effects: Vec::new() };
+    let mut simulation = Simulation {
+        host,
+        new_node: &new_node,
+        processes,
+        disks: BTreeMap::new(),
+        now,
+        random,
+        effects: Vec::new(),
+    };
     simulation.input(Input::Start);
     while !simulation.host.is_done() {
         simulation.step();
@@ -75,7 +85,7 @@ pub(crate) fn simulate(flags: &str, new_node: fn() -> Node, seed: u64) -> Run {
     Run { result: simulation.host.finish().0, effects: simulation.effects }
 }
 
-impl Simulation {
+impl Simulation<'_> {
     fn step(&mut self) {
         let processes = self.processes.iter().enumerate();
         let nodes = processes.filter_map(|(node, it)| Some((it.as_ref()?.next_deadline()?, node)));
@@ -101,14 +111,20 @@ impl Simulation {
         match *effect {
             Effect::Start(node) => {
                 assert!(self.processes[node].is_none(), "node {node} runs already");
+                let mut new = (self.new_node)();
+                new.out.disk = self.disks.remove(&node);
+                new.out.seed = self.random.random();
                 self.processes[node] = Some(Process {
-                    node: (self.new_node)(),
+                    node: new,
                     input: VecDeque::new(),
                     next_tick: self.now + self.random.random_range(Duration::ZERO..TICK),
                     is_paused: false,
                 });
             }
-            Effect::Kill(node) => self.processes[node] = None,
+            Effect::Kill(node) => {
+                let disk = self.processes[node].take().and_then(|it| it.node.program.into_disk());
+                self.disks.extend(disk.map(|disk| (node, disk)));
+            }
             Effect::SetPaused(node, is_paused) => {
                 self.processes[node].as_mut().expect("it runs").is_paused = is_paused;
             }

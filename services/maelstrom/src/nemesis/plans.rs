@@ -1,0 +1,179 @@
+//! The plans of the nemesis: what it does, step by step, and what it waits for before each step.
+//!
+//! A fault at a random moment rarely meets a mistake in a replication algorithm, because most
+//! mistakes need a particular order of events. So a step waits for an event in the traffic, as in
+//! Mallory (Meng et al., "Greybox Fuzzing of Distributed Systems", 2023). No plan reads the body of
+//! a message between nodes. The comments say what a plan means for Raft.
+
+use std::time::Duration;
+
+use fault_test::{Episode, FaultKind};
+
+/// The time between a kill and an immediate restart, in which the process releases its files.
+const RESTART_DELAY: Duration = Duration::from_millis(50);
+/// How often a partition moves before it is healed.
+const MOVES: usize = 3;
+
+/// After `delay`, the nemesis waits for the trigger, and then acts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Step {
+    pub(super) delay: Duration,
+    pub(super) trigger: Trigger,
+    pub(super) action: Action,
+    /// The nodes that get requests until the action.
+    pub(super) requests: Requests,
+}
+
+/// An event in the traffic. The nemesis also acts if it has not come after a timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trigger {
+    Immediately,
+    /// The busiest node outside the fault has acknowledged a request other than a read.
+    Acknowledgement,
+    /// A node outside the fault is about to send its second message to another such node.
+    SecondMessage,
+    /// An isolated node is about to send a message.
+    MessageFromIsolated,
+    /// A node on each side of the bridge has sent a message to it.
+    MessagesToBridge,
+    /// The bridge has sent a message.
+    MessageFromBridge,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Action {
+    /// Injects a fault. One of the network replaces the previous one.
+    Inject(FaultKind, Aim),
+    /// Isolates the busiest node of the other side. If that side has acknowledged nothing, it heals
+    /// instead, because another election could hide that the nodes are stuck.
+    Move,
+    /// Injects a bridge, which is the busiest node, and holds all its messages.
+    Hold,
+    /// Releases the messages between the bridge and the first side.
+    ReleaseOneSide,
+    Release,
+    HealNewest,
+    Heal,
+}
+
+/// The first node that a fault hits.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Aim {
+    /// The node that has sent the most messages since the last step, such as a leader.
+    Busiest,
+    /// The busiest node half of the time, and else a random one.
+    Any,
+    /// Not the busiest node, such as a follower.
+    Other,
+    /// The bridge alone.
+    Bridge,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Requests {
+    All,
+    Isolated,
+    None,
+}
+
+impl Step {
+    fn after(delay: Duration, action: Action) -> Self {
+        Self { delay, trigger: Trigger::Immediately, action, requests: Requests::All }
+    }
+
+    fn on(self, trigger: Trigger) -> Self {
+        Self { trigger, ..self }
+    }
+
+    fn with_requests(self, requests: Requests) -> Self {
+        Self { requests, ..self }
+    }
+}
+
+/// Isolates the busiest node just after it has acknowledged something.
+fn isolate_busiest(delay: Duration) -> Step {
+    let action = Action::Inject(FaultKind::Partition, Aim::Busiest);
+    Step::after(delay, action).on(Trigger::Acknowledgement)
+}
+
+/// A fault of the schedule. It begins just after an acknowledgement, when the acknowledged write
+/// may be neither replicated nor on a disk.
+///
+/// In the end, a partition moves to the busiest node of the other side. A stale node thus returns
+/// just when the leader is lost, and must not win the election.
+pub(super) fn episode(episode: Episode, aim: Aim, short: Duration) -> Vec<Step> {
+    let Episode { pause, kind, duration, overlap } = episode;
+    let mut steps =
+        vec![Step::after(pause, Action::Inject(kind, aim)).on(Trigger::Acknowledgement)];
+    if let Some(second) = overlap {
+        steps.extend([
+            Step::after(duration / 4, Action::Inject(second, Aim::Any)),
+            Step::after(duration, Action::HealNewest),
+            Step::after(duration / 4, Action::Heal),
+        ]);
+    } else if kind == FaultKind::Partition {
+        let move_after = |delay| Step::after(delay, Action::Move).on(Trigger::Acknowledgement);
+        steps.push(move_after(duration));
+        steps.extend([move_after(short / 2); MOVES - 1]);
+        steps.push(Step::after(short / 2, Action::Heal));
+    } else {
+        steps.push(Step::after(duration, Action::Heal));
+    }
+    steps
+}
+
+/// Blocks one direction for a moment. Requests arrive and their responses are lost, so a retry must
+/// not count twice.
+pub(super) fn lost_responses(short: Duration) -> Vec<Step> {
+    vec![
+        Step::after(Duration::ZERO, Action::Inject(FaultKind::OneWayPartition, Aim::Other)),
+        Step::after(short / 2, Action::Heal),
+    ]
+}
+
+/// Isolates a follower until it has missed some writes, and lets it return just when it asks for
+/// votes. Its term is the highest, so only its log keeps it from winning.
+pub(super) fn stale_follower(short: Duration) -> Vec<Step> {
+    vec![
+        Step::after(short / 2, Action::Inject(FaultKind::Partition, Aim::Other)),
+        Step::after(short / 2, Action::Heal).on(Trigger::MessageFromIsolated),
+    ]
+}
+
+/// Lets two candidates of the same term ask for the same vote.
+///
+/// The leader's messages are held, so that a node on each side times out. Both requests then reach
+/// the leader together. With `kills`, it restarts between the two, and must remember its vote. The
+/// clients wait, because the leader would reject both candidates if its log grew.
+///
+/// `settling` is the time until the responses to earlier messages have been sent.
+pub(super) fn two_candidates(short: Duration, settling: Duration, kills: bool) -> Vec<Step> {
+    let without_requests = |delay, action| Step::after(delay, action).with_requests(Requests::None);
+    let mut steps = vec![
+        Step::after(short / 2, Action::Hold).on(Trigger::Acknowledgement),
+        without_requests(settling, Action::ReleaseOneSide).on(Trigger::MessagesToBridge),
+    ];
+    if kills {
+        let kill = Action::Inject(FaultKind::Kill, Aim::Bridge);
+        steps.push(without_requests(Duration::ZERO, kill).on(Trigger::MessageFromBridge));
+        steps.push(without_requests(RESTART_DELAY, Action::HealNewest));
+    }
+    steps.push(without_requests(Duration::ZERO, Action::Release));
+    steps.push(without_requests(short / 10, Action::Release));
+    steps.push(Step::after(short, Action::Heal));
+    steps
+}
+
+/// Isolates three leaders in a row, as in Figure 8 of the Raft paper.
+///
+/// The first leader keeps entries that it cannot replicate. The second is isolated between its
+/// request for votes and its first entry. The first returns and replicates its old entries, without
+/// new ones because only the second gets requests. If it acknowledges them, they are overwritten.
+pub(super) fn three_leaders(short: Duration, settling: Duration) -> Vec<Step> {
+    vec![
+        isolate_busiest(short / 2),
+        isolate_busiest(settling).on(Trigger::SecondMessage),
+        isolate_busiest(Duration::ZERO).with_requests(Requests::Isolated),
+        Step::after(short, Action::Heal),
+    ]
+}

@@ -1,0 +1,131 @@
+//! The checks of progress. A node that rejects every request violates no guarantee of safety.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use fault_test::{CheckResult, History, Operation, Violation};
+
+use crate::workload::operations::{is_final, node, seconds};
+
+/// A kind of request that never succeeds fails the test from this number of attempts on. A few
+/// attempts may all meet a fault, or a condition that is false.
+const MIN_ATTEMPTS: usize = 10;
+/// How many of the unsuccessful requests a violation shows.
+const SHOWN_LIMIT: usize = 3;
+/// A program whose leader alone serves clients changes the serving node less often than this,
+/// apart from once per fault.
+const MIN_CHANGES: usize = 10;
+
+pub(crate) fn check_each_kind(history: &History) -> CheckResult {
+    let mut attempts = BTreeMap::<_, Vec<_>>::new();
+    for (index, operation) in history.operations.iter().enumerate() {
+        attempts.entry(operation.name).or_default().push(index);
+    }
+    let checked = attempts.len();
+    attempts.retain(|name, _| history.succeeded(name).next().is_none());
+    let result = |violation| {
+        CheckResult::new("test/progress", "Each kind of request succeeds", checked, violation)
+    };
+    let Some((name, indexes)) = attempts.into_iter().max_by_key(|(_, it)| it.len()) else {
+        return result(None);
+    };
+    let reason = format!("no {name} has succeeded, of {} that were sent", indexes.len());
+    if indexes.len() < MIN_ATTEMPTS {
+        result(None).inconclusive(format!("{reason}; raise --rate or --time-limit"))
+    } else {
+        result(Some(Violation { reason, operations: indexes[..SHOWN_LIMIT].to_vec() }))
+    }
+}
+
+/// The end of a test in which some kinds of request no longer succeeded.
+pub(crate) struct Outage {
+    /// The time without faults in which the clients have tried, in microseconds since the start.
+    pub(crate) period_us: Range<u64>,
+    pub(crate) names: Vec<&'static str>,
+    /// Whether each node had a client. A leader without one cannot show that it works.
+    pub(crate) has_tried_all_nodes: bool,
+}
+
+/// Checks that the nodes work in the end: as a whole, and each of the [`serving_nodes`].
+pub(crate) fn check_recovery(history: &History, outage: Option<&Outage>) -> CheckResult {
+    let title = "When all faults are healed, the nodes serve requests";
+    // The start, and each fault.
+    let checked = 1 + history.faults.len();
+    let result = |violation| CheckResult::new("test/recovery", title, checked, violation);
+    let Some(Outage { period_us, names, has_tried_all_nodes }) = outage else {
+        return result(find_silent_node(history));
+    };
+    let attempts = names.iter().flat_map(|name| history.of(name));
+    let attempts = attempts.filter(|(_, it)| !is_final(it) && period_us.contains(&it.began_us));
+    let attempts: Vec<_> = attempts.map(|(index, _)| index).collect();
+    let successes = names.iter().flat_map(|name| history.succeeded(name));
+    let successes = successes.filter(|(_, operation, _)| !is_final(operation));
+    let last_us = successes.map(|(_, operation, _)| operation.ended_us).max().unwrap_or(0);
+    let reason = format!(
+        "no {} has succeeded since {}; the clients sent {} of them from {} to {}, while no fault \
+         was active",
+        names.join(" or "),
+        seconds(last_us),
+        attempts.len(),
+        seconds(period_us.start),
+        seconds(period_us.end)
+    );
+    if attempts.len() < MIN_ATTEMPTS || !has_tried_all_nodes {
+        return result(None).inconclusive(format!("{reason}; raise --concurrency"));
+    }
+    let operations = attempts[attempts.len() - SHOWN_LIMIT..].to_vec();
+    result(Some(Violation { reason, operations }))
+}
+
+/// The nodes that must answer a final request. Where only the leader serves clients, there are
+/// none, because any node may be a follower in the end.
+pub(crate) fn serving_nodes(history: &History) -> BTreeSet<&str> {
+    let successes = history.operations.iter().filter(|it| !is_final(it) && it.response().is_some());
+    let fault_free = successes.clone().filter(|operation| history.is_fault_free(operation));
+    let nodes: Vec<_> = fault_free.map(node).collect();
+    let changes = nodes.windows(2).filter(|pair| pair[0] != pair[1]).count();
+    let has_only_a_leader = changes < MIN_CHANGES + history.faults.len();
+    successes.filter(|_| !has_only_a_leader).map(node).collect()
+}
+
+fn find_silent_node(history: &History) -> Option<Violation> {
+    let requests = history.operations.iter().enumerate().filter(|(_, it)| is_final(it));
+    let requests: Vec<_> = requests.collect();
+    let unanswered = |subject: String, requests: Vec<(usize, &Operation)>| {
+        let (_, first) = requests.first()?;
+        let (_, last) = requests.last()?;
+        requests.iter().all(|(_, request)| request.response().is_none()).then(|| Violation {
+            reason: format!(
+                "{subject} from {} to {}, while no fault was active",
+                seconds(first.began_us),
+                seconds(last.ended_us)
+            ),
+            operations: requests.iter().rev().take(SHOWN_LIMIT).map(|(index, _)| *index).collect(),
+        })
+    };
+    let of_node = |name: &str| {
+        let requests = requests.iter().copied().filter(|(_, request)| node(request) == name);
+        let subject = format!("{name} has served clients before, but served no final request");
+        unanswered(subject, requests.collect())
+    };
+    unanswered("no node served a final request".to_owned(), requests.clone())
+        .or_else(|| serving_nodes(history).into_iter().find_map(of_node))
+}
+
+pub(crate) fn check_availability(history: &History, required: f64) -> CheckResult {
+    let operations = history.operations.iter().enumerate().filter(|(_, it)| !is_final(it));
+    let total = operations.clone().count();
+    let unsuccessful = operations.filter(|(_, operation)| operation.response().is_none());
+    let unsuccessful: Vec<_> = unsuccessful.map(|(index, _)| index).collect();
+    let is_violated = ((total - unsuccessful.len()) as f64) < required * total as f64;
+    let violation = is_violated.then(|| Violation {
+        reason: format!("{} of {total} requests did not succeed", unsuccessful.len()),
+        operations: unsuccessful.into_iter().take(SHOWN_LIMIT).collect(),
+    });
+    let title = if required < 1.0 {
+        format!("At least {} % of the requests succeed", (required * 1e4).round() / 1e2)
+    } else {
+        "Every request succeeds".to_owned()
+    };
+    CheckResult::new("test/availability", title, total, violation)
+}
