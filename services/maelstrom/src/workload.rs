@@ -11,6 +11,7 @@ pub(crate) mod operations;
 mod set;
 mod transactions;
 mod unique_ids;
+mod visibility;
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The g-counter and pn-counter workloads: clients add to a replicated counter, and read it.
 //!
-//! The counter is eventually consistent, so only the last final read of each node is checked.
+//! The counter is eventually consistent, so only the last final read of each node must be exact.
 
-use fault_test::{History, Outcome, Violation};
+use fault_test::{CheckResult, History, Outcome, Violation};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -89,12 +89,41 @@ impl Workload for Counter {
         };
         let title = "In the end every node counts each acknowledged add exactly once";
         let checked = history.succeeded("add").count();
-        let results = vec![
-            reads.result(sum_id, title, checked, wrong),
+        let mut sum = reads.result(sum_id, title, checked, wrong);
+        if history.succeeded("read").all(|(.., value)| *value == 0) {
+            sum = sum.inconclusive("no read returned anything but 0");
+        }
+        let mut results = vec![
+            sum,
             reads.result(agreement_id, "In the end all nodes agree", last.len(), different),
         ];
+        results.extend(self.only_grows.then(|| check_excess(history)));
         Findings { results, ..Findings::default() }
     }
+}
+
+/// A read of a counter that only grows may lag, but cannot be ahead of the adds.
+fn check_excess(history: &History) -> CheckResult {
+    // The sum of the adds that may have had an effect, after the start of each one.
+    let mut totals = vec![(0, 0)];
+    for (_, add) in history.of("add").filter(|(_, it)| !matches!(it.outcome, Outcome::Failed(_))) {
+        let total = totals[totals.len() - 1].1 + add.input["delta"].as_i64().unwrap_or(0);
+        totals.push((add.began_us, total));
+    }
+    let violation = history.succeeded("read").find_map(|(index, read, value)| {
+        let (_, total) = totals[totals.partition_point(|(at_us, _)| *at_us <= read.ended_us) - 1];
+        (total < value.as_i64()?).then(|| Violation {
+            reason: format!(
+                "a read of {} at {} returned {value}, but the adds until then sum to at most \
+                 {total}, so one was counted twice, or although it was rejected",
+                node(read),
+                seconds(read.ended_us)
+            ),
+            operations: vec![index],
+        })
+    });
+    let title = "A read never exceeds the sum of the adds";
+    CheckResult::new("g-counter/no-creation", title, history.succeeded("read").count(), violation)
 }
 
 /// The possible sums: all acknowledged adds, plus any subset of those with an unknown outcome.
@@ -149,7 +178,7 @@ impl Sums {
 
 #[cfg(test)]
 mod tests {
-    use fault_test::Verdict::{Failed, Passed};
+    use fault_test::Verdict::{Failed, Inconclusive, Passed};
 
     use super::*;
     use crate::workload::operations::examples::*;
@@ -168,7 +197,8 @@ mod tests {
     #[test]
     fn only_sums_with_a_subset_of_the_unknown_adds_pass() {
         let passes = |sum: &i64| verdicts(&check(&[[ok(*sum), ok(*sum)]]).0) == [Passed, Passed];
-        assert_eq!((-9..20).chain([i64::MAX]).filter(passes).collect::<Vec<_>>(), [0, 3, 4, 7]);
+        assert_eq!((-9..20).chain([i64::MAX]).filter(passes).collect::<Vec<_>>(), [3, 4, 7]);
+        assert_eq!(verdicts(&check(&[[ok(0), ok(0)]]).0), [Inconclusive, Passed]);
         let (findings, _) = check(&[[ok(3), ok(5)]]);
         assert!(reason(&findings).starts_with("the final read of n1 at 5.1 s returned 5, but"));
     }
@@ -177,6 +207,16 @@ mod tests {
     fn nodes_that_disagree_or_do_not_answer_fail() {
         assert_eq!(verdicts(&check(&[[ok(3), ok(4)]]).0), [Passed, Failed]);
         assert_eq!(verdicts(&check(&[[ok(3), unknown()]]).0), [Failed, Failed]);
+    }
+
+    #[test]
+    fn read_ahead_of_the_adds_fails() {
+        let add = |outcome| ("n0", "add", json!({"delta": 2}), outcome);
+        let verdict = |value: i64| {
+            let read = ("n1", "read", json!({}), ok(value));
+            check_excess(&history([add(unknown()), add(failed()), read, add(ok(()))])).verdict()
+        };
+        assert_eq!([2, 3].map(verdict), [Passed, Failed]);
     }
 
     #[test]

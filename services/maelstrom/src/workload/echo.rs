@@ -25,6 +25,10 @@ impl Workload for Echo {
         body.get_mut("echo").map(Value::take).ok_or(Malformed { field: "echo", expected })
     }
 
+    fn final_request(&mut self, client: usize) -> Option<Request> {
+        Some(Request { name: "echo", fields: json!({"echo": format!("Please echo {client}")}) })
+    }
+
     fn check(&self, history: &History) -> Findings {
         let wrong = history.succeeded("echo").find(|(_, echo, text)| echo.input["echo"] != **text);
         let violation = wrong.map(|(index, echo, text)| Violation {

@@ -9,11 +9,12 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fault_test::History;
+use fault_test::{CheckResult, History, Violation};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value, json};
 
+use super::operations::{found_no_key, name, node};
 use super::transactions::Keys;
 use super::{Findings, Malformed, Request, Workload};
 use crate::Options;
@@ -44,6 +45,8 @@ struct Kafka {
     consumers: BTreeMap<usize, Consumer>,
     /// The lowest and the highest acknowledged offset of each key.
     acknowledged: BTreeMap<String, (i64, i64)>,
+    /// The highest offset in an acknowledged commit.
+    highest_commit: Option<i64>,
     final_readers: BTreeMap<usize, FinalReader>,
 }
 
@@ -56,12 +59,13 @@ struct Consumer {
     uncommitted: Offsets,
 }
 
-/// Reads every log from its start to its last acknowledged message.
+/// Reads every log from its start to its last acknowledged message, and then the commits.
 struct FinalReader {
     /// Where the next poll begins, for the keys that are not finished.
     positions: Offsets,
     /// The last key of the previous poll. Keys take turns, so that a stuck one blocks no other.
     cursor: String,
+    has_listed: bool,
 }
 
 pub(super) fn new(options: &Options) -> Box<dyn Workload> {
@@ -71,6 +75,7 @@ pub(super) fn new(options: &Options) -> Box<dyn Workload> {
         last_message: 0,
         consumers: BTreeMap::new(),
         acknowledged: BTreeMap::new(),
+        highest_commit: None,
         final_readers: BTreeMap::new(),
     })
 }
@@ -109,17 +114,28 @@ impl Workload for Kafka {
             "send" => self.record_send(request, &body),
             "poll" => self.record_poll(client, request, &body),
             "list_committed_offsets" => self.restart(client, request, &body),
-            _ => Ok("ok".into()),
+            _ => Ok(self.record_commit(request)),
         }
     }
 
     fn final_request(&mut self, client: usize) -> Option<Request> {
-        let FinalReader { positions, cursor } =
+        let FinalReader { positions, cursor, has_listed } =
             self.final_readers.entry(client).or_insert_with(|| {
                 let starts = self.acknowledged.iter();
                 let starts = starts.map(|(key, &(lowest, _))| (key.clone(), lowest.min(0)));
-                FinalReader { positions: starts.collect(), cursor: String::new() }
+                FinalReader {
+                    positions: starts.collect(),
+                    cursor: String::new(),
+                    has_listed: false,
+                }
             });
+        if positions.is_empty() && !*has_listed && !self.acknowledged.is_empty() {
+            let keys = self.acknowledged.keys().take(BATCH_LIMIT).collect::<Vec<_>>();
+            return Some(Request {
+                name: "list_committed_offsets",
+                fields: json!({ "keys": keys }),
+            });
+        }
         let after = positions.range(cursor.clone()..).filter(|(key, _)| *key != cursor);
         let batch: Vec<_> = after.chain(positions.iter()).take(FINAL_BATCH_LIMIT).collect();
         cursor.clone_from(batch.last()?.0);
@@ -133,16 +149,60 @@ impl Workload for Kafka {
     }
 
     fn has_converged(&self, _history: &History) -> bool {
-        let finished = self.final_readers.values().filter(|reader| reader.positions.is_empty());
+        let finished = self.final_readers.values().filter(|reader| reader.has_listed);
         self.acknowledged.is_empty() || finished.count() >= self.node_count
     }
 
     fn check(&self, history: &History) -> Findings {
-        Findings { results: check::check(history), ..Findings::default() }
+        let mut results = check::check(history);
+        let lists = history.succeeded("list_committed_offsets");
+        let listed =
+            lists.flat_map(|(.., offsets)| entries(offsets)).filter_map(|it| it.1.as_i64());
+        // Many nodes list 0 for a key without a commit.
+        let wanted = self.highest_commit.map(|offset| offset.min(1));
+        if wanted.is_none() || listed.max() < wanted {
+            for result in results.iter_mut().filter(|it| it.id == "kafka/committed-offsets") {
+                *result = result.clone().inconclusive("no committed offset was ever listed");
+            }
+        }
+        results.push(self.check_convergence(history));
+        Findings { results, ..Findings::default() }
     }
 }
 
 impl Kafka {
+    /// A poll may lag for any length of time, so only an error that denies the log is a violation.
+    fn check_convergence(&self, history: &History) -> CheckResult {
+        let title = "In the end every node returns every log";
+        let result = |violation| {
+            CheckResult::new("kafka/convergence", title, self.acknowledged.len(), violation)
+        };
+        let unfinished = self.final_readers.iter().find_map(|(client, reader)| {
+            let polls = history.of("poll").filter(|(_, poll)| poll.client == *client as u64);
+            Some((reader.positions.first_key_value()?, polls.last()?))
+        });
+        let Some(((key, offset), (index, poll))) = unfinished else { return result(None) };
+        let violation = found_no_key(poll).then(|| Violation {
+            reason: format!(
+                "The response to {} says that a log does not exist (error 20), but each of its \
+                 logs has an acknowledged message.",
+                name("final poll", poll)
+            ),
+            operations: vec![index],
+        });
+        result(violation).inconclusive(format!(
+            "{} never returned the messages of log \"{key}\" from offset {offset} on. They do not \
+             reach that node, or need a longer --convergence-timeout",
+            node(poll)
+        ))
+    }
+
+    fn record_commit(&mut self, request: &Request) -> Value {
+        let offsets = entries(&request.fields["offsets"]).filter_map(|(_, offset)| offset.as_i64());
+        self.highest_commit = self.highest_commit.max(offsets.max());
+        "ok".into()
+    }
+
     fn record_send(&mut self, request: &Request, body: &Value) -> Result<Value, Malformed> {
         let offset = body["offset"].as_i64().ok_or(OFFSET)?;
         let key = request.fields["key"].as_str().unwrap_or_default().to_owned();
@@ -200,6 +260,7 @@ impl Kafka {
         for key in keys.filter_map(Value::as_str).filter(|key| !listed[key].is_null()) {
             offsets.insert(key.to_owned(), listed[key].as_i64().ok_or(OFFSETS)?);
         }
+        self.final_readers.entry(client).and_modify(|reader| reader.has_listed = true);
         // Some nodes list -1 for a key without a commit.
         let positions = offsets.iter().map(|(key, offset)| (key.clone(), *offset.max(&0)));
         self.consumers.entry(client).or_default().positions = positions.collect();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fault_test::{CheckResult, History, Operation, Violation};
+use fault_test::{CheckResult, History, Operation, Outcome, Violation};
 use serde_json::Value;
 
 /// The maximum number of characters of a node's value in a sentence.
@@ -77,6 +77,11 @@ pub(crate) fn node(operation: &Operation) -> &str {
 /// Whether an operation is a final read.
 pub(crate) fn is_final(operation: &Operation) -> bool {
     operation.input["final"] == true
+}
+
+/// Whether the response was the error 20, which says that a key does not exist.
+pub(crate) fn found_no_key(operation: &Operation) -> bool {
+    matches!(&operation.outcome, Outcome::Failed(text) if text.split(':').next() == Some("error 20"))
 }
 
 /// Names an operation of this kind, such as "the poll at n1 (2.500 s)".

@@ -10,12 +10,16 @@ mod observations;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use fault_test::History;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 pub(super) use self::keys::Keys;
+use super::visibility::Writes;
 use super::{Findings, Malformed, Request, Workload};
 use crate::{ConsistencyModel, Options, WorkloadName};
 
@@ -33,6 +37,9 @@ struct Transactions {
     keys: Keys,
     length_limit: u16,
     steps: u64,
+    node_count: usize,
+    /// How many keys the client of the final reads of each node has read.
+    final_reads: BTreeMap<usize, u64>,
 }
 
 pub(super) fn new(options: &Options) -> Box<dyn Workload> {
@@ -44,10 +51,16 @@ pub(super) fn new(options: &Options) -> Box<dyn Workload> {
         keys: Keys::new(options, DEFAULT_KEY_COUNT),
         length_limit: options.max_txn_length,
         steps: 0,
+        node_count: options.node_names().len(),
+        final_reads: BTreeMap::new(),
     })
 }
 
 impl Transactions {
+    fn has_read_all_keys(&self) -> bool {
+        self.final_reads.values().all(|count| self.keys.count() <= *count)
+    }
+
     fn step(&mut self, random: &mut StdRng) -> Value {
         self.steps += 1;
         // A run begins with a write and a read, so that a short one has both.
@@ -92,16 +105,40 @@ impl Workload for Transactions {
         Request { name: "txn", fields: json!({ "txn": steps }) }
     }
 
-    fn response(&mut self, _: usize, request: &Request, body: Value) -> Result<Value, Malformed> {
+    fn response(
+        &mut self,
+        client: usize,
+        request: &Request,
+        body: Value,
+    ) -> Result<Value, Malformed> {
         let steps = request.fields["txn"].as_array().zip(body["txn"].as_array());
         let (requested, returned) = steps
             .filter(|(requested, returned)| requested.len() == returned.len())
             .ok_or(malformed("a list with all steps of the request, both reads and writes"))?;
+        self.final_reads.entry(client).and_modify(|count| *count += requested.len() as u64);
         requested.iter().zip(returned).map(|(step, result)| self.completed(step, result)).collect()
     }
 
+    /// Reads all keys in turn. The newest come first, because the time may not suffice for all.
+    fn final_request(&mut self, client: usize) -> Option<Request> {
+        let count = self.keys.count();
+        let done = *self.final_reads.entry(client).or_default();
+        let keys = (0..count - done % count).rev().take(self.length_limit.into());
+        let steps: Vec<_> = keys.map(|key| json!(["r", key, null])).collect();
+        Some(Request { name: "txn", fields: json!({ "txn": steps }) })
+    }
+
+    fn final_interval(&self) -> Duration {
+        Duration::from_millis(if self.has_read_all_keys() { 100 } else { 1 })
+    }
+
+    fn has_converged(&self, history: &History) -> bool {
+        self.has_read_all_keys() && Writes::new(history).are_shared(self.node_count)
+    }
+
     fn check(&self, history: &History) -> Findings {
-        let results = check::check(history, self.datatype, self.model);
+        let mut results = check::check(history, self.datatype, self.model);
+        results.push(Writes::new(history).check(self.model, self.node_count));
         Findings { results, ..Findings::default() }
     }
 }

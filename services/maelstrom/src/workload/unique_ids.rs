@@ -25,6 +25,10 @@ impl Workload for UniqueIds {
         body.get_mut("id").map(Value::take).ok_or(Malformed { field: "id", expected })
     }
 
+    fn final_request(&mut self, _client: usize) -> Option<Request> {
+        Some(Request { name: "generate", fields: json!({}) })
+    }
+
     fn check(&self, history: &History) -> Findings {
         let mut seen = BTreeMap::new();
         let mut violation = None;
@@ -52,7 +56,9 @@ impl Workload for UniqueIds {
         let title = "No id is returned twice";
         let checked = history.succeeded("generate").count();
         let mut result = CheckResult::new("unique-ids/no-duplicates", title, checked, violation);
-        if is_ambiguous {
+        if checked == 1 {
+            result = result.inconclusive("only one id was generated");
+        } else if is_ambiguous {
             result = result.inconclusive(
                 "numbers of more than 64 bits are rounded, and two ids are equal after that; \
                  return such ids as strings",
@@ -92,6 +98,12 @@ mod tests {
         assert_eq!(verdicts(&check(r#"{"a":1,"b":2}"#, r#"{"b":2,"a":1}"#)), [Verdict::Failed]);
         let expected = "the id 7 was returned twice: by n0 at 0.1 s and by n1 at 1.1 s";
         assert_eq!(reason(&check("7", "7")), expected);
+    }
+
+    #[test]
+    fn one_id_is_inconclusive() {
+        let findings = UniqueIds.check(&history([("n0", "generate", json!({}), ok(1))]));
+        assert_eq!(verdicts(&findings), [Verdict::Inconclusive]);
     }
 
     #[test]

@@ -66,10 +66,33 @@ fn assert_fails(check: &str, flags: &str, node: fn() -> Node) {
     assert!(escapes.len() <= 1, "{check} has missed the mistake:\n{}", escapes.join("\n"));
 }
 
+#[track_caller]
+fn assert_inconclusive(reason: &str, flags: &str, node: fn() -> Node) {
+    let run = simulate(&format!("{flags} --convergence-timeout 0.2"), node, 0).result;
+    assert_eq!(run.verdict(), Verdict::Inconclusive, "{}", describe(&run));
+    assert!(describe(&run).contains(reason), "{}", describe(&run));
+}
+
 fn gossip_without_retry(machine: machines::Machine) -> Node {
     let mut gossip = Gossip::new(machine);
     gossip.retries = false;
     Node::new(gossip)
+}
+
+#[test]
+fn workloads_end_with_a_request_to_each_node() {
+    let workloads: [(_, fn() -> Node); 4] = [
+        (ECHO, || local(echo)),
+        (UNIQUE_IDS, || local(unique_ids)),
+        (KAFKA, || primary(kafka)),
+        (LIST_APPEND, || primary(lists)),
+    ];
+    for (flags, node) in workloads {
+        let operations =
+            simulate(&format!("{flags} --node-count 2"), node, 0).result.history.operations;
+        let last = operations.iter().filter(|it| it.input["final"] == true);
+        assert!(["n0", "n1"].iter().all(|node| last.clone().any(|it| it.input["node"] == *node)));
+    }
 }
 
 #[test]
@@ -195,6 +218,54 @@ fn kafka_that_skips_a_message_fails() {
 }
 
 #[test]
+fn kafka_that_forgets_commits_is_inconclusive() {
+    fn forget(state: &mut Value, request: &Value) -> Value {
+        state["committed"] = Value::Null;
+        kafka(state, request)
+    }
+    assert_inconclusive("no committed offset", KAFKA, || primary(forget));
+}
+
+#[test]
+fn kafka_that_withholds_a_log_is_inconclusive_and_fails_if_it_denies_it() {
+    fn withhold(state: &mut Value, request: &Value) -> Value {
+        let mut response = kafka(state, request);
+        response["msgs"]["0"] = Value::Null;
+        response
+    }
+    fn deny(state: &mut Value, request: &Value) -> Value {
+        let is_denied = request["type"] == "poll" && request["offsets"]["0"].is_u64();
+        if is_denied { json!({ "type": "error", "code": 20 }) } else { kafka(state, request) }
+    }
+    assert_inconclusive("n0 never returned the messages", KAFKA, || primary(withhold));
+    let flags = format!("{KAFKA} --convergence-timeout 0.05");
+    assert_fails("kafka/convergence", &flags, || primary(deny));
+}
+
+#[test]
+fn registers_that_are_never_replicated_are_inconclusive() {
+    assert_inconclusive("written through another node", READ_COMMITTED, || local(registers));
+}
+
+#[test]
+fn lists_that_are_lost_or_denied_when_they_are_full_fail() {
+    fn lose(state: &mut Value, request: &Value) -> Value {
+        let response = lists(state, request);
+        if state.get("9").is_some() {
+            state["0"] = Value::Null;
+        }
+        response
+    }
+    fn deny(state: &mut Value, request: &Value) -> Value {
+        let is_denied = state.get("9").is_some() && request["txn"][0][0] == "r";
+        if is_denied { json!({ "type": "error", "code": 20 }) } else { lists(state, request) }
+    }
+    let flags = format!("{LIST_APPEND} --max-writes-per-key 2 --convergence-timeout 0.1");
+    assert_fails("txn/strict-serializable", &flags, || primary(lose));
+    assert_fails("txn/visibility", &flags, || primary(deny));
+}
+
+#[test]
 fn registers_with_atomic_updates_are_read_committed() {
     assert_passes(READ_COMMITTED, || Node::new(Gossip::new(registers)));
 }
@@ -210,7 +281,7 @@ fn registers_with_atomic_updates_never_pass_as_serializable() {
 }
 
 #[test]
-fn dirty_read_of_an_aborted_transaction_is_only_read_uncommitted() {
+fn aborted_transaction_without_a_rollback_fails() {
     fn abort_without_rollback(state: &mut Value, request: &Value) -> Value {
         let response = registers(state, request);
         let aborts = add(&mut state["count"], 1) % 5 == 0;
@@ -218,7 +289,8 @@ fn dirty_read_of_an_aborted_transaction_is_only_read_uncommitted() {
     }
     let node = || Node::new(Gossip::new(abort_without_rollback));
     let flags = READ_COMMITTED.replace("--availability total", "");
-    assert_passes_in(3, &flags.replace("read-committed", "read-uncommitted"), node);
+    let weaker = flags.replace("read-committed", "read-uncommitted");
+    assert_fails("txn/visibility", &format!("{weaker} --max-writes-per-key 2"), node);
     assert_fails("txn/no-aborted-reads", &flags, node);
 }
 

@@ -20,6 +20,11 @@ impl Keys {
         Self { active, next, writes_limit: options.max_writes_per_key }
     }
 
+    /// The number of keys so far. They are numbered from 0.
+    pub(crate) fn count(&self) -> u64 {
+        self.next
+    }
+
     /// Draws up to `count` different keys to read.
     pub(crate) fn read(&self, count: usize, random: &mut StdRng) -> impl Iterator<Item = u64> {
         let (before, after) = self.active.split_at(random.random_range(0..self.active.len()));

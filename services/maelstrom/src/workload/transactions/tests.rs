@@ -52,7 +52,7 @@ fn assert_weakest(
 }
 
 fn workload(name: &str) -> Box<dyn Workload> {
-    new(&Options::parse_from(["test", "--bin", "node", "--workload", name]))
+    new(&Options::parse_from(["test", "--bin", "node", "--node-count", "1", "-w", name]))
 }
 
 #[test]
