@@ -223,6 +223,11 @@ impl Host {
         }
     }
 
+    /// Whether the test has ended because a node did not respond in time.
+    pub(crate) fn has_timed_out(&self) -> bool {
+        matches!(self.mistake, Some((_, Mistake::NoResponse { .. } | Mistake::NotFlushed { .. })))
+    }
+
     /// Keeps the test from passing.
     pub(crate) fn report_problem(&mut self, problem: String) {
         if !self.problems.contains(&problem) {

@@ -10,12 +10,14 @@
 //! | `services` | `lin-kv`, `seq-kv`, `lww-kv` and `lin-tso` |
 //! | [`message`], `mistake` | the lines of JSON, and what a beginner does wrong |
 //! | `run`, `program`, `process`, `log` | runs a host with real processes |
+//! | `directory`, `overload` | gives each run its own files, and notices a busy machine |
 //! | `journal`, `counterexample` | records all messages, and explains a violation with them |
 //! | [`live`], [`watch`] | the page of `--watch` |
 //! | [`scaffold`] | the first node of a learner |
 
 mod clients;
 mod counterexample;
+mod directory;
 pub mod host;
 mod journal;
 pub mod live;
@@ -25,6 +27,7 @@ mod mistake;
 mod nemesis;
 mod network;
 mod options;
+mod overload;
 mod process;
 mod program;
 mod run;

@@ -4,13 +4,14 @@ use std::env::consts::EXE_EXTENSION;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
-use std::path::{Path, PathBuf, absolute};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Error, Result, anyhow, bail, ensure};
 use chassis::platform::shim::{ProcessGroup, RUNS_SCRIPTS};
 use tokio::process::Child;
 
+use crate::directory::WorkingDirectory;
 use crate::mistake::excerpt;
 
 const HEAD_BYTES: u64 = 512;
@@ -21,17 +22,22 @@ pub(crate) struct Program {
     words: Vec<OsString>,
     /// The `#!` line of a script.
     first_line: Option<String>,
+    directory: WorkingDirectory,
 }
 
 impl Program {
     /// Finds a file, or else a program in `PATH`.
-    pub(crate) fn find(bin: &Path, arguments: &[OsString]) -> Result<Self> {
+    pub(crate) fn find(
+        bin: &Path,
+        arguments: &[OsString],
+        directory: WorkingDirectory,
+    ) -> Result<Self> {
         let name = bin.display().to_string();
-        let mut program = Self { name, words: Vec::new(), first_line: None };
+        let mut program = Self { name, words: Vec::new(), first_line: None, directory };
         let candidates = [bin.to_owned(), bin.with_extension(EXE_EXTENSION)];
         let candidates = &candidates[..if EXE_EXTENSION.is_empty() { 1 } else { 2 }];
         match candidates.iter().find(|path| path.exists()) {
-            Some(path) => program.inspect(absolute(path)?)?,
+            Some(path) => program.inspect(program.directory.locate(path)?)?,
             None => program.words.push(bin.into()),
         }
         program.words.extend_from_slice(arguments);
@@ -76,10 +82,11 @@ impl Program {
         Ok(())
     }
 
-    /// Starts the process of a node in the current directory.
+    /// Starts the process of a node.
     pub(crate) fn spawn(&self, node: &str) -> Result<(Child, ProcessGroup)> {
         let mut command = Command::new(&self.words[0]);
         command.args(&self.words[1..]);
+        command.current_dir(&self.directory.path).env("PWD", &self.directory.path);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         ProcessGroup::spawn(command).map_err(|error| self.explain(node, &error))
     }

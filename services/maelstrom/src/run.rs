@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, sleep};
 
 use crate::counterexample;
+use crate::directory::WorkingDirectory;
 use crate::host::{Effect, Host, Input};
 use crate::journal::{self, Journal};
 use crate::live::{Command, Live};
@@ -21,6 +22,7 @@ use crate::log::Log;
 use crate::message::{Address, Envelope};
 use crate::mistake::Mistake;
 use crate::options::Options;
+use crate::overload::Monitor;
 use crate::process::{Output, Outputs, Process, SharedLog, lock};
 use crate::program::Program;
 
@@ -43,8 +45,8 @@ pub enum Progress {
     Event(String),
 }
 
-/// Runs a test and checks it. It writes `messages.jsonl` and `NODE.log` into `directory`. When
-/// `interrupted` completes, the requests end early, and the test cannot pass.
+/// Runs a test and checks it. It writes `messages.jsonl`, `NODE.log` and the nodes' `files` into
+/// `directory`. When `interrupted` completes, the requests end early, and the test cannot pass.
 ///
 /// When it returns or is dropped, it kills all children of this process.
 ///
@@ -59,10 +61,17 @@ pub async fn run(
     on_progress: impl Fn(Progress),
     interrupted: impl Future<Output = ()>,
 ) -> Result<TestRun> {
-    let program = Program::find(&options.bin, &options.arguments)?;
     let host = Host::new(options, seed);
     let cannot_write = || format!("cannot write to {}", directory.display());
     fs::create_dir_all(directory).with_context(cannot_write)?;
+    let working = WorkingDirectory::create(Path::new("."), directory, &host.names.nodes);
+    let working = working.with_context(cannot_write)?;
+    if let Some(path) = working.leftovers.first() {
+        let path = path.display();
+        let text = format!("the nodes start without the files named after them, such as {path}");
+        on_progress(Progress::Event(text));
+    }
+    let program = Program::find(&options.bin, &options.arguments, working)?;
     let log = |node: &String| {
         let path = directory.join(format!("{node}.log"));
         Ok(Arc::new(Mutex::new(Log::create(&path, options.log_stderr.then(|| node.clone()))?)))
@@ -71,6 +80,7 @@ pub async fn run(
     let (outputs, receiver) = mpsc::channel(OUTPUTS_LIMIT);
     let (live, commands) = live.unzip();
     adopt_orphans();
+    let started = Instant::now();
     let mut driver = Driver {
         options,
         program,
@@ -78,7 +88,10 @@ pub async fn run(
         host,
         logs: logs.with_context(cannot_write)?,
         journal: Journal::create(&directory.join("messages.jsonl")).with_context(cannot_write)?,
-        started: Instant::now(),
+        started,
+        monitor: Monitor::start(started.into_std()).context("cannot start a thread")?,
+        last_step: Duration::ZERO,
+        is_starting: true,
         owners: Vec::new(),
         outputs,
         live,
@@ -91,12 +104,15 @@ pub async fn run(
 
 struct Driver<'a> {
     options: &'a Options,
-    program: Program,
     host: Host,
     nodes: Vec<Node>,
     logs: Vec<SharedLog>,
     journal: Journal,
     started: Instant,
+    monitor: Monitor,
+    /// The time of the last step of the host, since the start.
+    last_step: Duration,
+    is_starting: bool,
     /// The node of each process that was started.
     owners: Vec<usize>,
     outputs: mpsc::Sender<(usize, Output)>,
@@ -104,6 +120,8 @@ struct Driver<'a> {
     on_progress: &'a dyn Fn(Progress),
     /// Dropped after `nodes`.
     _descendants: Descendants,
+    /// Dropped last, because its working directory is in use until then.
+    program: Program,
 }
 
 #[derive(Default)]
@@ -196,7 +214,15 @@ impl Driver<'_> {
 
     fn step(&mut self, input: Input<'_>) -> Result<()> {
         let now = self.started.elapsed();
+        // The status alone causes a step in each of its intervals.
+        self.monitor.add_timer(self.last_step + STATUS_INTERVAL, now);
+        self.last_step = now;
         self.host.step(now, input);
+        if self.is_starting && self.host.view().phase == "running" {
+            // Many nodes that start at once keep any machine busy, which has done no harm.
+            self.is_starting = false;
+            self.monitor.reset();
+        }
         let mut effects = mem::take(&mut self.host.effects);
         effects.drain(..).try_for_each(|effect| self.perform(now.as_micros() as u64, effect))?;
         self.host.effects = effects;
@@ -294,11 +320,14 @@ impl Driver<'_> {
 
     /// Kills the nodes, checks the history, and explains a violation.
     fn finish(self, directory: &Path) -> io::Result<TestRun> {
-        let Self { host, nodes, logs, mut journal, .. } = self;
+        let Self { host, nodes, logs, mut journal, monitor, .. } = self;
         drop(nodes);
         journal.flush()?;
         let names = host.names.nodes.clone();
+        let has_timed_out = host.has_timed_out();
         let (mut test_run, lost) = host.finish();
+        let was_overloaded = monitor.qualify(&mut test_run, has_timed_out);
+        let lost = lost.filter(|_| !was_overloaded);
         if test_run.verdict() == Verdict::Failed {
             counterexample::explain(&mut test_run, lost.as_ref(), &journal)?;
         }

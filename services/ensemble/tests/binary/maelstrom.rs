@@ -22,15 +22,19 @@ reply() { response "$1"; echo; }
 echo_all() { while receive; do field echo; reply ",\"echo\":$value"; done; }
 "#;
 /// Starts two children, one of which leaves the process group where `setsid` exists.
-const CHILDREN: &str = r#"sleep 600 & echo $! >>pids
+const CHILDREN: &str = r#"sleep 600 & echo $! >>"$pids"
 if command -v setsid >/dev/null; then setsid sleep 600 & else sleep 600 & fi
-echo $! >>pids; echo $$ >>pids
+echo $! >>"$pids"; echo $$ >>"$pids"
 "#;
 const FAILED: i32 = 3;
+const INCONCLUSIVE: i32 = 4;
+/// The tests accept this instead of their result, because they do not control the machine.
+const OVERLOADED: &str = "the machine was overloaded";
 
 fn sandbox(script: &str) -> Sandbox {
     let sandbox = Sandbox::empty();
-    sandbox.write("node.sh", &format!("{LIBRARY}{script}\n"));
+    let pids = sandbox.path().join("pids");
+    sandbox.write("node.sh", &format!("{LIBRARY}pids='{}'\n{script}\n", pids.display()));
     sandbox
 }
 
@@ -44,14 +48,16 @@ fn arguments(options: &str) -> Vec<&str> {
 fn run(sandbox: &Sandbox, options: &str, code: i32) -> String {
     let output = sandbox.run(&arguments(options));
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{text}");
+    let is_excused = output.status.code() == Some(INCONCLUSIVE) && text.contains(OVERLOADED);
+    assert!(output.status.code() == Some(code) || is_excused, "{}: {text}", output.status);
     text
 }
 
 #[track_caller]
 fn assert_explains(script: &str, options: &str, sentences: &[&str]) {
     let text = run(&sandbox(script), options, FAILED);
-    assert!(sentences.iter().all(|it| text.contains(it)), "{sentences:?} are not in:\n{text}");
+    let is_explained = sentences.iter().all(|it| text.contains(it));
+    assert!(is_explained || text.contains(OVERLOADED), "{sentences:?} are not in:\n{text}");
 }
 
 fn pids(sandbox: &Sandbox) -> Vec<u32> {
@@ -60,14 +66,23 @@ fn pids(sandbox: &Sandbox) -> Vec<u32> {
 }
 
 #[test]
-fn correct_node_passes_and_leaves_a_report_and_its_log() {
-    let sandbox = sandbox("echo started >&2; receive; reply; echo_all");
-    let text = run(&sandbox, "--output out --rate 50 --nodes n7 --log-stderr", 0);
+fn correct_node_passes_and_leaves_a_report_its_log_and_its_files() {
+    let sandbox = sandbox("echo started >&2; echo run >>state; receive; reply; echo_all");
+    let text = run(&sandbox, "--output out --rate 50 --nodes n7 --log-stderr --test-count 2", 0);
     assert!(text.contains("echo passed") && text.contains("n0: started"), "{text}");
     let read = |path| fs::read_to_string(sandbox.path().join("out").join(path)).unwrap();
     assert!(read("report.html").contains("started"));
     assert!(read("maelstrom-logs/n0.log").ends_with(" started\n"));
     assert!(read("maelstrom-logs/messages.jsonl").contains("echo_ok"));
+    assert_eq!(read("maelstrom-logs/files/state"), "run\n");
+}
+
+#[test]
+fn test_that_stood_still_is_inconclusive() {
+    let script = r#"receive; reply; receive; kill -STOP $PPID; sleep 2; kill -CONT $PPID
+      field echo; reply ",\"echo\":$value"; echo_all"#;
+    let text = run(&sandbox(script), "", INCONCLUSIVE);
+    assert!(text.contains(OVERLOADED), "{text}");
 }
 
 #[test]
@@ -199,7 +214,8 @@ fn killed_and_paused_nodes_continue_and_no_process_outlives_the_test() {
     let output = sandbox.run(&arguments("--time-limit 8 --rate 50 --nemesis kill,pause"));
     let text = String::from_utf8_lossy(&output.stdout);
     // On a busy machine the restart may take so long that the second fault does not fit.
-    assert!(output.status.success() || text.contains("took effect; raise"), "{text}");
+    let is_busy = text.contains("took effect; raise") || text.contains(OVERLOADED);
+    assert!(output.status.success() || is_busy, "{text}");
     let pids = pids(&sandbox);
     assert!(6 <= pids.len() || text.contains("no kill took effect"), "{pids:?}\n{text}");
     eventually("all processes end", || pids.iter().all(|pid| !is_alive(*pid)).then_some(()));

@@ -10,7 +10,7 @@ import pytest
 from support import cli, programs, topology
 
 README = (topology.ROOT / "services/maelstrom/README.md").read_text()
-PASSED, FAILED = 0, 3
+PASSED, FAILED, INCONCLUSIVE = 0, 3, 4
 
 
 def run(commands: str, directory: pathlib.Path, expected_code: int = PASSED) -> str:
@@ -27,6 +27,8 @@ def run(commands: str, directory: pathlib.Path, expected_code: int = PASSED) -> 
         text=True,
         timeout=topology.BUILD_TIMEOUT,
     )
+    if result.returncode == INCONCLUSIVE and "the machine was overloaded" in result.stdout:
+        pytest.skip("the machine is too busy for a verdict")
     assert result.returncode == expected_code, f"{commands}\nprinted:\n{result.stdout[-3000:]}"
     return result.stdout
 

@@ -1,0 +1,207 @@
+//! The working directory of the nodes, which is new for each run.
+//!
+//! Relative paths must work in it as in the user's directory, so it mirrors that one. Small files
+//! and directories are copied, so that a node changes only the copy. Large and hidden ones, such as
+//! `target` and `.git`, are linked, and so is whatever `..` leads to. A node that writes below such
+//! a link changes the original.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Component, Path, PathBuf, absolute};
+use std::time::SystemTime;
+
+use chassis::platform::make_private;
+
+/// An entry of the user's directory is copied up to this size, in bytes.
+const ENTRY_BYTES: u64 = 4 << 20;
+/// The maximum size of all copies, in bytes.
+const TOTAL_BYTES: u64 = 64 << 20;
+/// Each file counts as this many bytes more, which limits their number too.
+const OVERHEAD_BYTES: u64 = 16 << 10;
+
+/// When it is dropped, only the files that the nodes have written remain, in `files`.
+pub(crate) struct WorkingDirectory {
+    /// The mirror of `original`.
+    pub(crate) path: PathBuf,
+    /// What was not mirrored because it is named after a node, and so is a node's old state.
+    pub(crate) leftovers: Vec<PathBuf>,
+    original: PathBuf,
+    /// The directory of the test's results.
+    output: PathBuf,
+    nodes: Vec<String>,
+    /// The copies and links, each with its time of modification. Parents come first.
+    created: Vec<(PathBuf, Option<SystemTime>)>,
+}
+
+impl WorkingDirectory {
+    /// Mirrors `original` below `output`, and removes the files of the previous run.
+    pub(crate) fn create(original: &Path, output: &Path, nodes: &[String]) -> io::Result<Self> {
+        let original = original.canonicalize()?;
+        let output = output.canonicalize()?;
+        let root = output.join("root");
+        for old in [&root, &output.join("files")].into_iter().filter(|old| old.exists()) {
+            if original.starts_with(old) {
+                let text = "the current directory would be deleted; choose another --output";
+                return Err(io::Error::new(ErrorKind::InvalidInput, text));
+            }
+            fs::remove_dir_all(old)?;
+        }
+        let mirror = |path: &Path| {
+            let names = path.components().filter(|part| matches!(part, Component::Normal(_)));
+            root.join(names.collect::<PathBuf>())
+        };
+        let mut directory = Self {
+            path: mirror(&original),
+            leftovers: Vec::new(),
+            original: original.clone(),
+            output,
+            nodes: nodes.to_vec(),
+            created: Vec::new(),
+        };
+        fs::create_dir_all(&directory.path)?;
+        make_private(&root)?;
+        for entry in original.ancestors().skip(1).flat_map(entries) {
+            link(&entry, &mirror(&entry));
+        }
+        let mut budget = TOTAL_BYTES;
+        for entry in entries(&original) {
+            let is_hidden = entry.file_name().is_some_and(|it| it.as_encoded_bytes()[0] == b'.');
+            let size = directory.size(&entry, budget.min(ENTRY_BYTES)).filter(|_| !is_hidden);
+            budget -= size.unwrap_or(0);
+            directory.add(&entry, &mirror(&entry), size.is_some())?;
+        }
+        Ok(directory)
+    }
+
+    /// The mirror of a program if it has one, because a script may write beside itself.
+    pub(crate) fn locate(&self, program: &Path) -> io::Result<PathBuf> {
+        let path = absolute(program)?;
+        let mirror = path.strip_prefix(&self.original).map(|rest| self.path.join(rest));
+        Ok(mirror.ok().filter(|mirror| mirror.exists()).unwrap_or(path))
+    }
+
+    /// Whether a word of the name is the name of a node, as in `raft-n0.json`.
+    fn is_leftover(&self, path: &Path) -> bool {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let mut words = name.split(|letter: char| !letter.is_alphanumeric());
+        words.any(|word| self.nodes.iter().any(|node| node == word))
+    }
+
+    /// The size of a copy, or `None` if it exceeds the limit.
+    fn size(&self, path: &Path, limit: u64) -> Option<u64> {
+        if path == self.output || self.is_leftover(path) {
+            return Some(0);
+        }
+        let metadata = path.symlink_metadata().ok()?;
+        let mut size = OVERHEAD_BYTES + metadata.len();
+        if metadata.is_dir() {
+            for entry in entries(path) {
+                size += self.size(&entry, limit.checked_sub(size)?)?;
+            }
+        }
+        (size <= limit).then_some(size)
+    }
+
+    fn add(&mut self, from: &Path, to: &Path, is_copied: bool) -> io::Result<()> {
+        if from == self.output {
+            return Ok(());
+        }
+        if self.is_leftover(from) {
+            self.leftovers.extend(from.strip_prefix(&self.original).map(Path::to_owned));
+            return Ok(());
+        }
+        let metadata = from.symlink_metadata().ok().filter(|_| is_copied);
+        if metadata.as_ref().is_some_and(|metadata| metadata.is_dir()) {
+            fs::create_dir(to)?;
+            self.created.push((to.to_owned(), None));
+            return entries(from).iter().try_for_each(|entry| {
+                self.add(entry, &to.join(entry.file_name().unwrap_or_default()), true)
+            });
+        }
+        if metadata.is_some_and(|metadata| metadata.is_file()) && File::open(from).is_ok() {
+            fs::copy(from, to)?;
+            // A build tool would otherwise build again, which is only slower.
+            let _ = modified(from).map(|time| File::open(to)?.set_modified(time));
+        } else {
+            link(from, to);
+        }
+        self.created.push((to.to_owned(), modified(to)));
+        Ok(())
+    }
+}
+
+impl Drop for WorkingDirectory {
+    /// The next run removes whatever an error leaves here.
+    fn drop(&mut self) {
+        // A node may have replaced a directory with a link to the original.
+        let is_ours = |parent: &Path| parent.canonicalize().is_ok_and(|real| real == parent);
+        for (path, time) in
+            self.created.iter().rev().filter(|it| it.0.parent().is_some_and(is_ours))
+        {
+            if time.is_none() {
+                // This fails if a node has written into the directory.
+                let _ = fs::remove_dir(path);
+            } else if modified(path) == *time {
+                let _ = fs::remove_file(path);
+            }
+        }
+        if fs::rename(&self.path, self.output.join("files")).is_ok() {
+            let _ = fs::remove_dir_all(self.output.join("root"));
+        }
+    }
+}
+
+/// The entries of a directory, or none if it cannot be read.
+fn entries(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut paths: Vec<_> = entries.map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}
+
+fn modified(path: &Path) -> Option<SystemTime> {
+    path.symlink_metadata().and_then(|metadata| metadata.modified()).ok()
+}
+
+#[expect(deprecated, reason = "its replacements exist on one operating system each")]
+fn link(original: &Path, link: &Path) {
+    // This fails for the parents of the working directory, which exist, and often on Windows.
+    let _ = fs::soft_link(original, link);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn run_reads_the_files_of_the_user_and_keeps_its_own_apart() {
+        let parent = tempfile::tempdir().unwrap();
+        let user = parent.path().join("project");
+        let large = "x".repeat(ENTRY_BYTES as usize);
+        let visible = [("../shared", "a"), ("data/state", "b"), ("target/node", &large)];
+        for (name, text) in visible.into_iter().chain([("data/raft-n0.json", "old")]) {
+            fs::create_dir_all(user.join(name).parent().unwrap()).unwrap();
+            fs::write(user.join(name), text).unwrap();
+        }
+        let output = user.join("out");
+        fs::create_dir(&output).unwrap();
+        for _ in 0..2 {
+            let directory = WorkingDirectory::create(&user, &output, &["n0".to_owned()]).unwrap();
+            for (name, text) in visible {
+                assert!(fs::read_to_string(directory.path.join(name)).unwrap() == text, "{name}");
+            }
+            assert_eq!(directory.leftovers, [Path::new("data/raft-n0.json")]);
+            for name in ["data/raft-n0.json", "new"] {
+                File::create_new(directory.path.join(name)).unwrap();
+            }
+            fs::write(directory.path.join("data/state"), "changed").unwrap();
+        }
+        assert_eq!(entries(&output), [output.join("files")]);
+        assert_eq!(
+            entries(&output.join("files")),
+            ["files/data", "files/new"].map(|it| output.join(it))
+        );
+        assert_eq!(fs::read_to_string(user.join("data/raft-n0.json")).unwrap(), "old");
+        assert!(WorkingDirectory::create(&output.join("files"), &output, &[]).is_err());
+    }
+}
