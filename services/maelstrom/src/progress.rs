@@ -13,7 +13,7 @@ const MIN_ATTEMPTS: usize = 10;
 /// How many of the unsuccessful requests a violation shows.
 const SHOWN_LIMIT: usize = 3;
 /// A program whose leader alone serves clients changes the serving node less often than this,
-/// apart from once per fault.
+/// apart from twice per fault.
 const MIN_CHANGES: usize = 10;
 
 pub(crate) fn check_each_kind(history: &History) -> CheckResult {
@@ -81,11 +81,10 @@ pub(crate) fn check_recovery(history: &History, outage: Option<&Outage>) -> Chec
 /// none, because any node may be a follower in the end.
 pub(crate) fn serving_nodes(history: &History) -> BTreeSet<&str> {
     let successes = history.operations.iter().filter(|it| !is_final(it) && it.response().is_some());
-    let fault_free = successes.clone().filter(|operation| history.is_fault_free(operation));
-    let nodes: Vec<_> = fault_free.map(node).collect();
+    let nodes: Vec<_> = successes.map(node).collect();
     let changes = nodes.windows(2).filter(|pair| pair[0] != pair[1]).count();
-    let has_only_a_leader = changes < MIN_CHANGES + history.faults.len();
-    successes.filter(|_| !has_only_a_leader).map(node).collect()
+    let has_only_a_leader = changes < MIN_CHANGES + 2 * history.faults.len();
+    nodes.into_iter().filter(|_| !has_only_a_leader).collect()
 }
 
 fn find_silent_node(history: &History) -> Option<Violation> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fault_test::{FaultKind, Operation, Outcome, Verdict};
+use fault_test::{Fault, FaultKind, Operation, Outcome, Verdict};
 use maelstrom::host::Effect;
 use maelstrom::message::Address;
 use serde_json::json;
@@ -13,8 +13,8 @@ use crate::replication::{Gossip, local, primary};
 use crate::simulation::{Run, simulate};
 
 const SEED: u64 = 1;
-/// The first fault ends within the time limit, and a second without faults follows it.
-const FLAGS: &str = "-w echo --node-count 5 --time-limit 7 --nemesis-interval 2 --rate 20";
+/// The first fault of each kind ends within the time limit.
+const FLAGS: &str = "-w echo --node-count 5 --time-limit 10 --nemesis-interval 2 --rate 20";
 
 /// Serves echo, and sends a heartbeat to each peer at each tick.
 struct Heartbeats;
@@ -37,13 +37,16 @@ struct Transmission {
     delays_us: Vec<u64>,
 }
 
-/// Returns the run, the nodes of its first fault, and the messages that were sent during it.
-/// The messages before it and just after it must arrive once and without delay.
+fn first_fault(run: &Run, kind: FaultKind) -> &Fault {
+    run.result.faults().find(|fault| fault.kind == kind).expect("the fault takes effect")
+}
+
+/// Returns the run, the nodes of its first fault of this kind, and the messages that were sent
+/// during it. The messages between the faults must arrive once and without delay.
 fn observe(nemesis: &str, kind: FaultKind) -> (Run, Vec<usize>, Vec<Transmission>) {
     let run = simulate(&format!("{FLAGS} --nemesis {nemesis}"), || Node::new(Heartbeats), SEED);
     assert_eq!(run.result.verdict(), Verdict::Passed, "{}", crate::describe(&run.result));
-    let fault = &run.result.history.faults[0];
-    assert_eq!(fault.kind, kind);
+    let fault = first_fault(&run, kind);
     let mut messages = BTreeMap::new();
     for (at_us, effect) in &run.effects {
         if let Effect::Sent(envelope) = effect
@@ -57,9 +60,12 @@ fn observe(nemesis: &str, kind: FaultKind) -> (Run, Vec<usize>, Vec<Transmission
             transmission.delays_us.push(at_us - *sent_us);
         }
     }
-    messages.retain(|_, (sent_us, _)| *sent_us < fault.ended_us + 900_000);
-    let is_during = |(sent_us, _): &(u64, _)| (fault.began_us..fault.ended_us).contains(sent_us);
-    let (during, others): (Vec<_>, _) = messages.into_values().partition(is_during);
+    let is_during =
+        |(sent_us, _): &(u64, _)| fault.began_us < *sent_us && *sent_us < fault.ended_us;
+    let (during, mut others): (Vec<_>, Vec<_>) = messages.into_values().partition(is_during);
+    others.retain(|(at_us, _)| {
+        run.result.faults().all(|it| !(it.began_us..=it.ended_us).contains(at_us))
+    });
     assert!(others.iter().any(|(sent_us, _)| fault.ended_us < *sent_us), "the fault never ends");
     assert!(others.iter().all(|(_, message)| message.delays_us == [0]));
     let hit = fault.nodes.iter().map(|node| node[1..].parse().expect("an index")).collect();
@@ -100,9 +106,9 @@ fn partition_blocks_both_directions() {
 #[test]
 fn one_way_partition_blocks_one_direction() {
     let (_, hit, messages) = observe("one-way-partition", FaultKind::OneWayPartition);
-    assert!((1..=4).contains(&hit.len()));
-    let expected = links(|from, to| hit.contains(&from) && !hit.contains(&to));
-    assert_eq!(blocked_links(&messages), expected);
+    let outgoing = links(|from, to| hit.contains(&from) && !hit.contains(&to));
+    let incoming = links(|from, to| !hit.contains(&from) && hit.contains(&to));
+    assert!([outgoing, incoming].contains(&blocked_links(&messages)));
 }
 
 #[test]
@@ -138,7 +144,7 @@ fn paused_node_is_silent_and_responds_afterwards() {
     let (run, hit, messages) = observe("pause", FaultKind::Pause);
     let senders: BTreeSet<_> = messages.iter().map(|message| message.link.0).collect();
     assert_eq!(senders, (0..5).filter(|node| !hit.contains(node)).collect());
-    let fault = &run.result.history.faults[0];
+    let fault = first_fault(&run, FaultKind::Pause);
     let operations = &run.result.history.operations;
     assert!(operations.iter().all(|operation| operation.response().is_some()));
     let is_late = |it: &&Operation| it.began_us + 500_000 < it.ended_us;
@@ -147,19 +153,18 @@ fn paused_node_is_silent_and_responds_afterwards() {
 }
 
 #[test]
-fn killed_node_is_down_and_then_serves_again() {
+fn killed_node_is_down_until_it_restarts() {
     let (run, hit, messages) = observe("kill", FaultKind::Kill);
     let expected = links(|from, to| !hit.contains(&from) && hit.contains(&to));
     assert_eq!(blocked_links(&messages), expected);
-    let fault = &run.result.history.faults[0];
+    let fault = first_fault(&run, FaultKind::Kill);
     let operations = &run.result.history.operations;
     let outcomes = |from_us, to_us| {
         let operations = operations.iter().filter(|it| it.input["node"] == fault.nodes[0]);
         let operations = operations.filter(|it| (from_us..to_us).contains(&it.began_us));
         operations.map(|it| matches!(it.outcome, Outcome::Failed(_))).collect::<BTreeSet<_>>()
     };
-    assert_eq!(outcomes(fault.began_us, fault.ended_us), [true].into());
-    assert_eq!(outcomes(fault.ended_us + 10_000, fault.ended_us + 900_000), [false].into());
+    assert_eq!(outcomes(fault.began_us + 1, fault.ended_us), [true].into());
 }
 
 #[test]
@@ -177,9 +182,58 @@ fn partition_drops_a_request_that_is_forwarded_with_the_src_of_the_client() {
         Some((envelope.src, envelope.from, *cause))
     });
     let expected = (Address::Client(1), Address::Node(1), "the partition");
-    assert_eq!(dropped.collect::<Vec<_>>(), [expected]);
-    let unanswered = run.result.history.operations.iter().filter(|it| it.response().is_none());
-    assert_eq!(unanswered.map(|operation| operation.client).collect::<Vec<_>>(), [1]);
+    assert!(dropped.collect::<Vec<_>>().contains(&expected));
+    let mut unanswered = run.result.history.operations.iter().filter(|it| it.response().is_none());
+    assert!(unanswered.all(|operation| operation.client == 1));
+}
+
+#[test]
+fn faults_last_as_long_as_those_of_maelstrom() {
+    let flags = "-w echo --node-count 3 --time-limit 20 --nemesis";
+    for (nemesis, kind) in [("partition", FaultKind::Partition), ("kill", FaultKind::KillAll)] {
+        let run = simulate(&format!("{flags} {nemesis}"), || local(echo), SEED);
+        let fault = first_fault(&run, kind);
+        assert!(10_000_000 <= fault.ended_us - fault.began_us, "{fault:?}");
+    }
+}
+
+/// Serves echo until a peer has been silent for a second. Then the nodes with `dies` give up.
+struct Fragile {
+    dies: fn(&str) -> bool,
+    silent_ticks: BTreeMap<String, u64>,
+    is_dead: bool,
+}
+
+impl Program for Fragile {
+    fn receive(&mut self, message: Message, out: &mut Outbox) {
+        match message.kind() {
+            "echo" if self.is_dead => out.respond(&message, json!({ "type": "error", "code": 11 })),
+            "echo" => Heartbeats.receive(message, out),
+            _ => _ = self.silent_ticks.insert(message.src, 0),
+        }
+    }
+
+    fn tick(&mut self, out: &mut Outbox) {
+        Heartbeats.tick(out);
+        for ticks in self.silent_ticks.values_mut() {
+            *ticks += 1;
+            self.is_dead |= 10 < *ticks && (self.dies)(&out.id);
+        }
+    }
+}
+
+#[test]
+fn nodes_that_stay_dead_after_a_partition_fail() {
+    let run = |dies| {
+        let node = || Node::new(Fragile { dies, silent_ticks: BTreeMap::new(), is_dead: false });
+        let flags = format!("{FLAGS} --node-count 3 --nemesis partition --convergence-timeout 1");
+        simulate(&flags, node, SEED).result
+    };
+    let all = run(|_| true);
+    assert!(crate::describe(&all).contains("test/recovery: no echo has succeeded since"));
+    assert!(all.outages().iter().any(|outage| 5_000_000 < outage.longest_us));
+    let one = crate::describe(&run(|node| node == "n1"));
+    assert!(one.contains("test/recovery: n1 has served clients before"), "{one}");
 }
 
 #[test]

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use self::machines::{add, counter, echo, kafka, list, lists, registers, set, unique_ids};
 use self::node::Node;
+use self::raft::Mistake;
 use self::replication::{Gossip, local, primary};
 use self::simulation::simulate;
 use self::stores::{Proxy, caching_leader, stored, stored_with_fresh_reads};
@@ -335,4 +336,29 @@ fn lin_kv_on_a_weaker_service_fails() {
 fn reads_from_a_stale_leader_fail_only_with_faults() {
     assert_passes_in(3, &LIN_KV.replace("--nemesis partition", ""), caching_leader);
     assert_fails("lin-kv/linearizable", &format!("{LIN_KV} --time-limit 16"), caching_leader);
+}
+
+/// The chapter's command, with fewer requests and shorter faults.
+fn simulate_raft(mistake: Option<Mistake>, forwards: bool, seed: u64) -> TestRun {
+    let flags = format!("{} --time-limit 35 --nemesis-interval 6 --rate 15", raft::FLAGS);
+    simulate(&flags, || raft::raft(mistake, forwards), seed).result
+}
+
+#[test]
+fn raft_passes_whether_its_followers_forward_or_reject_requests() {
+    for (forwards, seed) in [(true, 0), (true, 1), (false, 2), (false, 3)] {
+        let run = simulate_raft(None, forwards, seed);
+        assert_eq!(run.verdict(), Verdict::Passed, "seed {seed}: {}", describe(&run));
+    }
+}
+
+/// `scripts/bench maelstrom` measures how often each one is caught.
+#[test]
+fn typical_mistakes_in_raft_fail_within_a_few_runs() {
+    for (mistake, what) in raft::MISTAKES {
+        let is_caught =
+            |seed| simulate_raft(Some(mistake), true, seed).verdict() == Verdict::Failed;
+        let is_rarely_caught = matches!(mistake, Mistake::NoConsistencyCheck);
+        assert!(is_rarely_caught || (0..5).any(is_caught), "a node that {what} passes");
+    }
 }
