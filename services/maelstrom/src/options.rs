@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum, value_parser};
+pub use history::checkers::transactions::ConsistencyModel;
 
 pub(crate) const LATENCY_LIMIT_MS: u64 = 60_000;
 const NODES_LIMIT: i64 = 1_000;
@@ -171,21 +172,6 @@ pub enum Topology {
     Tree4,
     /// All other nodes
     Total,
-}
-
-/// A consistency model of transactions, from the weakest to the strongest (Adya, "Weak
-/// Consistency", 1999).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum ConsistencyModel {
-    /// The writes of two transactions do not interleave
-    ReadUncommitted,
-    /// Also, a transaction reads only the final writes of committed transactions
-    ReadCommitted,
-    /// Also, the transactions appear to run one after the other
-    Serializable,
-    /// Also, in an order that respects real time
-    #[value(alias = "strong-serializable")]
-    StrictSerializable,
 }
 
 /// The number of clients.

@@ -15,6 +15,7 @@ mod unique_ids;
 use std::time::Duration;
 
 use fault_test::{CheckResult, Figure, History};
+pub use history::checkers::set::LostValue;
 use rand::rngs::StdRng;
 use serde_json::Value;
 
@@ -47,17 +48,6 @@ pub struct Findings {
     pub figures: Vec<Figure>,
     /// The value that a violation is about, so that its messages can be followed.
     pub lost: Option<LostValue>,
-}
-
-/// A value that was acknowledged and that a node never returned.
-#[derive(Clone, Debug, PartialEq)]
-pub struct LostValue {
-    /// The value.
-    pub value: u64,
-    /// The index of the operation that added it.
-    pub operation: usize,
-    /// The node that lacks it.
-    pub node: String,
 }
 
 /// The clients and checkers of one test.

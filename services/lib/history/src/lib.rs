@@ -11,6 +11,7 @@
 //! | `models.rs` | checks a [`History`] with these models |
 
 mod check_result;
+pub mod checkers;
 mod faults;
 mod history_file;
 pub mod linearizability;

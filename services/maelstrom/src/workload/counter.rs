@@ -2,12 +2,13 @@
 //!
 //! The counter is eventually consistent, so only the last final read of each node is checked.
 
-use fault_test::{History, Outcome, Violation};
+use fault_test::History;
+use history::checkers::counter::{self, Sums};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use super::operations::{FinalReads, node, seconds};
+use super::operations::FinalReads;
 use super::{Findings, Malformed, Request, Workload};
 use crate::options::{Options, WorkloadName};
 
@@ -60,95 +61,14 @@ impl Workload for Counter {
     }
 
     fn check(&self, history: &History) -> Findings {
-        let reads = FinalReads::new(history, &self.nodes);
-        let sums = Sums::new(history);
-        let last = reads.last(1);
-        let wrong = last.iter().find(|(.., value)| !sums.contains(value));
-        let wrong = wrong.map(|(index, read, value)| Violation {
-            reason: format!(
-                "the final read of {} at {} returned {value}, but {}",
-                node(read),
-                seconds(read.ended_us),
-                sums.explain()
-            ),
-            operations: vec![*index],
-        });
-        let mut pairs = last.iter().zip(last.iter().skip(1));
-        let different = pairs.find(|(one, other)| one.2 != other.2).map(|(one, other)| {
-            let [first, second] = [one, other].map(|(_, read, value)| {
-                format!("{} returned {value} at {}", node(read), seconds(read.ended_us))
-            });
-            let reason =
-                format!("the nodes still disagree in their final reads: {first}, {second}");
-            Violation { reason, operations: vec![one.0, other.0] }
-        });
-        let (sum_id, agreement_id) = if self.only_grows {
-            ("g-counter/sum", "g-counter/convergence")
-        } else {
-            ("pn-counter/sum", "pn-counter/convergence")
-        };
-        let title = "In the end every node counts each acknowledged add exactly once";
-        let checked = history.succeeded("add").count();
-        let results = vec![
-            reads.result(sum_id, title, checked, wrong),
-            reads.result(agreement_id, "In the end all nodes agree", last.len(), different),
-        ];
+        let results = counter::check(history, &self.nodes, self.only_grows);
         Findings { results, ..Findings::default() }
-    }
-}
-
-/// The possible sums: all acknowledged adds, plus any subset of those with an unknown outcome.
-struct Sums {
-    acknowledged: i64,
-    /// The first and last sum of each range, ascending.
-    ranges: Vec<(i64, i64)>,
-}
-
-impl Sums {
-    fn new(history: &History) -> Self {
-        let delta = |input: &Value| input["delta"].as_i64().unwrap_or(0);
-        let acknowledged = history.succeeded("add").map(|(_, add, _)| delta(&add.input)).sum();
-        let mut ranges = vec![(acknowledged, acknowledged)];
-        for (_, add) in history.of("add") {
-            if let Outcome::Unknown(_) = add.outcome {
-                let delta = delta(&add.input);
-                let moved = ranges.iter().map(|(first, last)| (first + delta, last + delta));
-                ranges.extend(moved.collect::<Vec<_>>());
-                ranges.sort_unstable();
-                ranges.dedup_by(|next, kept| {
-                    let touches = next.0 <= kept.1 + 1;
-                    if touches {
-                        kept.1 = kept.1.max(next.1);
-                    }
-                    touches
-                });
-            }
-        }
-        Self { acknowledged, ranges }
-    }
-
-    fn contains(&self, value: &Value) -> bool {
-        let is_in_range =
-            |sum| self.ranges.iter().any(|&(first, last)| first <= sum && sum <= last);
-        value.as_i64().is_some_and(is_in_range)
-    }
-
-    fn explain(&self) -> String {
-        let certain = format!("the acknowledged adds sum to {}", self.acknowledged);
-        let lowest = self.ranges[0].0;
-        let highest = self.ranges[self.ranges.len() - 1].1;
-        if lowest == highest {
-            return certain;
-        }
-        format!(
-            "{certain}, and no choice of the adds with an unknown outcome explains the difference \
-             (the possible sums lie between {lowest} and {highest})"
-        )
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use fault_test::Outcome;
     use fault_test::Verdict::{Failed, Passed};
 
     use super::*;

@@ -1,11 +1,11 @@
 //! The echo workload: a node returns the text that it receives.
 
-use fault_test::{CheckResult, History, Violation};
+use fault_test::History;
+use history::checkers::echo;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use super::operations::{node, quote, seconds};
 use super::{Findings, Malformed, Request, Workload};
 
 struct Echo;
@@ -26,20 +26,7 @@ impl Workload for Echo {
     }
 
     fn check(&self, history: &History) -> Findings {
-        let wrong = history.succeeded("echo").find(|(_, echo, text)| echo.input["echo"] != **text);
-        let violation = wrong.map(|(index, echo, text)| Violation {
-            reason: format!(
-                "{} received {} at {} and returned {}",
-                node(echo),
-                echo.input["echo"],
-                seconds(echo.began_us),
-                quote(text)
-            ),
-            operations: vec![index],
-        });
-        let title = "A node returns exactly the value that it receives";
-        let checked = history.succeeded("echo").count();
-        let results = vec![CheckResult::new("echo/same-value", title, checked, violation)];
+        let results = vec![echo::check(history)];
         Findings { results, ..Findings::default() }
     }
 }

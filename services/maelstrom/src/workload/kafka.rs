@@ -2,7 +2,6 @@
 //!
 //! Each message is a number that is sent once. Offsets may be sparse and may start anywhere.
 
-mod check;
 #[cfg(test)]
 mod tests;
 
@@ -10,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fault_test::History;
+use history::checkers::kafka::{self as check, entries, pairs};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value, json};
@@ -205,21 +205,4 @@ impl Kafka {
         self.consumers.entry(client).or_default().positions = positions.collect();
         Ok(json!(offsets))
     }
-}
-
-/// The fields of an object.
-fn entries(object: &Value) -> impl Iterator<Item = (&str, &Value)> {
-    object.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
-}
-
-/// Parses a list of offsets and messages. Go writes an empty list as null.
-fn pairs(list: &Value) -> Option<Vec<(i64, i64)>> {
-    if list.is_null() {
-        return Some(Vec::new());
-    }
-    let parse = |pair: &Value| {
-        let [offset, message] = pair.as_array()?.as_slice() else { return None };
-        Some((offset.as_i64()?, message.as_i64()?))
-    };
-    list.as_array()?.iter().map(parse).collect()
 }

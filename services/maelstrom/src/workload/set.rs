@@ -1,52 +1,23 @@
 //! The broadcast and g-set workloads: clients add the values 0, 1, 2 and so on to a replicated set,
 //! and read it.
-//!
-//! The history records a read as ranges, such as `"0-16,18-40"`. If the read also has repeated
-//! values or values that are not natural numbers, it records an object with the ranges in `values`,
-//! the number of `duplicates`, and the first `unexpected` value. As in Maelstrom, a repeated value
-//! does not fail the test.
 
-mod ranges;
 #[cfg(test)]
 mod tests;
 mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fault_test::{CheckResult, Figure, History, Operation, Outcome, Violation};
+use fault_test::{Figure, History};
+use history::checkers::set::{
+    self, Adds, BROADCAST, G_SET, Names, Ranges, find_loss, record, values,
+};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use self::ranges::Ranges;
-use super::operations::{FinalReads, node, quote, seconds};
-use super::{Findings, LostValue, Malformed, Request, Workload};
+use super::operations::FinalReads;
+use super::{Findings, Malformed, Request, Workload};
 use crate::options::{Options, Topology, WorkloadName};
-
-/// The words in which the two workloads differ.
-struct Names {
-    add: &'static str,
-    add_field: &'static str,
-    read_field: &'static str,
-    no_loss: &'static str,
-    no_creation: &'static str,
-}
-
-const BROADCAST: Names = Names {
-    add: "broadcast",
-    add_field: "message",
-    read_field: "messages",
-    no_loss: "broadcast/no-loss",
-    no_creation: "broadcast/no-creation",
-};
-
-const G_SET: Names = Names {
-    add: "add",
-    add_field: "element",
-    read_field: "value",
-    no_loss: "g-set/no-loss",
-    no_creation: "g-set/no-creation",
-};
 
 const PERCENTILES: [(&str, usize); 4] = [
     ("Stable latency, p50", 50),
@@ -61,9 +32,6 @@ struct Set {
     topology: Option<Topology>,
     next_value: u64,
 }
-
-/// The operation that adds each value, with its index.
-type Adds<'a> = BTreeMap<u64, (usize, &'a Operation)>;
 
 pub(super) fn new(options: &Options) -> Box<dyn Workload> {
     let is_broadcast = options.workload == WorkloadName::Broadcast;
@@ -112,104 +80,13 @@ impl Workload for Set {
 
     fn has_converged(&self, history: &History) -> bool {
         let reads = FinalReads::new(history, &self.nodes);
-        reads.is_complete(1) && find_loss(&self.adds(history), &reads).is_none()
+        reads.is_complete(1) && find_loss(&self.names.adds(history), &reads).is_none()
     }
 
     fn check(&self, history: &History) -> Findings {
-        let adds = self.adds(history);
-        let reads = FinalReads::new(history, &self.nodes);
-        let (violation, lost) = find_loss(&adds, &reads).unzip();
-        let title = "Every acknowledged value reaches every node";
-        let checked = history.succeeded(self.names.add).count();
-        let no_loss = reads.result(self.names.no_loss, title, checked, violation);
-
-        let title = "A read returns only values that a client has sent";
-        let checked = history.succeeded("read").count();
-        let violation = find_creation(&adds, history);
-        let no_creation = CheckResult::new(self.names.no_creation, title, checked, violation);
-        Findings { results: vec![no_loss, no_creation], figures: figures(&adds, history), lost }
+        let (results, lost) = set::check(history, &self.names, &self.nodes);
+        Findings { results, figures: figures(&self.names.adds(history), history), lost }
     }
-}
-
-impl Set {
-    fn adds<'a>(&self, history: &'a History) -> Adds<'a> {
-        let value = |add: &Operation| add.input[self.names.add_field].as_u64();
-        let adds = history.of(self.names.add);
-        adds.filter_map(|(index, add)| Some((value(add)?, (index, add)))).collect()
-    }
-}
-
-/// Returns what the history records of a read.
-fn record(values: &[Value]) -> Value {
-    let numbers: Vec<_> = values.iter().filter_map(Value::as_u64).collect();
-    let count = numbers.len() as u64;
-    let ranges = Ranges::new(numbers);
-    let duplicates = count - ranges.count();
-    let unexpected = values.iter().find(|value| !value.is_u64()).map(quote);
-    if duplicates == 0 && unexpected.is_none() {
-        return ranges.to_string().into();
-    }
-    json!({"values": ranges.to_string(), "duplicates": duplicates, "unexpected": unexpected})
-}
-
-/// The values of a recorded read.
-fn values(response: &Value) -> Ranges {
-    Ranges::parse(response.get("values").unwrap_or(response).as_str().unwrap_or_default())
-}
-
-/// Finds the first acknowledged value that the last final read of a node lacks.
-fn find_loss(adds: &Adds<'_>, reads: &FinalReads<'_>) -> Option<(Violation, LostValue)> {
-    let acknowledged = adds.iter().filter(|(_, (_, add))| add.response().is_some());
-    let acknowledged: Vec<_> = acknowledged.map(|(value, _)| *value).collect();
-    let expected = Ranges::new(acknowledged.clone());
-    let losses = reads.last(1).into_iter().filter_map(|(index, read, response)| {
-        Some((expected.first_outside(&values(response))?, index, read, response))
-    });
-    let (value, read_index, read, response) = losses.min_by_key(|(value, ..)| *value)?;
-    let (add_index, add) = adds[&value];
-    let found = values(response);
-    let missing = acknowledged.iter().filter(|value| !found.contains(**value)).count();
-    let reason = format!(
-        "value {value} was acknowledged by {} at {} and is missing from the final read of {} at \
-         {}, which lacks {missing} of {} acknowledged values",
-        node(add),
-        seconds(add.ended_us),
-        node(read),
-        seconds(read.ended_us),
-        acknowledged.len()
-    );
-    let lost = LostValue { value, operation: add_index, node: node(read).to_owned() };
-    Some((Violation { reason, operations: vec![add_index, read_index] }, lost))
-}
-
-/// Finds the first read with a value that no request can have added.
-fn find_creation(adds: &Adds<'_>, history: &History) -> Option<Violation> {
-    let possible = adds.iter().filter(|(_, (_, add))| !matches!(add.outcome, Outcome::Failed(_)));
-    let possible = Ranges::new(possible.map(|(value, _)| *value).collect());
-    history.succeeded("read").find_map(|(index, read, response)| {
-        let mut operations = vec![index];
-        let what = if let Some(text) = response["unexpected"].as_str() {
-            format!("{text}, but the clients send only whole numbers such as 0, 1 and 2")
-        } else {
-            let value = values(response).first_outside(&possible)?;
-            match adds.get(&value) {
-                Some(&(add_index, add)) => {
-                    operations.push(add_index);
-                    format!(
-                        "{value}, but {} rejected that value at {} with an error that means that \
-                         the request had no effect",
-                        node(add),
-                        seconds(add.ended_us)
-                    )
-                }
-                None => format!("{value}, which no client has sent"),
-            }
-        };
-        let node = node(read);
-        let time = seconds(read.ended_us);
-        let reason = format!("a read of {node} at {time} returned the value {what}");
-        Some(Violation { reason, operations })
-    })
 }
 
 fn figures(adds: &Adds<'_>, history: &History) -> Vec<Figure> {

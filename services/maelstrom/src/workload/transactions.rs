@@ -3,14 +3,12 @@
 //! A transaction is a list of steps, each `[function, key, value]`. Lists reveal the order of their
 //! appends, so all models can be checked with them. Registers suffice up to read committed.
 
-mod check;
-mod graph;
 mod keys;
-mod observations;
 #[cfg(test)]
 mod tests;
 
 use fault_test::History;
+use history::checkers::transactions::{self as check, Datatype, read_values};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -20,12 +18,6 @@ use super::{Findings, Malformed, Request, Workload};
 use crate::{ConsistencyModel, Options, WorkloadName};
 
 const DEFAULT_KEY_COUNT: u16 = 5;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Datatype {
-    Register,
-    List,
-}
 
 struct Transactions {
     datatype: Datatype,
@@ -108,15 +100,4 @@ impl Workload for Transactions {
 
 fn malformed(expected: &'static str) -> Malformed {
     Malformed { field: "txn", expected }
-}
-
-/// Parses the result of a read. A register is treated as a list of at most one value.
-fn read_values(datatype: Datatype, value: &Value) -> Option<Vec<i64>> {
-    match datatype {
-        Datatype::Register | Datatype::List if value.is_null() => Some(Vec::new()),
-        // Go returns 0 for a missing key, and Maelstrom accepts that. No transaction writes 0.
-        Datatype::Register if *value == 0 => Some(Vec::new()),
-        Datatype::Register => Some(vec![value.as_i64()?]),
-        Datatype::List => value.as_array()?.iter().map(Value::as_i64).collect(),
-    }
 }

@@ -1,8 +1,10 @@
 //! Tests of the set checkers on hand-written histories.
 
+use fault_test::Outcome;
 use fault_test::Verdict::{Failed, Inconclusive, Passed};
 
 use super::*;
+use crate::workload::LostValue;
 use crate::workload::operations::examples::*;
 
 fn add(value: u64, outcome: Outcome) -> Step {

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use fault_test::{CheckResult, History, Outcome, Violation};
 use serde_json::Value;
 
-use super::{entries, pairs};
-use crate::workload::operations;
+use super::operations;
+use crate::check_result::{CheckResult, Violation};
+use crate::operations::{History, Outcome};
 
 /// The messages that one poll returned for one key.
 struct Poll<'a> {
@@ -40,7 +40,8 @@ struct Logs<'a> {
     offsets: BTreeMap<&'a str, BTreeMap<i64, Record<'a>>>,
 }
 
-pub(super) fn check(history: &History) -> Vec<CheckResult> {
+/// Returns one result for each guarantee of the logs.
+pub fn check(history: &History) -> Vec<CheckResult> {
     let logs = Logs::new(history);
     let polled = logs.polls.iter().map(|poll| poll.pairs.len()).sum();
     let records = polled + logs.acknowledged.len();
@@ -302,4 +303,21 @@ impl<'a> Logs<'a> {
         let operations = commit.map(|(_, it)| it).into_iter().chain([list]).collect();
         Some(Violation { reason, operations })
     }
+}
+
+/// The fields of an object.
+pub fn entries(object: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    object.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
+}
+
+/// Parses a list of offsets and messages. Go writes an empty list as null.
+pub fn pairs(list: &Value) -> Option<Vec<(i64, i64)>> {
+    if list.is_null() {
+        return Some(Vec::new());
+    }
+    let parse = |pair: &Value| {
+        let [offset, message] = pair.as_array()?.as_slice() else { return None };
+        Some((offset.as_i64()?, message.as_i64()?))
+    };
+    list.as_array()?.iter().map(parse).collect()
 }

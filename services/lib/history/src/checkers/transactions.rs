@@ -1,17 +1,19 @@
 //! Looks for the anomalies that a consistency model forbids. G0, G1 and G2 are their names in
 //! Adya, "Weak Consistency", 1999.
 
+mod graph;
+mod observations;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use fault_test::{CheckResult, History, Violation};
+use serde_json::Value;
 
-use super::Datatype;
-use super::graph::{Edge, Kind};
-use super::observations::{Observations, Read};
-use crate::ConsistencyModel::{
-    self, ReadCommitted, ReadUncommitted, Serializable, StrictSerializable,
-};
-use crate::workload::operations;
+use self::ConsistencyModel::{ReadCommitted, ReadUncommitted, Serializable, StrictSerializable};
+use self::graph::{Edge, Kind};
+use self::observations::{Observations, Read};
+use super::operations;
+use crate::check_result::{CheckResult, Violation};
+use crate::operations::History;
 
 /// How many steps of a cycle, or elements of a list, a reason shows.
 const SHOWN_LIMIT: usize = 16;
@@ -44,11 +46,33 @@ const CYCLES: [(ConsistencyModel, Kind, &str, &str); 4] = [
     ),
 ];
 
-pub(super) fn check(
-    history: &History,
-    datatype: Datatype,
-    model: ConsistencyModel,
-) -> Vec<CheckResult> {
+/// A consistency model of transactions, from the weakest to the strongest (Adya, "Weak
+/// Consistency", 1999).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+pub enum ConsistencyModel {
+    /// The writes of two transactions do not interleave
+    ReadUncommitted,
+    /// Also, a transaction reads only the final writes of committed transactions
+    ReadCommitted,
+    /// Also, the transactions appear to run one after the other
+    Serializable,
+    /// Also, in an order that respects real time
+    #[cfg_attr(feature = "clap", value(alias = "strong-serializable"))]
+    StrictSerializable,
+}
+
+/// What a key holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Datatype {
+    /// One value, which a step `w` replaces.
+    Register,
+    /// A list, which a step `append` extends.
+    List,
+}
+
+/// Returns one result for each kind of anomaly that the model forbids.
+pub fn check(history: &History, datatype: Datatype, model: ConsistencyModel) -> Vec<CheckResult> {
     let seen = Observations::new(history, datatype, model);
     let mut results = Vec::new();
     let mut check_reads = |id, title, find: &mut dyn FnMut(&Read) -> Option<Violation>| {
@@ -232,5 +256,16 @@ impl Observations<'_> {
         }
         let operations = cycle.iter().map(|edge| edge.from).collect();
         Violation { reason: sentences.join(" "), operations }
+    }
+}
+
+/// Parses the result of a read. A register is treated as a list of at most one value.
+pub fn read_values(datatype: Datatype, value: &Value) -> Option<Vec<i64>> {
+    match datatype {
+        Datatype::Register | Datatype::List if value.is_null() => Some(Vec::new()),
+        // Go returns 0 for a missing key, and Maelstrom accepts that. No transaction writes 0.
+        Datatype::Register if *value == 0 => Some(Vec::new()),
+        Datatype::Register => Some(vec![value.as_i64()?]),
+        Datatype::List => value.as_array()?.iter().map(Value::as_i64).collect(),
     }
 }

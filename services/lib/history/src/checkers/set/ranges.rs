@@ -6,7 +6,7 @@ use rangemap::RangeInclusiveSet;
 
 /// A set of numbers.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Ranges(pub(super) RangeInclusiveSet<u64>);
+pub struct Ranges(pub RangeInclusiveSet<u64>);
 
 impl Ranges {
     pub(super) fn new(mut values: Vec<u64>) -> Self {
@@ -30,11 +30,12 @@ impl Ranges {
     }
 
     /// The numbers that are not in this set.
-    pub(super) fn complement(&self) -> Self {
+    pub fn complement(&self) -> Self {
         Self(self.0.gaps(&(0..=u64::MAX)).collect())
     }
 
-    pub(super) fn contains(&self, value: u64) -> bool {
+    /// Whether the set has this number.
+    pub fn contains(&self, value: u64) -> bool {
         self.0.contains(&value)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use fault_test::History;
+use crate::operations::History;
 
 /// From how many vertices of the first cycle a shorter one is searched.
 const SEARCHES_LIMIT: usize = 8;

@@ -3,11 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fault_test::{History, Outcome};
-
 use super::graph::{Graph, Kind};
-use super::{Datatype, read_values};
-use crate::ConsistencyModel;
+use super::{ConsistencyModel, Datatype, read_values};
+use crate::operations::{History, Outcome};
 
 /// How many of the writes that a read has missed get an edge. It keeps the graph linear in size.
 const MISSED_LIMIT: usize = 16;

@@ -1,0 +1,103 @@
+//! What several checkers need from a history: the final reads, and words for operations.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::check_result::{CheckResult, Violation};
+use crate::operations::{History, Operation};
+
+/// The maximum number of characters of a node's value in a sentence.
+const QUOTE_LIMIT: usize = 80;
+
+/// The final reads of each node, as indexes into the history, oldest first.
+#[derive(Debug)]
+pub struct FinalReads<'a> {
+    history: &'a History,
+    by_node: BTreeMap<&'a str, Vec<usize>>,
+}
+
+impl<'a> FinalReads<'a> {
+    /// Finds the final reads of these nodes.
+    pub fn new(history: &'a History, nodes: &'a [String]) -> Self {
+        let mut by_node: BTreeMap<_, _> = nodes.iter().map(|node| (&**node, Vec::new())).collect();
+        for (index, read) in history.of("read").filter(|(_, read)| is_final(read)) {
+            by_node.entry(node(read)).or_default().push(index);
+        }
+        Self { history, by_node }
+    }
+
+    /// The last `count` successful reads of each node, or as many as it has.
+    pub fn last(&self, count: usize) -> Vec<(usize, &'a Operation, &'a Value)> {
+        let successful = |index: &usize| {
+            let read = &self.history.operations[*index];
+            Some((*index, read, read.response()?))
+        };
+        let reads = self.by_node.values();
+        reads.flat_map(|reads| reads.iter().rev().filter_map(successful).take(count)).collect()
+    }
+
+    /// Whether each node has answered at least `count` reads.
+    pub fn is_complete(&self, count: usize) -> bool {
+        self.last(count).len() == count * self.by_node.len()
+    }
+
+    /// Returns the result of a check of the last reads, which cannot pass without all nodes.
+    pub fn result(
+        &self,
+        id: &'static str,
+        title: &str,
+        checked: usize,
+        violation: Option<Violation>,
+    ) -> CheckResult {
+        let result = CheckResult::new(id, title, checked, violation.or_else(|| self.unanswered()));
+        match self.by_node.iter().find(|(_, reads)| reads.is_empty()) {
+            Some((node, _)) => result.inconclusive(format!("no final read was sent to {node}")),
+            None => result,
+        }
+    }
+
+    fn unanswered(&self) -> Option<Violation> {
+        self.by_node.iter().find_map(|(node, reads)| {
+            let first = &self.history.operations[*reads.first()?];
+            let has_failed = |index: &usize| self.history.operations[*index].response().is_none();
+            reads.iter().all(has_failed).then(|| Violation {
+                reason: format!(
+                    "{node} answered no final read with read_ok from {} on, although no fault was \
+                     active, so its state is unknown",
+                    seconds(first.began_us)
+                ),
+                operations: reads.clone(),
+            })
+        })
+    }
+}
+
+/// The node that an operation was sent to.
+pub fn node(operation: &Operation) -> &str {
+    operation.input["node"].as_str().unwrap_or("a node")
+}
+
+/// Whether an operation is a final read.
+pub fn is_final(operation: &Operation) -> bool {
+    operation.input["final"] == true
+}
+
+/// Names an operation of this kind, such as "the poll at n1 (2.500 s)".
+pub fn name(kind: &str, operation: &Operation) -> String {
+    format!("the {kind} at {} ({:.3} s)", node(operation), operation.began_us as f64 / 1e6)
+}
+
+/// A time such as `3.1 s`.
+pub fn seconds(time_us: u64) -> String {
+    format!("{:.1} s", time_us as f64 / 1e6)
+}
+
+/// The beginning of a value as JSON.
+pub fn quote(value: &Value) -> String {
+    let text = value.to_string();
+    match text.char_indices().nth(QUOTE_LIMIT) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text,
+    }
+}
