@@ -22,9 +22,9 @@ fn outcome_of_a_write_decides_which_reads_are_valid() {
         ("ok", "1", 0),
         ("ok", "null", 3),
         ("fail", "1", 3),
-        ("fail", "null", 0),
+        ("fail", "null", 4),
         ("info", "1", 0),
-        ("info", "null", 0),
+        ("info", "null", 4),
         ("info", "2", 3),
     ] {
         let end = format!("0 {outcome} write 1");
@@ -45,7 +45,7 @@ fn counterexample_names_its_lines() {
         "1 invoke read null",
         "1 ok read 1",
     ]);
-    assert!(text.contains("client 1: read → 1\n") && text.contains("register at 2\n"), "{text}");
+    assert!(text.contains("client 1: read → 1\n") && text.contains("value was 2 at"), "{text}");
     assert!(text.contains("The lines of these invocations: 4, 6\n"), "{text}");
 }
 
@@ -58,7 +58,7 @@ fn history_without_responses_is_inconclusive() {
 #[test]
 fn malformed_history_is_rejected_with_its_line() {
     for (second, expected) in [
-        ("{:process 0, :type :ok}", "line 2: key must be a string"),
+        ("{:process 0]", "line 2: invalid EDN"),
         ("1 ok read 1", "line 2: process 1 has invoked no read"),
         ("0 invoke write 2", "line 2: process 0 has not completed its write of line 1"),
         ("0 ok read 1", "line 2: process 0 has not completed its write of line 1"),
@@ -66,7 +66,7 @@ fn malformed_history_is_rejected_with_its_line() {
         ("1 invoke cas 1", "line 2: the value of a cas must be"),
         ("0 ok write 2", "line 1: this write of 1 ends with the value 2"),
         ("1 invoke write 18446744073709551617", "line 2: a number is too large"),
-        ("1 invoke append 1", "the model register lacks: append"),
+        ("1 invoke append 1", "line 2: the model cas-register has no operation"),
     ] {
         let (code, text) = check(&["0 invoke write 1", second]);
         assert!(code == Some(1) && text.contains(expected), "{second}: {text}");

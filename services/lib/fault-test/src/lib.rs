@@ -25,8 +25,8 @@ use std::pin::Pin;
 
 pub use command::Failure;
 pub use history::{
-    CheckResult, Fault, FaultKind, History, HistoryFile, Operation, Outcome, SequentialModel,
-    Verdict, Violation, is_history, json_lines, read_history,
+    CheckOptions, CheckResult, Fault, FaultKind, History, HistoryFile, ModelName, Operation,
+    Outcome, Verdict, Violation, check_file, checkers, is_history, json_lines,
 };
 
 pub use self::client::{Client, PendingOperation};

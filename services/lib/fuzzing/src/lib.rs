@@ -4,7 +4,7 @@
 
 mod peers;
 
-use fault_test::{SequentialModel, read_history};
+use fault_test::{CheckOptions, ModelName, check_file};
 
 pub use self::peers::Scenario;
 
@@ -45,9 +45,11 @@ pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("history", history)];
 
 /// Reads a history, and checks it against each model.
 fn history(input: &[u8]) -> Option<()> {
-    for model in [SequentialModel::Register, SequentialModel::Store] {
-        let file = read_history(input, model.operations()).ok()?;
-        model.check(&file.history, "", "").ok()?;
-    }
-    Some(())
+    use ModelName::*;
+    let text = str::from_utf8(input).ok()?;
+    let linearizable = [CasRegister, Mutex, Kv, Store];
+    let others = [RwRegister, ListAppend, Set, SetFull, Counter, PnCounter, UniqueIds, Kafka, Echo];
+    let models = linearizable.into_iter().chain(others);
+    let accepting = models.filter(|model| check_file(text, &CheckOptions::new(*model)).is_ok());
+    (accepting.count() > 0).then_some(())
 }

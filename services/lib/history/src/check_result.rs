@@ -6,6 +6,7 @@ use serde::Serialize;
 
 /// The maximum number of operations that a violation names.
 const OPERATIONS_LIMIT: usize = 50;
+const NOTHING_CHECKED: &str = "there was nothing to check";
 
 /// The result of checking one guarantee.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -73,7 +74,7 @@ impl CheckResult {
             violation
         });
         let is_unchecked = checked == 0 && violation.is_none();
-        let inconclusive_reason = is_unchecked.then(|| "there was nothing to check".to_owned());
+        let inconclusive_reason = is_unchecked.then(|| NOTHING_CHECKED.to_owned());
         let title = title.into();
         let checked = checked as u64;
         Self { id, title, limit: "", checked, violation, repair: None, inconclusive_reason }
@@ -84,6 +85,21 @@ impl CheckResult {
     pub fn inconclusive(mut self, reason: impl Into<String>) -> Self {
         self.inconclusive_reason = self.violation.is_none().then(|| reason.into());
         self
+    }
+
+    /// Adds the result for another part of the history. A part with nothing to check has no effect.
+    pub(crate) fn merge(&mut self, other: Self) {
+        let weight = |result: &Self| match result.inconclusive_reason.as_deref() {
+            _ if result.violation.is_some() => 3,
+            Some(NOTHING_CHECKED) => 0,
+            Some(_) => 2,
+            None => 1,
+        };
+        let checked = self.checked + other.checked;
+        if weight(self) < weight(&other) {
+            *self = other;
+        }
+        self.checked = checked;
     }
 
     /// Whether the check has passed, failed or neither.

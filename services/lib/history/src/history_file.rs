@@ -4,13 +4,10 @@
 //! order of the lines is the order in time, and `time` is in nanoseconds since the start. A process
 //! has one operation at a time, and none after an `info`, so a client may use several processes.
 
-mod read;
-
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-pub use self::read::{HistoryFile, read_history};
 use crate::operations::{History, Outcome};
 
 /// Writes the history with one JSON object per line.

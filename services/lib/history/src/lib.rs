@@ -5,21 +5,24 @@
 //! |---|---|
 //! | `operations.rs` | a [`History`]: the operations of all clients, with times and outcomes |
 //! | `faults.rs` | the faults that these operations have met |
-//! | `history_file.rs` | a history in Jepsen's format |
+//! | `history_file.rs` | writes a history in Jepsen's format |
+//! | `file_check.rs` | reads and checks a history that any tool has written |
 //! | `check_result.rs` | the result of a checker: passed, failed or inconclusive |
 //! | `linearizability.rs` | the search for an order, and the models of a register and a store |
-//! | `models.rs` | checks a [`History`] with these models |
+//! | `checkers.rs` | the checkers of a [`History`]: registers, sets, transactions and more |
 
 mod check_result;
 pub mod checkers;
 mod faults;
+#[cfg(feature = "files")]
+mod file_check;
 mod history_file;
 pub mod linearizability;
-mod models;
 mod operations;
 
 pub use self::check_result::{CheckResult, Verdict, Violation};
 pub use self::faults::{Fault, FaultKind};
-pub use self::history_file::{HistoryFile, is_history, json_lines, read_history};
-pub use self::models::SequentialModel;
+#[cfg(feature = "files")]
+pub use self::file_check::{CheckOptions, HistoryFile, ModelName, check_file};
+pub use self::history_file::{is_history, json_lines};
 pub use self::operations::{History, OPERATIONS_LIMIT, Operation, Outcome};

@@ -94,7 +94,8 @@ impl Workload for LinKv {
     }
 
     fn check(&self, history: &History) -> Findings {
-        Findings { results: vec![register::check(history)], ..Findings::default() }
+        let result = register::check(history, "lin-kv/linearizable", &Value::Null);
+        Findings { results: vec![result], ..Findings::default() }
     }
 }
 
@@ -103,7 +104,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use fault_test::Outcome;
-    use fault_test::Verdict::{Failed, Passed};
+    use fault_test::Verdict::{Failed, Inconclusive, Passed};
     use rand::SeedableRng as _;
 
     use super::*;
@@ -125,7 +126,7 @@ mod tests {
     fn stale_read_fails() {
         let findings = check([write(1, ok(())), write(2, ok(())), read(0, 1)]);
         let expected = "on key 0, n1 answered a read with 1 at 2.1 s, but in every order of the \
-                        operations the key was 2 at that point; it conflicts with this: n0 \
+                        operations the value was 2 at that point; it conflicts with this: n0 \
                         acknowledged a write of 2 at 1.1 s";
         assert_eq!(reason(&findings), expected);
         assert_eq!(verdicts(&check([write(0, ok(())), read(0, ())])), [Failed]);
@@ -144,6 +145,23 @@ mod tests {
         let cas = |from| ("n1", "cas", json!({"key": 0, "from": from, "to": 2}), ok(()));
         assert_eq!(verdicts(&check([write(1, ok(())), cas(1), read(0, 2)])), [Passed]);
         assert_eq!(verdicts(&check([write(1, ok(())), cas(0)])), [Failed]);
+    }
+
+    #[test]
+    fn error_of_a_cas_is_checked_like_a_read() {
+        let check = |key, from, error: &str| {
+            let fields = json!({"key": key, "from": from, "to": 2});
+            let cas = ("n1", "cas", fields, Outcome::Failed(error.to_owned()));
+            verdicts(&check([write(1, ok(())), cas, read(0, 1)]))[0]
+        };
+        assert_eq!([check(0, 1, "error 22: no"), check(0, 0, "error 20")], [Failed; 2]);
+        assert_eq!([check(0, 0, "error 22"), check(0, 1, "error 11")], [Passed; 2]);
+        assert_eq!([check(1, 0, "error 22"), check(1, 0, "error 20")], [Passed; 2]);
+    }
+
+    #[test]
+    fn history_that_observes_no_written_value_is_inconclusive() {
+        assert_eq!(verdicts(&check([read(0, ()), write(1, ok(()))])), [Inconclusive]);
     }
 
     #[test]

@@ -69,6 +69,10 @@ impl Transactions {
             let error = malformed("the steps of the request, with the values of writes unchanged");
             return is_unchanged.then(|| requested.clone()).ok_or(error);
         }
+        // Go returns 0 for a missing key, and Maelstrom accepts that. No transaction writes 0.
+        if self.datatype == Datatype::Register && *value == 0 {
+            return Ok(json!([function, key, null]));
+        }
         let error = malformed(match self.datatype {
             Datatype::Register => "a list of steps in which each read has an integer or null",
             Datatype::List => "a list of steps in which each read has a list of integers or null",

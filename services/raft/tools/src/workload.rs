@@ -32,8 +32,7 @@ use std::time::Duration;
 use etcd::request_op::Request;
 use etcd::response_op::Response;
 use fault_test::{
-    CheckResult, Client, Failure, FaultKind, History, InKubernetes, NemesisConfig, SequentialModel,
-    Timing, Workload,
+    CheckResult, Client, Failure, FaultKind, History, InKubernetes, NemesisConfig, Timing, Workload,
 };
 use proto::etcdserverpb as etcd;
 use proto::mvccpb::KeyValue;
@@ -317,6 +316,6 @@ fn item_json(item: &KeyValue) -> Value {
 /// Checks that each operation takes effect at one instant between its invocation and its response.
 fn check_linearizability(history: &History) -> CheckResult {
     let title = "Reads and writes are linearizable: every read sees the latest write";
-    let result = SequentialModel::Store.check(history, "raft/linearizable", title);
+    let result = fault_test::checkers::store::check(history, "raft/linearizable", title);
     result.expect("the clients record the operations of this model")
 }

@@ -42,6 +42,57 @@ pub fn check(history: &History, nodes: &[String], only_grows: bool) -> Vec<Check
     ]
 }
 
+/// Checks that each read lies between the adds that must precede it and those that may, as Jepsen's
+/// checker `counter` does.
+pub fn check_reads(history: &History) -> CheckResult {
+    // The adds that fall, and those that rise.
+    let mut begun = [Vec::new(), Vec::new()];
+    let mut ended = [Vec::new(), Vec::new()];
+    for (_, add) in history.of("add").filter(|(_, add)| !matches!(add.outcome, Outcome::Failed(_)))
+    {
+        let delta = add.input["delta"].as_i64().unwrap_or(0);
+        let direction = usize::from(delta > 0);
+        begun[direction].push((add.began_us, delta));
+        ended[direction].extend(add.response().map(|_| (add.ended_us, delta)));
+    }
+    let [begun_falls, begun_rises] = begun.map(Totals::new);
+    let [ended_falls, ended_rises] = ended.map(Totals::new);
+    let violation = history.succeeded("read").find_map(|(index, read, value)| {
+        let low = ended_rises.before(read.began_us) + begun_falls.before(read.ended_us + 1);
+        let high = ended_falls.before(read.began_us) + begun_rises.before(read.ended_us + 1);
+        value.as_i64().is_none_or(|value| value < low || high < value).then(|| Violation {
+            reason: format!(
+                "a read of {} at {} returned {value}, but the adds allow only {low} to {high}",
+                node(read),
+                seconds(read.ended_us)
+            ),
+            operations: vec![index],
+        })
+    });
+    let title = "A read counts all adds that ended before it, and none that began after it";
+    let result =
+        CheckResult::new("counter/bounds", title, history.succeeded("read").count(), violation);
+    CheckResult { limit: "reads are not compared with each other, as in Jepsen", ..result }
+}
+
+/// The sum of some adds over time.
+struct Totals(Vec<(u64, i64)>);
+
+impl Totals {
+    fn new(mut adds: Vec<(u64, i64)>) -> Self {
+        adds.sort_unstable();
+        for at in 1..adds.len() {
+            adds[at].1 += adds[at - 1].1;
+        }
+        Self(adds)
+    }
+
+    fn before(&self, time_us: u64) -> i64 {
+        let count = self.0.partition_point(|(at_us, _)| *at_us < time_us);
+        self.0[..count].last().map_or(0, |(_, sum)| *sum)
+    }
+}
+
 /// The possible sums: all acknowledged adds, plus any subset of those with an unknown outcome.
 #[derive(Debug)]
 pub struct Sums {
@@ -54,7 +105,7 @@ impl Sums {
     /// Sums the adds of a history.
     pub fn new(history: &History) -> Self {
         let delta = |input: &Value| input["delta"].as_i64().unwrap_or(0);
-        let acknowledged = history.succeeded("add").map(|(_, add, _)| delta(&add.input)).sum();
+        let acknowledged: i64 = history.succeeded("add").map(|(_, add, _)| delta(&add.input)).sum();
         let mut ranges = vec![(acknowledged, acknowledged)];
         for (_, add) in history.of("add") {
             if let Outcome::Unknown(_) = add.outcome {

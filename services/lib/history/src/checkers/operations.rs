@@ -73,6 +73,44 @@ impl<'a> FinalReads<'a> {
     }
 }
 
+/// Checks the operations of each `"key"` as a history of their own, and merges the results. It ends
+/// at the first key with a violation.
+pub(crate) fn by_key(
+    history: &History,
+    mut check: impl FnMut(&History) -> Vec<CheckResult>,
+) -> Vec<CheckResult> {
+    let mut keys = BTreeMap::<_, Vec<_>>::new();
+    for (index, operation) in history.operations.iter().enumerate() {
+        let mut key = operation.input["key"].clone();
+        key.sort_all_objects();
+        keys.entry(key.to_string()).or_default().push(index);
+    }
+    if keys.keys().all(|key| key == "null") {
+        return check(history);
+    }
+    let mut keys = Vec::from_iter(keys);
+    keys.sort_by_key(|(_, indexes)| indexes[0]);
+    let mut merged = Vec::<CheckResult>::new();
+    for (key, indexes) in keys {
+        let operations = indexes.iter().map(|index| history.operations[*index].clone()).collect();
+        let results = check(&History { operations, faults: Vec::new() });
+        for (position, mut result) in results.into_iter().enumerate() {
+            if let Some(Violation { reason, operations }) = &mut result.violation {
+                *reason = format!("on key {key}, {reason}");
+                operations.iter_mut().for_each(|at| *at = indexes[*at]);
+            }
+            match merged.get_mut(position) {
+                Some(earlier) => earlier.merge(result),
+                None => merged.push(result),
+            }
+        }
+        if merged.iter().any(|result| result.violation.is_some()) {
+            break;
+        }
+    }
+    merged
+}
+
 /// The node that an operation was sent to.
 pub fn node(operation: &Operation) -> &str {
     operation.input["node"].as_str().unwrap_or("a node")

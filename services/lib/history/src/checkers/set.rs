@@ -73,12 +73,55 @@ pub fn check(
     let title = "Every acknowledged value reaches every node";
     let checked = history.succeeded(names.add).count();
     let no_loss = reads.result(names.no_loss, title, checked, violation);
+    (vec![no_loss, check_creation(&adds, names, history)], lost)
+}
 
+/// Checks a set whose history names no nodes, as Jepsen's checkers `set` and `set-full` do. The
+/// read that began last is the final one.
+pub fn check_last_read(history: &History, is_full: bool) -> Vec<CheckResult> {
+    let adds = G_SET.adds(history);
+    let last = history.succeeded("read").max_by_key(|(_, read, _)| read.began_us);
+    let is_earlier = |it: &Operation| last.is_some_and(|(_, last, _)| it.ended_us < last.began_us);
+    // The values that the set must keep, each with the operation that shows it.
+    let acknowledged = adds.iter().filter(|(_, (_, add))| add.response().is_some());
+    let known = acknowledged.clone().filter(|(_, (_, add))| is_earlier(add));
+    let known = known.map(|(value, (index, _))| (*index, Ranges::new(vec![*value])));
+    let reads = history.succeeded("read").filter(|(_, read, _)| is_full && is_earlier(read));
+    let reads = reads.map(|(index, _, response)| (index, values(response)));
+    let known: Vec<_> = known.chain(reads).collect();
+    let found = last.map(|(.., response)| values(response)).unwrap_or_default();
+    let checked = known.len();
+    let violation = known.into_iter().find_map(|(index, known)| {
+        let value = known.first_outside(&found)?;
+        let reason = format!("value {value} was in the set, and is missing from the last read");
+        Some(Violation { reason, operations: vec![index, last?.0] })
+    });
+    let title = "The last read has every value that was acknowledged before it";
+    let mut no_loss = CheckResult::new("set/no-loss", title, checked, violation);
+    no_loss.limit = "earlier reads may be stale, as in Jepsen";
+    let mut unread = acknowledged.filter(|(value, _)| !found.contains(**value));
+    if let Some((value, _)) = unread.next().filter(|_| !is_full || last.is_none()) {
+        no_loss = no_loss.inconclusive(format!("no read began after {value} was added"));
+    }
+    let mut results = vec![no_loss, check_creation(&adds, &G_SET, history)];
+    if is_full {
+        let mut reads = history.succeeded("read");
+        let repeating = reads.find(|(.., it)| it["duplicates"].as_u64().is_some_and(|it| it > 0));
+        let violation = repeating.map(|(index, ..)| Violation {
+            reason: "a read returned a value twice".to_owned(),
+            operations: vec![index],
+        });
+        let title = "A read returns each value only once";
+        let checked = history.succeeded("read").count();
+        results.push(CheckResult::new("set/no-duplicates", title, checked, violation));
+    }
+    results
+}
+
+fn check_creation(adds: &Adds<'_>, names: &Names, history: &History) -> CheckResult {
     let title = "A read returns only values that a client has sent";
     let checked = history.succeeded("read").count();
-    let violation = find_creation(&adds, history);
-    let no_creation = CheckResult::new(names.no_creation, title, checked, violation);
-    (vec![no_loss, no_creation], lost)
+    CheckResult::new(names.no_creation, title, checked, find_creation(adds, history))
 }
 
 impl Names {

@@ -106,8 +106,9 @@ pub fn check(history: &History, datatype: Datatype, model: ConsistencyModel) -> 
         let mut result = CheckResult::new(id, title, checked, violation);
         if datatype == Datatype::Register && weakest >= Serializable {
             result = result.inconclusive(
-                "registers reveal too little of the order of their writes to confirm this. Use \
-                 --consistency-models read-committed, or the workload txn-list-append",
+                "registers reveal too little of the order of their writes, so a cycle with an \
+                 anti-dependency (G-single, G2) may go unnoticed. Use --consistency-models \
+                 read-committed, or transactions that append to lists",
             );
         }
         results.push(result);
@@ -132,7 +133,8 @@ impl Observations<'_> {
             },
         };
         let reader = self.name(read.transaction);
-        let reason = format!("Key {} was {value} for {reader}, but {problem}.", read.key);
+        let key = self.keys[read.key];
+        let reason = format!("Key {key} was {value} for {reader}, but {problem}.");
         Violation { reason, operations: other.into_iter().chain([read.transaction]).collect() }
     }
 
@@ -151,7 +153,7 @@ impl Observations<'_> {
     fn own_write(
         &self,
         read: &Read,
-        earlier: &mut BTreeMap<(usize, i64), Option<i64>>,
+        earlier: &mut BTreeMap<(usize, usize), Option<i64>>,
     ) -> Option<Violation> {
         let is_own = |value: &i64| {
             self.writes
@@ -244,6 +246,7 @@ impl Observations<'_> {
         sentences.extend(shown().map(|(edge, a)| format!("T{a} is {}.", self.name(edge.from))));
         for (&Edge { kind, write: (key, value), .. }, a) in shown() {
             let b = a % cycle.len() + 1;
+            let key = self.keys.get(key).unwrap_or(&&Value::Null);
             let cause = match kind {
                 Kind::WriteWrite => format!("T{b} wrote {value} to key {key} after T{a}'s write"),
                 Kind::WriteRead => format!("T{b} read T{a}'s write of {value} to key {key}"),
@@ -263,8 +266,6 @@ impl Observations<'_> {
 pub fn read_values(datatype: Datatype, value: &Value) -> Option<Vec<i64>> {
     match datatype {
         Datatype::Register | Datatype::List if value.is_null() => Some(Vec::new()),
-        // Go returns 0 for a missing key, and Maelstrom accepts that. No transaction writes 0.
-        Datatype::Register if *value == 0 => Some(Vec::new()),
         Datatype::Register => Some(vec![value.as_i64()?]),
         Datatype::List => value.as_array()?.iter().map(Value::as_i64).collect(),
     }

@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 
 use super::{Model, Operation, Outcome};
 
+/// Stands for all values that no operation observes. A history must not use it.
+const UNOBSERVED: u64 = u64::MAX;
+
 /// The model. Its state is the value of the register.
 #[derive(Debug)]
 pub struct Register;
@@ -16,8 +19,9 @@ pub enum Input {
     Read,
     /// Sets the value.
     Write(u64),
-    /// Sets the value to `new` if it is `expected`. A history leaves out a failed compare-and-set,
-    /// because it had no effect.
+    /// A compare-and-set that has failed because the value was not this one.
+    Mismatch(u64),
+    /// Sets the value to `new` if it is `expected`.
     CompareAndSet {
         /// The required value.
         expected: u64,
@@ -36,12 +40,13 @@ impl Model for Register {
         match *input {
             Input::Read => (output == Some(&Some(*value))).then_some(*value),
             Input::Write(new) => Some(new),
+            Input::Mismatch(expected) => (*value != expected).then_some(*value),
             Input::CompareAndSet { expected, new } => (*value == expected).then_some(new),
         }
     }
 
     fn is_read(input: &Input, _: &Option<u64>) -> bool {
-        *input == Input::Read
+        matches!(input, Input::Read | Input::Mismatch(_))
     }
 }
 
@@ -51,17 +56,22 @@ pub fn check(history: &[Operation<Input, Option<u64>>]) -> Outcome<Vec<u64>> {
     let observed = history.iter().filter_map(|operation| match operation.input {
         Input::Read => operation.response.and_then(|(_, value)| value),
         Input::Write(_) => None,
-        Input::CompareAndSet { expected, .. } => Some(expected),
+        Input::CompareAndSet { expected, .. } | Input::Mismatch(expected) => Some(expected),
     });
     let observed: BTreeSet<_> = observed.collect();
-    // An unknown write of a value that nothing observes cannot explain a response, so the search
-    // need not try it. It becomes an unknown read, which keeps the indexes.
+    // An unknown write of a value that nothing observes can explain only a mismatch. Any such value
+    // does that equally well, so they all become one, and the search need not choose among them.
+    // Without a mismatch the write becomes an unknown read, which keeps the indexes.
+    let has_mismatch = history.iter().any(|it| matches!(it.input, Input::Mismatch(_)));
     let mut history = history.to_vec();
     for operation in history.iter_mut().filter(|operation| operation.response.is_none()) {
-        if let Input::Write(new) | Input::CompareAndSet { new, .. } = operation.input
-            && !observed.contains(&new)
+        if let Input::Write(new) | Input::CompareAndSet { new, .. } = &mut operation.input
+            && !observed.contains(new)
         {
-            operation.input = Input::Read;
+            *new = UNOBSERVED;
+            if !has_mismatch {
+                operation.input = Input::Read;
+            }
         }
     }
     super::check::<Register>(&history)

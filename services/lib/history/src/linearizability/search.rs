@@ -2,11 +2,12 @@
 //!
 //! This is Lowe's variant of Wing and Gong's depth-first search ("Testing for linearizability",
 //! 2017): take any operation that was invoked before the earliest unexplained response, remember
-//! each combination of taken operations and state, and backtrack when nothing fits. Three rules cut
+//! each combination of taken operations and state, and backtrack when nothing fits. Four rules cut
 //! the choices, and none excludes a solution:
 //!
 //! - A read that fits the state is taken at once.
 //! - Unknown operations with equal inputs are interchangeable, so the earliest is taken first.
+//! - An unknown operation is not taken if it only overwrites the unknown one just before it.
 //! - A path is dropped if another one has reached the same point with fewer unknown operations.
 
 use std::collections::BTreeMap;
@@ -75,6 +76,8 @@ type Counts = Rc<Vec<u32>>;
 struct Path<State> {
     point: Point<State>,
     counts: Counts,
+    /// The state before the last operation, if that one is unknown.
+    before_unknown: Option<State>,
     /// How many continuations have been tried: first the open operations, then the unknown ones.
     tried: usize,
 }
@@ -106,14 +109,19 @@ impl<'a, M: Model> Search<'a, M> {
     /// Returns how many unknown operations a valid order takes, or `None` if the search gives up.
     pub(crate) fn run(mut self) -> Option<Result<usize, DeadEnd<M::State>>> {
         let start = Point { invoked: 0, open: Vec::new(), state: M::State::default() };
-        let mut next = Some(Path { point: start, counts: Counts::default(), tried: 0 });
+        let mut next =
+            Some(Path { point: start, counts: Counts::default(), before_unknown: None, tried: 0 });
         let mut stack = Vec::new();
         let mut dead_end = DeadEnd { operation: 0, states: Vec::new() };
         // The latest response that was due, and the most operations that were taken before it.
         let mut furthest = None;
         while self.work_left > 0 {
             if let Some(mut path) = next {
+                let taken = path.point.invoked - path.point.open.len();
                 self.take_reads(&mut path.point);
+                if taken < path.point.invoked - path.point.open.len() {
+                    path.before_unknown = None;
+                }
                 let Point { open, state, .. } = &path.point;
                 let too_late =
                     open.iter().find(|at| M::is_too_late(state, self.completed[**at].output));
@@ -185,7 +193,7 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// Returns the path with one more operation, or `None` if all have been tried.
     fn next_continuation(&mut self, path: &mut Path<M::State>) -> Option<Path<M::State>> {
-        let Path { point, counts, tried } = path;
+        let Path { point, counts, before_unknown, tried } = path;
         while let Some(at) = point.open.get(*tried) {
             let Completed { input, output, .. } = self.completed[*at];
             *tried += 1;
@@ -194,7 +202,12 @@ impl<'a, M: Model> Search<'a, M> {
                 let mut open = point.open.clone();
                 open.remove(*tried - 1);
                 let point = Point { invoked: point.invoked, open, state };
-                return Some(Path { point, counts: counts.clone(), tried: 0 });
+                return Some(Path {
+                    point,
+                    counts: counts.clone(),
+                    before_unknown: None,
+                    tried: 0,
+                });
             }
         }
         let due = self.completed[point.open[0]].responded;
@@ -207,6 +220,8 @@ impl<'a, M: Model> Search<'a, M> {
             if times.get(taken as usize).is_some_and(|invoked| *invoked <= due)
                 && let Some(state) = M::step(&point.state, input, None)
                 && state != point.state
+                && before_unknown.as_ref().and_then(|it| M::step(it, input, None)).as_ref()
+                    != Some(&state)
             {
                 let mut counts = counts.clone();
                 if self.reuse == Reuse::Forbidden {
@@ -215,7 +230,9 @@ impl<'a, M: Model> Search<'a, M> {
                     counts[at] += 1;
                     self.spend(size_of_val(&**counts));
                 }
-                return Some(Path { point: Point { state, ..point.clone() }, counts, tried: 0 });
+                let before_unknown = Some(point.state.clone());
+                let point = Point { state, ..point.clone() };
+                return Some(Path { point, counts, before_unknown, tried: 0 });
             }
         }
     }

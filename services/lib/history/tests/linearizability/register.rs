@@ -46,6 +46,7 @@ fn has_valid_order(left: &History, value: u64) -> bool {
             Input::Read => {
                 response.is_some_and(|it| it.1 == Some(value)) && has_valid_order(&rest, value)
             }
+            Input::Mismatch(expected) => expected != value && has_valid_order(&rest, value),
             Input::Write(new) => has_valid_order(&rest, new),
             Input::CompareAndSet { expected, new } => {
                 expected == value && has_valid_order(&rest, new)
@@ -61,6 +62,9 @@ fn short_histories_match_a_brute_force_search() {
         let random = &mut StdRng::seed_from_u64(seed);
         let mut history = history(random, 1 + seed % 9, 1 + seed % 4, 3, 0.3);
         for operation in &mut history {
+            if operation.input == Input::Read && seed % 5 < 2 && random.random() {
+                operation.input = Input::Mismatch(random.random_range(0..3));
+            }
             if let Some((_, Some(value))) = &mut operation.response {
                 *value = (*value + random.random_range(0..2)) % 3;
             }
@@ -107,6 +111,24 @@ fn stale_read_is_found_in_a_long_history() {
         };
         assert_eq!(operations.last(), Some(&4_001));
     }
+}
+
+#[test]
+fn burst_of_unknown_writes_does_not_exhaust_the_search() {
+    let operation =
+        |at, input, output| Operation { input, invoked: at, response: Some((at, output)) };
+    let unknown = |value| Operation { input: Input::Write(value), invoked: 0, response: None };
+    let mut history: History = (1..=60).map(unknown).collect();
+    // Half of the values are named by a mismatch, and three mismatches need an unknown write.
+    history.extend((1..=30).map(|value| operation(value, Input::Mismatch(value), None)));
+    for at in [100, 110, 120] {
+        history.push(operation(at, Input::Write(at), None));
+        history.push(operation(at + 1, Input::Mismatch(at), None));
+    }
+    history.extend((1..=3).map(|value| operation(200 + value, Input::Read, Some(value))));
+    assert!(matches!(register::check(&history), Outcome::Linearizable { .. }));
+    history.push(operation(300, Input::Read, Some(120)));
+    assert!(matches!(register::check(&history), Outcome::Violated { .. }));
 }
 
 #[test]

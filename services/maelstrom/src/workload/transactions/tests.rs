@@ -142,8 +142,9 @@ fn stale_read_fails_only_strict_serializable() {
 
 #[test]
 fn register_that_is_read_as_zero_has_no_value() {
-    assert_eq!(read_values(Register, &json!(0)), Some(Vec::new()));
-    assert_eq!(read_values(Register, &json!(1)), Some(vec![1]));
+    let request = Request { name: "txn", fields: json!({"txn": [["r", 1, null]]}) };
+    let response = workload("txn-rw-register").response(0, &request, json!({"txn": [["r", 1, 0]]}));
+    assert_eq!(response, Ok(json!([["r", 1, null]])));
 }
 
 #[test]

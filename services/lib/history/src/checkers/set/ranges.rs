@@ -22,7 +22,7 @@ impl Ranges {
             let (first, last) = text.split_once('-').unwrap_or((text, text));
             Some(first.parse().ok()?..=last.parse().ok()?)
         };
-        Self(text.split(',').filter_map(range).collect())
+        Self(text.split(',').filter_map(range).filter(|range| !range.is_empty()).collect())
     }
 
     pub(super) fn count(&self) -> u64 {

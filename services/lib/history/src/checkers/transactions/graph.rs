@@ -26,7 +26,7 @@ pub(super) struct Edge {
     pub(super) to: usize,
     pub(super) kind: Kind,
     /// The key and the value of the write that shows the dependency, except for real time.
-    pub(super) write: (i64, i64),
+    pub(super) write: (usize, i64),
 }
 
 /// The first vertices are the operations of the history. The others are points in time.
@@ -40,7 +40,7 @@ impl Graph {
         Self { operation_count, edges: vec![Vec::new(); operation_count] }
     }
 
-    pub(super) fn add(&mut self, from: usize, to: usize, kind: Kind, write: (i64, i64)) {
+    pub(super) fn add(&mut self, from: usize, to: usize, kind: Kind, write: (usize, i64)) {
         if from != to {
             self.edges[from].push(Edge { from, to, kind, write });
         }

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value;
+
 use super::graph::{Graph, Kind};
 use super::{ConsistencyModel, Datatype, read_values};
 use crate::operations::{History, Outcome};
@@ -20,7 +22,7 @@ pub(super) struct Write {
 
 pub(super) struct Read {
     pub(super) transaction: usize,
-    pub(super) key: i64,
+    pub(super) key: usize,
     /// The elements of a list. A register has at most one.
     pub(super) values: Vec<i64>,
     /// The last value that its transaction had written to the key.
@@ -33,8 +35,10 @@ pub(super) struct Observations<'a> {
     pub(super) history: &'a History,
     pub(super) datatype: Datatype,
     pub(super) model: ConsistencyModel,
+    /// The keys. Everything else names a key by its index in this list.
+    pub(super) keys: Vec<&'a Value>,
     /// The writes of all transactions, by key and value.
-    pub(super) writes: BTreeMap<(i64, i64), Write>,
+    pub(super) writes: BTreeMap<(usize, i64), Write>,
     /// The reads of the successful transactions.
     pub(super) reads: Vec<Read>,
 }
@@ -43,17 +47,22 @@ impl<'a> Observations<'a> {
     pub(super) fn new(history: &'a History, datatype: Datatype, model: ConsistencyModel) -> Self {
         let mut writes = BTreeMap::<_, Write>::new();
         let mut reads = Vec::<Read>::new();
+        let mut keys = Vec::new();
+        let mut indexes = BTreeMap::new();
         for (transaction, operation) in history.of("txn") {
             let steps = operation.response().unwrap_or(&operation.input["txn"]);
             let first_read = reads.len();
             let mut last_writes = BTreeMap::new();
             for step in steps.as_array().into_iter().flatten() {
-                let Some(key) = step[1].as_i64() else { continue };
+                let key = *indexes.entry(step[1].to_string()).or_insert_with(|| {
+                    keys.push(&step[1]);
+                    keys.len() - 1
+                });
                 if step[0] == "r" && operation.response().is_some() {
                     let values = read_values(datatype, &step[2]).unwrap_or_default();
                     let written = last_writes.get(&key).copied();
                     reads.push(Read { transaction, key, values, written, next_written: None });
-                } else if let Some(value) = step[2].as_i64() {
+                } else if let Some(value) = step[2].as_i64().filter(|_| step[0] != "r") {
                     let previous = last_writes.insert(key, value);
                     if let Some(write) = previous.and_then(|it| writes.get_mut(&(key, it))) {
                         write.is_last = false;
@@ -65,7 +74,7 @@ impl<'a> Observations<'a> {
                 }
             }
         }
-        Self { history, datatype, model, writes, reads }
+        Self { history, datatype, model, keys, writes, reads }
     }
 
     pub(super) fn has_failed(&self, transaction: usize) -> bool {
@@ -73,12 +82,12 @@ impl<'a> Observations<'a> {
     }
 
     /// The transaction that wrote a value, unless it has failed.
-    fn writer(&self, key: i64, value: i64) -> Option<usize> {
+    fn writer(&self, key: usize, value: i64) -> Option<usize> {
         Some(self.writes.get(&(key, value))?.transaction).filter(|it| !self.has_failed(*it))
     }
 
     /// The values that successful transactions wrote to a key, with these transactions.
-    fn committed(&self, key: i64) -> impl Iterator<Item = (i64, usize)> {
+    fn committed(&self, key: usize) -> impl Iterator<Item = (i64, usize)> {
         let writes = self.writes.range((key, i64::MIN)..=(key, i64::MAX));
         let writes = writes.map(|(&(_, value), write)| (value, write.transaction));
         writes.filter(|(_, writer)| self.history.operations[*writer].response().is_some())
@@ -95,7 +104,7 @@ impl<'a> Observations<'a> {
     }
 
     /// The longest read of each list.
-    pub(super) fn longest_reads(&self) -> BTreeMap<i64, &Read> {
+    pub(super) fn longest_reads(&self) -> BTreeMap<usize, &Read> {
         let mut longest = BTreeMap::new();
         for read in &self.reads {
             let entry = longest.entry(read.key).or_insert(read);
