@@ -6,14 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use fault_test::{CheckResult, History, Operation, Outcome, Violation};
-use history::linearizability;
-use history::linearizability::register::{self, Input};
+use fault_test::History;
+use history::checkers::register;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use super::operations::{node, quote, seconds};
 use super::{Findings, Malformed, Request, Workload};
 use crate::options::Options;
 
@@ -21,8 +19,6 @@ use crate::options::Options;
 const CLIENTS_PER_KEY: usize = 10;
 /// Few, because the next write hides a lost one, while the last one of a key is read in the end.
 const REQUESTS_PER_KEY: u64 = 16;
-/// The check ends when the search has given up on this many keys.
-const INCONCLUSIVE_KEYS_LIMIT: usize = 3;
 const KEY_DOES_NOT_EXIST: i64 = 20;
 
 struct LinKv {
@@ -123,93 +119,17 @@ impl Workload for LinKv {
     }
 
     fn check(&self, history: &History) -> Findings {
-        let mut by_key = BTreeMap::<_, Vec<_>>::new();
-        for (index, operation) in history.operations.iter().enumerate() {
-            if !matches!(operation.outcome, Outcome::Failed(_)) {
-                by_key.entry(operation.input["key"].as_u64()).or_default().push(index);
-            }
-        }
-        let mut checked = 0;
-        let mut violation = None;
-        let mut inconclusive = 0;
-        for indexes in by_key.values() {
-            let operations = indexes.iter().map(|index| translate(&history.operations[*index]));
-            let operations: Vec<_> = operations.collect();
-            checked += operations.iter().filter(|operation| operation.response.is_some()).count();
-            match register::check(&operations) {
-                linearizability::Outcome::Linearizable { .. } => (),
-                linearizability::Outcome::Inconclusive => inconclusive += 1,
-                linearizability::Outcome::Violated { operations, explanation } => {
-                    let operations = operations.into_iter().map(|at| indexes[at]).collect();
-                    violation = Some(explain(history, operations, &explanation));
-                }
-            }
-            if violation.is_some() || inconclusive == INCONCLUSIVE_KEYS_LIMIT {
-                break;
-            }
-        }
-        let title = "Every operation appears to take effect at one instant between its request \
-                     and its response";
-        let mut result = CheckResult::new("lin-kv/linearizable", title, checked, violation);
-        if inconclusive > 0 {
-            result = result.inconclusive(
-                "the search for an order of the operations gave up; lower --concurrency or raise \
-                 --key-count",
-            );
-        }
+        let result = register::check(history, "lin-kv/linearizable", &Value::Null);
         Findings { results: vec![result], ..Findings::default() }
     }
 }
 
-/// The state of the register for a value: 0 if the key does not exist, and otherwise one more.
-fn state(value: &Value) -> u64 {
-    if value.is_null() { 0 } else { value.as_u64().unwrap_or(u64::MAX).saturating_add(1) }
-}
-
-fn translate(operation: &Operation) -> linearizability::Operation<Input, Option<u64>> {
-    let field = |name: &str| state(&operation.input[name]);
-    let input = match operation.name {
-        "read" => Input::Read,
-        "write" => Input::Write(field("value")),
-        _ => Input::CompareAndSet { expected: field("from"), new: field("to") },
-    };
-    let output = |value| (operation.ended_us, (input == Input::Read).then(|| state(value)));
-    let response = operation.response().map(output);
-    linearizability::Operation { input, invoked: operation.began_us, response }
-}
-
-/// Explains why the last of the operations is impossible in these states of the register.
-fn explain(history: &History, operations: Vec<usize>, states: &[u64]) -> Violation {
-    let (last, others) = operations.split_last().expect("a violation has operations");
-    let last = &history.operations[*last];
-    let words = |state: &u64| state.checked_sub(1).map_or("absent".to_owned(), |it| it.to_string());
-    let mut reason = format!(
-        "on key {}, {}, but in every order of the operations the key was {} at that point",
-        last.input["key"],
-        describe(last),
-        states.iter().map(words).collect::<Vec<_>>().join(" or ")
-    );
-    if let Some(other) = others.last() {
-        reason =
-            format!("{reason}; it conflicts with this: {}", describe(&history.operations[*other]));
-    }
-    Violation { reason, operations }
-}
-
-fn describe(operation: &Operation) -> String {
-    let input = &operation.input;
-    let action = match (operation.name, operation.response()) {
-        ("read", None | Some(Value::Null)) => "answered a read with no value".to_owned(),
-        ("read", Some(value)) => format!("answered a read with {}", quote(value)),
-        ("write", _) => format!("acknowledged a write of {}", input["value"]),
-        _ => format!("acknowledged a cas from {} to {}", input["from"], input["to"]),
-    };
-    format!("{} {action} at {}", node(operation), seconds(operation.ended_us))
-}
-
 #[cfg(test)]
 mod tests {
-    use fault_test::Verdict::{Failed, Passed};
+    use std::collections::BTreeMap;
+
+    use fault_test::Outcome;
+    use fault_test::Verdict::{Failed, Inconclusive, Passed};
     use rand::SeedableRng as _;
 
     use super::*;
@@ -231,7 +151,7 @@ mod tests {
     fn stale_read_fails() {
         let findings = check([write(1, ok(())), write(2, ok(())), read(0, 1)]);
         let expected = "on key 0, n1 answered a read with 1 at 2.1 s, but in every order of the \
-                        operations the key was 2 at that point; it conflicts with this: n0 \
+                        operations the value was 2 at that point; it conflicts with this: n0 \
                         acknowledged a write of 2 at 1.1 s";
         assert_eq!(reason(&findings), expected);
         assert_eq!(verdicts(&check([write(0, ok(())), read(0, ())])), [Failed]);
@@ -250,6 +170,23 @@ mod tests {
         let cas = |from| ("n1", "cas", json!({"key": 0, "from": from, "to": 2}), ok(()));
         assert_eq!(verdicts(&check([write(1, ok(())), cas(1), read(0, 2)])), [Passed]);
         assert_eq!(verdicts(&check([write(1, ok(())), cas(0)])), [Failed]);
+    }
+
+    #[test]
+    fn error_of_a_cas_is_checked_like_a_read() {
+        let check = |key, from, error: &str| {
+            let fields = json!({"key": key, "from": from, "to": 2});
+            let cas = ("n1", "cas", fields, Outcome::Failed(error.to_owned()));
+            verdicts(&check([write(1, ok(())), cas, read(0, 1)]))[0]
+        };
+        assert_eq!([check(0, 1, "error 22: no"), check(0, 0, "error 20")], [Failed; 2]);
+        assert_eq!([check(0, 0, "error 22"), check(0, 1, "error 11")], [Passed; 2]);
+        assert_eq!([check(1, 0, "error 22"), check(1, 0, "error 20")], [Passed; 2]);
+    }
+
+    #[test]
+    fn history_that_observes_no_written_value_is_inconclusive() {
+        assert_eq!(verdicts(&check([read(0, ()), write(1, ok(()))])), [Inconclusive]);
     }
 
     #[test]

@@ -3,10 +3,7 @@
 //! A transaction is a list of steps, each `[function, key, value]`. Lists reveal the order of their
 //! appends, so all models can be checked with them. Registers suffice up to read committed.
 
-mod check;
-mod graph;
 mod keys;
-mod observations;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fault_test::History;
+use history::checkers::transactions::{self as check, Datatype, read_values};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -24,12 +22,6 @@ use super::{Findings, Malformed, Request, Workload};
 use crate::{ConsistencyModel, Options, WorkloadName};
 
 const DEFAULT_KEY_COUNT: u16 = 5;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Datatype {
-    Register,
-    List,
-}
 
 struct Transactions {
     datatype: Datatype,
@@ -90,6 +82,10 @@ impl Transactions {
             let error = malformed("the steps of the request, with the values of writes unchanged");
             return is_unchanged.then(|| requested.clone()).ok_or(error);
         }
+        // Go returns 0 for a missing key, and Maelstrom accepts that. No transaction writes 0.
+        if self.datatype == Datatype::Register && *value == 0 {
+            return Ok(json!([function, key, null]));
+        }
         let error = malformed(match self.datatype {
             Datatype::Register => "a list of steps in which each read has an integer or null",
             Datatype::List => "a list of steps in which each read has a list of integers or null",
@@ -145,15 +141,4 @@ impl Workload for Transactions {
 
 fn malformed(expected: &'static str) -> Malformed {
     Malformed { field: "txn", expected }
-}
-
-/// Parses the result of a read. A register is treated as a list of at most one value.
-fn read_values(datatype: Datatype, value: &Value) -> Option<Vec<i64>> {
-    match datatype {
-        Datatype::Register | Datatype::List if value.is_null() => Some(Vec::new()),
-        // Go returns 0 for a missing key, and Maelstrom accepts that. No transaction writes 0.
-        Datatype::Register if *value == 0 => Some(Vec::new()),
-        Datatype::Register => Some(vec![value.as_i64()?]),
-        Datatype::List => value.as_array()?.iter().map(Value::as_i64).collect(),
-    }
 }
