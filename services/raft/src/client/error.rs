@@ -147,7 +147,16 @@ pub(crate) fn classify(status: &Status) -> Failure {
             let members = members.filter(|address| is_address(address)).map(String::from);
             Failure::Removed(members.collect())
         }
-        (Code::Unavailable, "UNKNOWN") => Failure::OutcomeUnknown,
+        // Only our own reasons promise that nothing was done. etcd gives no reason, and also uses
+        // this code for a proposal that has timed out and may still be committed.
+        (Code::Unavailable | Code::Aborted, "UNKNOWN" | "") => Failure::OutcomeUnknown,
+        // etcd applies the write that exceeds its quota, and then reports this error.
+        (Code::ResourceExhausted, "") if status.message().contains("database space exceeded") => {
+            Failure::Permanent(Error::Unknown(text()))
+        }
+        (Code::OutOfRange, "") if status.message().contains("mvcc: required revision") => {
+            Failure::Permanent(Error::Rejected(text()))
+        }
         (Code::Unavailable | Code::Aborted, _) => Failure::NotExecuted,
         (Code::ResourceExhausted, _) => {
             match status.get_details_retry_info().and_then(|info| info.retry_delay) {

@@ -18,6 +18,8 @@ use super::{client, get, put};
 async fn write_with_unknown_outcome_is_not_retried() {
     for fault in [
         Fault::After(unavailable("UNKNOWN")),
+        Fault::After(Status::unavailable("etcdserver: request timed out")),
+        Fault::After(Status::resource_exhausted("etcdserver: mvcc: database space exceeded")),
         Fault::After(Status::unknown("the leader is gone")),
         Fault::After(Status::deadline_exceeded("no majority")),
         Fault::Break,
@@ -39,7 +41,7 @@ async fn write_that_was_not_executed_is_retried() {
     let fake = Fake::start(3).await;
     let client = client(&fake);
     client.send(get()).await.unwrap();
-    fake.fail("put", Fault::Before(Status::unavailable("it begins to stop")));
+    fake.fail("put", Fault::Before(unavailable("STOPPING")));
     fake.fail("put", Fault::Before(unavailable("OVERWRITTEN")));
     fake.fail("put", Fault::Before(exhausted("busy", Duration::from_millis(300))));
     let started = Instant::now();
