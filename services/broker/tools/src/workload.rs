@@ -52,6 +52,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         },
         ..NemesisConfig::of_processes("broker")
     },
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Unsupported {
         reason: "its clients use ZeroMQ ports that the test does not forward",
     },

@@ -81,6 +81,7 @@ const DEFAULT: Workload = Workload {
             recovery_time: Duration::from_millis(200),
         },
     },
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Supported {
         side_effects: "It leaves keys under a new prefix. All keys are in memory, so yours can be \
             lost if another pod fails during the test.",

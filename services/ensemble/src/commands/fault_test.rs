@@ -2,6 +2,7 @@
 
 mod bug;
 mod cluster;
+mod endpoints;
 mod history;
 mod kubectl;
 pub(super) mod output;
@@ -80,13 +81,19 @@ pub(crate) struct Options {
     #[arg(long)]
     running: bool,
     /// Use the pods in the current cluster of kubectl; the default faults delete pods
-    #[arg(long, conflicts_with_all = ["quick", "running", "bug"])]
+    #[arg(long, group = "remote", conflicts_with_all = ["quick", "running", "bug"])]
     kubernetes: bool,
+    /// Test any system with this API at these addresses or URLs, for 60s by default, while you
+    /// inject the faults
+    #[arg(long, group = "remote", value_name = "ADDRESSES", value_delimiter = ',',
+        conflicts_with_all =
+            ["nodes", "textbook", "quick", "faults", "without_faults", "running", "bug"])]
+    endpoints: Vec<String>,
     /// The namespace of the pods [default: that of kubectl]
     #[arg(long, value_name = "NAME", requires = "kubernetes")]
     namespace: Option<String>,
-    /// The directory of tls.crt, tls.key and ca.crt, for pods with TLS
-    #[arg(long, value_name = "DIRECTORY", requires = "kubernetes")]
+    /// The directory of tls.crt, tls.key and ca.crt, for pods or endpoints with TLS
+    #[arg(long, value_name = "DIRECTORY", requires = "remote")]
     certs: Option<PathBuf>,
     /// Do not ask before deleting pods and writing to the system
     #[arg(long, requires = "kubernetes")]
@@ -120,6 +127,8 @@ impl Args for Arguments {
             let command = command.about(workload.about);
             let has_textbook = catalog::textbook(workload.system).is_some();
             let command = command.mut_arg("textbook", |textbook| textbook.hide(!has_textbook));
+            let is_ours_only = workload.at_endpoints.is_none();
+            let command = command.mut_arg("endpoints", |endpoints| endpoints.hide(is_ours_only));
             let command = command.mut_arg("faults", |faults| faults.value_parser(kinds));
             command.mut_arg("bug", |bug| bug.value_parser(bugs).hide(!has_bugs))
         };
@@ -166,6 +175,18 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         Arguments::System(workload, options) => (workload, options),
         Arguments::History(arguments) => return history::run(&arguments, context),
     };
+    if !options.endpoints.is_empty() {
+        let system = workload.system;
+        let test = workload.at_endpoints.with_context(|| {
+            format!("only our own {system} can be tested; replace --endpoints with --running")
+        })?;
+        let output = Output::new(system, options.output.as_deref(), context)?;
+        output.check_history_is_replaceable()?;
+        let options = Options { length: options.length.or(Some(endpoints::LENGTH)), ..options };
+        let plan = plan(workload, &options)?;
+        let test_run = endpoints::test(test, &options, &plan).await?;
+        return conclude(&test.workload, &options, plan.seed, &test_run, &output, context);
+    }
     let textbook = textbook::chosen(workload.system, options.textbook, context)?;
     let options = Options { textbook: textbook.is_some(), ..options };
     let workload = textbook.map_or(workload, |textbook| textbook.workload);
@@ -193,10 +214,23 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         let failed = test_run.results.iter_mut().filter(|result| result.violation.is_some());
         failed.filter(|result| result.id == *id).for_each(|result| result.repair = Some(repair));
     }
-    let command = command_line(workload, &options, plan.seed);
+    conclude(workload, &options, plan.seed, &test_run, &output, context)
+}
+
+/// Writes the files of a run, and prints its results.
+fn conclude(
+    workload: &Workload,
+    options: &Options,
+    seed: u64,
+    test_run: &TestRun,
+    output: &Output,
+    context: &Context,
+) -> Result<ExitCode> {
+    let tested = if test_run.is_external { "the store" } else { workload.system };
+    let command = command_line(workload, options, seed);
     output.write_history(&test_run.history)?;
-    let report = output.write_report(workload.system, workload.about, command, &test_run)?;
-    let summary = show::summary(workload.system, Some(plan.seed), &test_run, &report);
+    let report = output.write_report(tested, workload.about, command, test_run)?;
+    let summary = show::summary(tested, Some(seed), test_run, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
     Ok(show::exit_code(test_run.verdict()))
 }
@@ -261,23 +295,35 @@ async fn test(
     workload: &Workload,
     plan: &fault_test::Options,
     cluster: Arc<dyn Cluster>,
-    mut signals: StopSignals,
+    signals: StopSignals,
 ) -> Result<TestRun> {
     let panel = catalog::PANELS.iter().find(|panel| panel.system == workload.system);
     let panel = panel.context("the system has no panel")?;
     let display = ProgressDisplay::new(plan.seed, plan.length, plan.clients);
-    let interrupted = async move {
-        signals.next().await;
-        eprintln!("\nensemble: healing all faults and checking the history; Ctrl-C exits at once");
-        tokio::spawn(async move {
-            signals.next().await;
-            std::process::exit(command::INTERRUPTED.into());
-        });
-    };
+    let interrupted = interrupted(signals, "healing all faults", String::new());
     let on_progress = |progress| display.show(progress);
     let test_run = fault_test::run(workload, panel, cluster, plan, on_progress, interrupted).await;
     display.clear();
     test_run.map_err(|failure| anyhow!("{failure}"))
+}
+
+/// Completes at the first signal, and exits at the second. `step` is what the test does in between,
+/// and `remedy` is what the user has to do without it.
+fn interrupted(
+    mut signals: StopSignals,
+    step: &'static str,
+    remedy: String,
+) -> impl Future<Output = ()> {
+    // A task, so that signals also work when the test no longer waits for the first one.
+    let first = tokio::spawn(async move {
+        signals.next().await;
+        eprintln!("\nensemble: {step} and checking the history; Ctrl-C exits at once{remedy}");
+        tokio::spawn(async move {
+            signals.next().await;
+            std::process::exit(command::INTERRUPTED.into());
+        });
+    });
+    async { drop(first.await) }
 }
 
 /// The command that repeats a run.
@@ -298,6 +344,9 @@ fn command_line(workload: &Workload, options: &Options, seed: u64) -> String {
     line.extend(options.nodes.iter().map(|nodes| format!(" --nodes {nodes}")));
     line.extend(options.namespace.iter().map(|name| format!(" --namespace {name}")));
     line.extend(options.certs.iter().map(|path| format!(" --certs {}", path.display())));
+    if !options.endpoints.is_empty() {
+        line = format!("{line} --endpoints {}", options.endpoints.join(","));
+    }
     if !options.faults.is_empty() {
         let kinds: Vec<_> = options.faults.iter().map(|kind| kind.name()).collect();
         line = format!("{line} --faults {}", kinds.join(","));

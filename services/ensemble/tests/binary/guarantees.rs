@@ -140,6 +140,22 @@ fn interrupted_test_is_checked() {
 }
 
 #[test]
+fn test_at_endpoints_leaves_the_store_as_it_was() {
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["raft", "--nodes", "1"]);
+    sandbox.succeed(&["raft", "put", "mine", "old"]);
+    sandbox.succeed(&["raft", "put", "mine", "new"]);
+    let contents =
+        || sandbox.succeed(&["raft", "list"]) + &sandbox.succeed(&["raft", "lease", "list"]);
+    let before = contents();
+    let endpoint = format!("http://{}", sandbox.address("RAFT_1"));
+    let text = sandbox.succeed(&["test", "raft", "--endpoints", &endpoint, "--for", "1s"]);
+    assert!(text.contains("injected no fault") && text.contains("Not checked: sessions"), "{text}");
+    assert_eq!(contents(), before);
+    assert!(sandbox.succeed(&["raft", "get", "mine", "--revision", "2"]).contains("old"));
+}
+
+#[test]
 fn injected_bug_prints_a_counterexample() {
     let sandbox = Sandbox::new();
     let help = sandbox.succeed(&["test", "raft", "--help"]);

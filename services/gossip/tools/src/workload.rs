@@ -93,6 +93,7 @@ const DEFAULT: Workload = Workload {
         quick_timing: Timing::with_long_fault(Duration::from_secs(6)),
         ..NemesisConfig::of_processes("gossip-node")
     },
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Supported {
         side_effects: "It leaves keys under a new prefix, and sends texts that every watch \
             receives and that push yours out of the members' memory.",

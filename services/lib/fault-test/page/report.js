@@ -59,7 +59,8 @@ const hasHistory = data.operations.length > 0 || data.counterexample.length === 
 
 function header() {
   const faults = data.faults.length;
-  const during = faults === 0 ? "without faults" : `with ${plural(faults, "fault")}`;
+  const none = data.is_external ? "without injected faults" : "without faults";
+  const during = faults === 0 ? none : `with ${plural(faults, "fault")}`;
   const verdict = data.verdict === "inconclusive" ? "is inconclusive" : data.verdict;
   const all = data.counts.reduce((sum, value) => sum + value, 0);
   const summary = `${plural(all, "operation")} in ${duration(total)}, ${during}.`;
@@ -71,6 +72,7 @@ function header() {
       "div",
       element("h1", `${data.system} ${verdict}`),
       element("p.soft", hasHistory ? `${summary} ${data.about}` : data.about),
+      data.caveats.map((caveat) => element("p.soft", caveat)),
       data.inconclusive_reasons.map((reason) => element("p.reason", `Inconclusive: ${reason}`)),
     ),
   );

@@ -9,6 +9,7 @@
 //! A system exports one static, its [`Workload`].
 
 mod client;
+mod endpoints;
 mod faults;
 mod load;
 mod nemesis;
@@ -30,6 +31,7 @@ pub use history::{
 };
 
 pub use self::client::{Client, PendingOperation};
+pub use self::endpoints::{AtEndpoints, Endpoints, Probe, run_at_endpoints};
 pub use self::faults::{NemesisConfig, Timing};
 pub use self::load::Load;
 pub use self::nemesis::Cluster;
@@ -58,6 +60,8 @@ pub struct Workload {
     pub limits: &'static [(&'static str, &'static str)],
     /// The faults that the system tolerates.
     pub nemesis: NemesisConfig,
+    /// The test of other people's systems with the same API, if there are any.
+    pub at_endpoints: Option<&'static AtEndpoints>,
     /// Whether the test can run against pods.
     pub in_kubernetes: InKubernetes,
 }

@@ -41,7 +41,18 @@ impl Load {
         clients: u64,
         period: Duration,
     ) -> Self {
-        let recorder = Arc::new(Recorder::new(Instant::now()));
+        Self::start_with(Recorder::new(Instant::now()), workload, frontend, seed, clients, period)
+    }
+
+    pub(crate) fn start_with(
+        recorder: Recorder,
+        workload: &Workload,
+        frontend: Arc<dyn Frontend>,
+        seed: u64,
+        clients: u64,
+        period: Duration,
+    ) -> Self {
+        let recorder = Arc::new(recorder);
         let (stop, is_stopped) = watch::channel(false);
         let mut random = StdRng::seed_from_u64(seed);
         let mut client = || {

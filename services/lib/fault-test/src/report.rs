@@ -21,6 +21,8 @@ const OPERATIONS_LIMIT: usize = 100_000;
 struct Data<'a> {
     system: &'a str,
     about: &'a str,
+    is_external: bool,
+    caveats: Vec<String>,
     verdict: Verdict,
     inconclusive_reasons: Vec<String>,
     /// The command that repeats the test.
@@ -100,6 +102,8 @@ pub fn html(system: &str, about: &str, command: String, test_run: &TestRun) -> S
     let data = Data {
         system,
         about,
+        is_external: test_run.is_external,
+        caveats: test_run.caveats(),
         verdict: test_run.verdict(),
         inconclusive_reasons: test_run.inconclusive_reasons(),
         command,

@@ -60,6 +60,8 @@ pub enum Progress {
     Fault(Fault),
     /// All faults are healed.
     Healed,
+    /// The time is over, and the faults are the user's to heal.
+    Finishing,
     /// The test waits until this guarantee can be checked.
     Waiting(String),
 }
@@ -128,7 +130,7 @@ pub async fn run(
 }
 
 /// Reports the number of operations until the history is full.
-async fn report_progress(recorder: &Recorder, on_progress: &impl Fn(Progress)) {
+pub(crate) async fn report_progress(recorder: &Recorder, on_progress: &impl Fn(Progress)) {
     while !recorder.is_full() {
         on_progress(Progress::Operations(recorder.count(u64::MAX).0));
         sleep(STATUS_INTERVAL).await;

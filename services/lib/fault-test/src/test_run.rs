@@ -30,6 +30,10 @@ pub struct TestRun {
     pub messages: Vec<Message>,
     /// A part of the log of each node.
     pub logs: Vec<NodeLog>,
+    /// Whether the system was not ours, so that it may have had faults that the history lacks.
+    pub is_external: bool,
+    /// The guarantees that the test has left out.
+    pub not_checked: &'static [&'static str],
 }
 
 /// A measurement of a run.
@@ -105,6 +109,14 @@ impl TestRun {
             Some(format!("{}: {}", result.title, result.inconclusive_reason.as_ref()?))
         });
         unchecked.chain(self.problems.iter().cloned()).collect()
+    }
+
+    /// What the verdict does not cover, in sentences.
+    pub fn caveats(&self) -> Vec<String> {
+        let faults = "The test injected no fault, and does not know which ones occurred.";
+        let faults = self.is_external.then(|| faults.to_owned());
+        let not_checked = self.not_checked.iter().map(|it| format!("Not checked: {it}."));
+        faults.into_iter().chain(not_checked).collect()
     }
 
     /// The faults that took effect, in their order.

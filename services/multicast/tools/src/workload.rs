@@ -76,6 +76,7 @@ const DEFAULT: Workload = Workload {
         quick_timing: Timing::with_long_fault(Duration::from_millis(3_500)),
         ..NemesisConfig::of_processes("multicast-node")
     },
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Supported {
         side_effects: "It sends texts that every client receives, and that push yours out of the \
             nodes' memory.",

@@ -88,6 +88,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         },
         ..NemesisConfig::of_processes("overlay")
     },
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
 };
 

@@ -87,6 +87,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             ..Timing::with_long_fault(Duration::from_millis(5_200))
         },
     },
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Unsupported {
         reason: "the masters must connect to a process that the test runs",
     },

@@ -38,6 +38,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         ),
     ],
     nemesis: NemesisConfig::of_processes("primes"),
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Unsupported {
         reason: "its clients use a TCP port that the test does not forward",
     },

@@ -11,10 +11,13 @@
 //! | `copies.rs` | reads each node's own copy in the end |
 //! | `partitions.rs` | with `--textbook`: polls the terms and roles of the nodes |
 //!
+//! `external.rs` selects the clients and checks that suit any store with etcd's API.
+//!
 //! The operations on the shared keys call a key's `mod_revision` its version, as their model does.
 
 mod calls;
 mod copies;
+mod external;
 #[cfg(test)]
 mod histories;
 mod leases;
@@ -41,7 +44,7 @@ use raft::client::{self, Error, Session};
 use rand::Rng as _;
 use serde_json::{Value, json};
 
-use self::calls::{connect, has_revision, operation, ranges, revision, text};
+use self::calls::{Api, connect, has_revision, operation, ranges, revision, text};
 
 /// Few keys, so that the clients contend for them.
 const KEYS: u32 = 5;
@@ -56,7 +59,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             add members.",
     client: |client| match client.number {
         0 => Box::pin(run_all_kinds(client)),
-        _ => Box::pin(read_and_write(client)),
+        _ => Box::pin(read_and_write(client, Api::Own)),
     },
     finish: Some(|client| Box::pin(finish(client))),
     check: |history| {
@@ -115,6 +118,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             ..Timing::with_long_fault(Duration::from_millis(2_500))
         },
     },
+    at_endpoints: Some(&external::AT_ENDPOINTS),
     in_kubernetes: InKubernetes::Supported {
         side_effects: "It leaves keys under a new prefix, which count towards the quota and can \
             push old revisions out of the history. It removes members and adds them again.",
@@ -127,7 +131,7 @@ pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
         0 => Box::pin(async {
             tokio::try_join!(partitions::run(client.fork()), run_all_kinds(client)).map(drop)
         }),
-        _ => Box::pin(read_and_write(client)),
+        _ => Box::pin(read_and_write(client, Api::Own)),
     },
     check: |history| {
         let mut results = (WORKLOAD.check)(history);
@@ -148,23 +152,30 @@ fn has_one_leader(views: &[Value]) -> bool {
 
 /// Runs a client of each kind, so that every guarantee is checked with any number of clients.
 async fn run_all_kinds(mut client: Client) -> Result<(), Failure> {
+    let sessions = sessions::run(client.fork());
+    let members = members::run(client.fork());
+    let common = run_common_kinds(client.fork(), Api::Own);
+    let until_stopped = async { client.wait_for(sessions).await.transpose() };
+    tokio::try_join!(members, common, until_stopped).map(drop)
+}
+
+/// Runs a client of each kind that needs only etcd's API.
+async fn run_common_kinds(mut client: Client, api: Api) -> Result<(), Failure> {
     for _ in 0..WATCHES {
         // It ends during `finish`.
         tokio::spawn(watch::run(client.fork()));
     }
     let leases = leases::run(client.fork());
-    let sessions = sessions::run(client.fork());
-    let members = members::run(client.fork());
-    let registers = read_and_write(client.fork());
+    let registers = read_and_write(client.fork(), api);
     let replays = watch::replay_repeatedly(client.fork());
     // Two clients, so that their transactions conflict.
-    let first = transactions::run(client.fork());
-    let second = transactions::run(client.fork());
+    let first = transactions::run(client.fork(), api);
+    let second = transactions::run(client.fork(), api);
     let until_stopped = async {
-        let all = async { tokio::try_join!(leases, sessions, replays) };
+        let all = async { tokio::try_join!(leases, replays) };
         client.wait_for(all).await.transpose()
     };
-    tokio::try_join!(members, registers, first, second, until_stopped).map(drop)
+    tokio::try_join!(registers, first, second, until_stopped).map(drop)
 }
 
 /// Restores the members, completes what a short run has left unchecked, and reads every node.
@@ -172,7 +183,7 @@ async fn finish(mut client: Client) -> Result<(), Failure> {
     let needs_snapshot = !copies::has_forced_snapshot(&client.history());
     // The checkers report a cluster that stays incomplete, so the other steps still run.
     let restored = members::restore(&client, needs_snapshot).await;
-    transactions::finish(&mut client).await?;
+    transactions::finish(&mut client, Api::Own).await?;
     watch::finish(&mut client).await?;
     leases::finish(&client).await?;
     let writer = sessions::finish(&mut client).await?;
@@ -181,12 +192,12 @@ async fn finish(mut client: Client) -> Result<(), Failure> {
         members::restore(&client, false).await?;
     }
     let nodes = members::list_at_each_node(&client).await?;
-    copies::read(&client, &nodes, writer.lease).await?;
+    copies::read(&client, &nodes, Some(writer.lease)).await?;
     writer.close().await;
     restored
 }
 
-async fn read_and_write(mut client: Client) -> Result<(), Failure> {
+async fn read_and_write(mut client: Client, api: Api) -> Result<(), Failure> {
     let store = connect(&client)?;
     let mut session = store.session();
     let mut last_versions = BTreeMap::new();
@@ -212,7 +223,8 @@ async fn read_and_write(mut client: Client) -> Result<(), Failure> {
             let input = json!({ "key": key, "value": value, "if_version": expected });
             let call = client.begin("put", input);
             // A command of a session is retried until it has a response, and takes effect once.
-            let session = client.number.is_multiple_of(2).then_some(&mut session);
+            let in_session = api == Api::Own && client.number.is_multiple_of(2);
+            let session = in_session.then_some(&mut session);
             (call, put(&store, session, (name, value), expected).await)
         };
         match result {

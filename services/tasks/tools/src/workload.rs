@@ -85,6 +85,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         },
         ..NemesisConfig::of_processes("tasks")
     },
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Unsupported {
         reason: "the checkers read files that the workers' commands write",
     },

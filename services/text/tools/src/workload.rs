@@ -43,6 +43,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         ("text/one-outcome", "The counters begin at zero after a restart"),
     ],
     nemesis: NemesisConfig::of_processes("text"),
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
 };
 

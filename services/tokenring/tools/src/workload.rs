@@ -93,6 +93,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             ..Timing::with_long_fault(Duration::from_millis(2_500))
         },
     },
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Supported {
         side_effects: "It takes the lock again and again, so your clients wait, and may lose a \
             lock that they hold.",

@@ -60,6 +60,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         quick_timing: Timing::with_long_fault(Duration::from_secs(3)),
         ..NemesisConfig::of_processes("transfer")
     },
+    at_endpoints: None,
     in_kubernetes: InKubernetes::Unsupported {
         reason: "`kubectl port-forward` does not carry UDP",
     },

@@ -93,6 +93,7 @@ impl Output {
             "command": command,
             "verdict": test_run.verdict(),
             "inconclusive_reasons": test_run.inconclusive_reasons(),
+            "not_checked": test_run.not_checked,
             "guarantees": test_run.results,
             "faults": test_run.history.faults,
         });

@@ -53,6 +53,7 @@ impl ProgressDisplay {
             Progress::Healed => {
                 "all faults are healed; waiting for the system to recover".to_owned()
             }
+            Progress::Finishing => "heal your faults now: the final reads need every node".into(),
             Progress::Waiting(title) => format!("waiting until this can be checked: {title}"),
         };
         self.print(&text);
@@ -86,6 +87,7 @@ pub(crate) fn summary(
     text = format!("{text}: {count} operation{}", if count == 1 { "" } else { "s" });
     if let Some(seed) = seed {
         let faults = match test_run.faults().count() {
+            0 if test_run.is_external => "without injected faults".to_owned(),
             0 => "without faults".to_owned(),
             1 => "with one fault".to_owned(),
             faults => format!("with {faults} faults"),
@@ -104,6 +106,9 @@ pub(crate) fn summary(
         }
     }
     text = format!("{text}\n\n{guarantees}");
+    if test_run.is_external {
+        text = format!("{text}\n\n{}", test_run.caveats().join("\n"));
+    }
     for reason in test_run.inconclusive_reasons() {
         text = format!("{text}\n\n{} {reason}", paint(Colour::Yellow, "Inconclusive:"));
     }

@@ -20,6 +20,14 @@ const LONG_DEADLINE: Duration = Duration::from_secs(5);
 /// One second, in the unit of the history.
 pub(super) const SECOND_US: u64 = 1_000_000;
 
+/// The requests that the store under test understands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Api {
+    Etcd,
+    /// Those of etcd, and ours, such as sessions.
+    Own,
+}
+
 /// Creates a client of all nodes.
 pub(super) fn connect(client: &Client) -> Result<client::Client, Error> {
     let options = Options { deadline: client.deadline(), ..Options::default() };
@@ -52,7 +60,7 @@ pub(super) async fn record<T>(
 /// Waits until a node has applied everything that was acknowledged so far. Returns its revision.
 pub(super) async fn catch_up(store: &client::Client, address: &str) -> Result<i64, Error> {
     // A node serves a linearizable read from its own copy, and any key will do.
-    let read = etcd::RangeRequest { key: "test".into(), ..<_>::default() };
+    let read = etcd::RangeRequest { key: "ensemble-test-absent".into(), ..<_>::default() };
     Ok(revision(&store.send_to(address, read).await?.header))
 }
 

@@ -19,7 +19,11 @@ use super::calls::{
 const PAGE_KEYS: i64 = 1_000;
 
 /// Records the copy of each of these nodes, and whether it has the lease of the write-once keys.
-pub(super) async fn read(client: &Client, nodes: &[String], lease: i64) -> Result<(), Failure> {
+pub(super) async fn read(
+    client: &Client,
+    nodes: &[String],
+    lease: Option<i64>,
+) -> Result<(), Failure> {
     let store = connect_with_long_deadline(client)?;
     let retries = Retries::new();
     let prefix = format!("{}/", client.run());
@@ -41,15 +45,18 @@ async fn read_copy(
     store: &client::Client,
     address: &str,
     prefix: &str,
-    lease: i64,
+    lease: Option<i64>,
 ) -> Result<Value, Error> {
     let required = catch_up(store, address).await?;
-    // A node responds to this from its own copy too.
-    let time_to_live = etcd::LeaseTimeToLiveRequest { id: lease, keys: false };
-    let has_lease = match store.send_to(address, time_to_live).await {
-        Err(Error::NoLease(_)) => false,
-        result => result?.ttl >= 0,
-    };
+    let mut has_lease = None;
+    if let Some(id) = lease {
+        // A node responds to this from its own copy too.
+        let time_to_live = etcd::LeaseTimeToLiveRequest { id, keys: false };
+        has_lease = Some(match store.send_to(address, time_to_live).await {
+            Err(Error::NoLease(_)) => false,
+            result => result?.ttl >= 0,
+        });
+    }
     let mut range =
         etcd::RangeRequest { serializable: true, limit: PAGE_KEYS, ..with_prefix(prefix) };
     let mut items = Map::new();
@@ -149,6 +156,24 @@ pub(super) fn check(history: &History) -> CheckResult {
     }
 }
 
+/// Checks the copies of a store whose nodes may be down for a reason that the test does not know.
+pub(super) fn check_reachable(history: &History) -> CheckResult {
+    let keys = writes(history);
+    let node = |call: &Operation| call.input["node"].as_str().unwrap_or_default().to_owned();
+    let copies = || history.succeeded("read_copy");
+    let found = copies().find_map(|(_, call, copy)| wrong_item(&node(call), copy, &keys));
+    let checked = keys.values().filter(|writes| writes.last.is_some()).count() * copies().count();
+    let title = "Every endpoint has the last acknowledged write of each shared key in the end";
+    let result = CheckResult::new("raft/durability", title, checked, found);
+    match history.of("read_copy").find(|(_, call)| call.response().is_none()) {
+        Some((_, call)) => result.inconclusive(format!(
+            "{} did not respond; heal it before the end, or remove it from --endpoints",
+            node(call)
+        )),
+        None => result,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::histories::{assert_result, history, ok, unknown};
@@ -189,6 +214,15 @@ mod tests {
             assert_result(&check(&with_copy(true, items)), expected);
         }
         assert_result(&check(&with_copy(false, &[once, new])), "lost the lease");
+    }
+
+    #[test]
+    fn endpoint_that_is_down_in_the_end_is_inconclusive() {
+        let mut history = with_copy(false, &[("once", "a", 2), ("k1", "new", 4)]);
+        assert_result(&check_reachable(&history), "passed");
+        history.operations.push(unknown(9, "read_copy", json!({})));
+        assert_result(&check_reachable(&history), "inconclusive");
+        assert_result(&check_reachable(&with_copy(false, &[])), "nothing for k1");
     }
 
     #[test]

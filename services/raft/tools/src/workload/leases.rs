@@ -222,7 +222,7 @@ impl Lease<'_> {
         })
     }
 
-    fn late_end(&self, id: u64) -> Option<Violation> {
+    fn late_end(&self, id: u64, limit: Option<usize>) -> Option<Violation> {
         let reads_after = |at_us: u64| {
             self.reads
                 .iter()
@@ -239,7 +239,7 @@ impl Lease<'_> {
         let (index, ..) = late.next_back()?;
         let count = seconds.len();
         let reason = format!("lease {id} still had keys {count} s after its time to live");
-        (count > EXPIRY_LIMIT).then(|| violation(reason, [*renewal, *index]))
+        (count > limit?).then(|| violation(reason, [*renewal, *index]))
     }
 }
 
@@ -255,8 +255,30 @@ pub(super) fn check_duration(history: &History) -> CheckResult {
 
 /// Checks that the keys of a lease vanish, and all at once.
 pub(super) fn check_end(history: &History) -> CheckResult {
+    check_end_within(history, Some(EXPIRY_LIMIT))
+}
+
+/// Like [`check_end`], with any time for an expiry, because each new leader of etcd starts every
+/// time to live again.
+pub(super) fn check_eventual_end(history: &History) -> CheckResult {
+    let result = check_end_within(history, None);
+    let has_keys = |lease: &Lease| lease.reads.last().is_some_and(|(.., keys)| !keys.is_empty());
+    match leases(history).iter().find(|(_, lease)| has_keys(lease)) {
+        Some((id, _)) => result.inconclusive(format!("lease {id} still had keys in the end")),
+        None => result,
+    }
+}
+
+/// Returns the leases that were granted, and were not seen to end.
+pub(super) fn remaining(history: &History) -> Vec<i64> {
+    let remaining = leases(history).into_iter().filter(|(_, lease)| lease.ending().is_none());
+    remaining.map(|(id, _)| id.cast_signed()).collect()
+}
+
+fn check_end_within(history: &History, limit: Option<usize>) -> CheckResult {
     let leases = leases(history);
-    let found = leases.iter().find_map(|(id, it)| it.partial_end(*id).or_else(|| it.late_end(*id)));
+    let found =
+        leases.iter().find_map(|(id, it)| it.partial_end(*id).or_else(|| it.late_end(*id, limit)));
     let checked = leases.values().filter_map(Lease::ending).count();
     let title = "The keys of a lease vanish together when it expires or is revoked";
     let result = CheckResult::new("raft/lease-end", title, checked, found);
@@ -313,6 +335,7 @@ mod tests {
         assert_result(&check_end(&held([read(1_600, 1, &["b"])])), "but kept key");
         assert_result(&check_end(&held([read(30, 2, &["a", "b"])])), "after it was revoked");
         let reads = (2..14).map(|second| read(second * 1_000, 1, &["a", "b"]));
-        assert_result(&check_end(&held(reads)), "12 s after its time to live");
+        assert_result(&check_end(&held(reads.clone())), "12 s after its time to live");
+        assert_result(&check_eventual_end(&held(reads.chain([read(15_000, 1, &[])]))), "passed");
     }
 }

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::calls::{
-    Retries, connect, connect_with_long_deadline, has_revision, name, operation, ranges, record,
-    revision, text, with_prefix,
+    Api, Retries, connect, connect_with_long_deadline, has_revision, name, operation, ranges,
+    record, revision, text, with_prefix,
 };
 
 pub(super) use self::check::check;
@@ -78,6 +78,7 @@ impl Statement {
 
 struct Teller {
     store: client::Client,
+    api: Api,
     session: Session,
     /// The last statement of the present accounts.
     last: Statement,
@@ -85,8 +86,8 @@ struct Teller {
 }
 
 /// Transfers and audits until the client has to stop.
-pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
-    let mut teller = Teller::new(connect(&client)?);
+pub(super) async fn run(mut client: Client, api: Api) -> Result<(), Failure> {
+    let mut teller = Teller::new(connect(&client)?, api);
     while client.next().await {
         match client.random.random_range(0..4) {
             0 => teller.audit(&mut client, false).await,
@@ -98,8 +99,8 @@ pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
 }
 
 /// Completes a transfer and an audit of the past, which a short run may lack.
-pub(super) async fn finish(client: &mut Client) -> Result<(), Failure> {
-    let mut teller = Teller::new(connect_with_long_deadline(client)?);
+pub(super) async fn finish(client: &mut Client, api: Api) -> Result<(), Failure> {
+    let mut teller = Teller::new(connect_with_long_deadline(client)?, api);
     let retries = Retries::new();
     while !teller.transfer(client).await && retries.wait().await {}
     while !teller.audit(client, true).await && retries.wait().await {}
@@ -107,9 +108,9 @@ pub(super) async fn finish(client: &mut Client) -> Result<(), Failure> {
 }
 
 impl Teller {
-    fn new(store: client::Client) -> Self {
+    fn new(store: client::Client, api: Api) -> Self {
         let last = Statement { revision: 1, changed: false, accounts: Accounts::new() };
-        Self { session: store.session(), store, last, transfers: 0 }
+        Self { session: store.session(), store, api, last, transfers: 0 }
     }
 
     /// Chooses two accounts and an amount. Sometimes the payer pays all, and is deleted.
@@ -135,7 +136,7 @@ impl Teller {
     async fn transfer(&mut self, client: &mut Client) -> bool {
         let transfer = self.choose_transfer(client);
         let txn = transfer.to_txn(client.run());
-        let in_session = client.random.random_bool(0.5);
+        let in_session = client.random.random_bool(0.5) && self.api == Api::Own;
         let send = async {
             let result =
                 if in_session { self.session.send(txn).await } else { self.store.send(txn).await };

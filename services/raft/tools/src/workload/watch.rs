@@ -21,14 +21,15 @@ use rand::Rng as _;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::calls::{Retries, catch_up, connect_with_long_deadline, name, record, revision, text};
 use super::transactions;
 
 pub(super) use self::check::{
-    check_atomicity, check_delay, check_notifications, check_order, check_resumption,
+    check_atomicity, check_completeness, check_delay, check_notifications, check_order,
+    check_resumption,
 };
 
 /// The key of the marker. It begins like the shared keys.
@@ -39,7 +40,7 @@ const REPLAY_INTERVAL: Duration = Duration::from_millis(300);
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replay ends after this many progress notifications.
 const NOTIFICATIONS: usize = 4;
-/// The time between a progress notification and the next request for one.
+/// The time between two requests for a progress notification.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(30);
 
 /// A response of a watch, as the history has it.
@@ -107,12 +108,20 @@ fn request(client: &Client, start_revision: i64) -> etcd::WatchCreateRequest {
     }
 }
 
-/// Records a long watch.
-pub(super) async fn run(client: Client) -> Result<(), Failure> {
+/// Records a long watch, and another one whenever a compaction has ended it.
+pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
     let store = connect_with_long_deadline(&client)?;
+    while !reaches_marker(&client, &store).await {
+        // The checks tell watches apart by their clients.
+        client = client.fork();
+    }
+    Ok(())
+}
+
+async fn reaches_marker(client: &Client, store: &client::Client) -> bool {
     let mut watch = loop {
-        let open = store.watch(request(&client, 0));
-        if let Some(watch) = record(&client, "open_watch", json!({}), open, |_| json!({})).await {
+        let open = store.watch(request(client, 0));
+        if let Some(watch) = record(client, "open_watch", json!({}), open, |_| json!({})).await {
             break watch;
         }
         Retries::new().wait().await;
@@ -127,12 +136,12 @@ pub(super) async fn run(client: Client) -> Result<(), Failure> {
                 client.begin("watch", json!({})).succeeded(response);
                 if has_marker {
                     client.begin("close_watch", json!({})).succeeded(json!({}));
-                    return Ok(());
+                    return true;
                 }
             }
             Err(error @ Error::Compacted { .. }) => {
                 client.begin("close_watch", json!({})).failed(error);
-                return Ok(());
+                return false;
             }
             // The watch continues where it was.
             Err(_) => _ = Retries::new().wait().await,
@@ -180,19 +189,51 @@ async fn receive_replay(
     let mut node = WatchClient::new(client.connector().connect(address, REPLAY_TIMEOUT).await?);
     let mut stream = node.watch(ReceiverStream::new(receiver)).await?.into_inner();
     let mut notifications = 0;
+    let mut next_request = Instant::now() + PROGRESS_INTERVAL;
     while notifications < NOTIFICATIONS {
-        let response = stream.message().await?.filter(|response| !response.canceled);
+        let Ok(response) = timeout_at(next_request, stream.message()).await else {
+            // Also without a notification, because etcd ignores the request while it catches up.
+            send(progress()).await?;
+            next_request = Instant::now() + PROGRESS_INTERVAL;
+            continue;
+        };
+        let response = response?.filter(|response| !response.canceled);
         let response = response.ok_or_else(|| anyhow::anyhow!("the node has ended the watch"))?;
         if response.created {
             continue;
         }
-        responses.push(Response::new(&response).0);
-        if response.events.is_empty() {
-            notifications += 1;
-            sleep(PROGRESS_INTERVAL).await;
-            send(progress()).await?;
+        let announced = responses.last().map_or(0, Response::reached);
+        let mut recorded = Response::new(&response).0;
+        if let (Some(Response::Progress(_)), Response::Events(events)) =
+            (responses.last(), &mut recorded)
+            && let Some(late) = events.first().map(|it| it.revision).filter(|it| *it <= announced)
+        {
+            // One late revision is the whole counterexample, and more would hide it.
+            events.retain(|event| event.revision == late);
+            responses.push(recorded);
+            break;
         }
+        responses.push(recorded);
+        notifications += usize::from(response.events.is_empty());
     }
+    Ok(())
+}
+
+/// Records the revision up to which other clients have compacted the history of this run.
+pub(super) async fn find_compaction(client: &Client) -> Result<(), Failure> {
+    let store = connect_with_long_deadline(client)?;
+    let Some(first) = check::first_revision(&client.history()) else { return Ok(()) };
+    let find = async {
+        let mut watch = store.watch(request(client, first.cast_signed())).await?;
+        watch.next_response().await
+    };
+    let revision = match timeout(REPLAY_TIMEOUT, find).await {
+        Ok(Ok(_)) => 0,
+        Ok(Err(Error::Compacted { earliest })) => earliest,
+        // Any revision may be compacted.
+        Ok(Err(_)) | Err(_) => i64::MAX,
+    };
+    client.begin("find_compaction", json!({})).succeeded(json!({ "revision": revision }));
     Ok(())
 }
 

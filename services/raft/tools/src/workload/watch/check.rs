@@ -30,6 +30,8 @@ struct Writes<'a> {
     acknowledged: BTreeMap<u64, (usize, &'a Operation, Content)>,
     /// The number of writes with an unknown outcome that have each content.
     unknown: BTreeMap<Content, usize>,
+    /// The revision of the last compaction by another client, or 0.
+    compacted: u64,
 }
 
 impl<'a> Writes<'a> {
@@ -56,7 +58,21 @@ impl<'a> Writes<'a> {
                 *unknown.entry(content).or_default() += 1;
             }
         }
-        Self { acknowledged, unknown }
+        let compacted = history.succeeded("find_compaction").next();
+        let compacted = compacted.map_or(0, |(.., found)| number(found, "revision"));
+        Self { acknowledged, unknown, compacted }
+    }
+
+    /// Whether a compaction explains that an event has no previous value. etcd reads that value
+    /// from its history when it sends the event.
+    fn has_discarded_previous(&self, event: &Event) -> bool {
+        event.previous.is_none() && event.revision <= self.compacted
+    }
+
+    fn is_same_event(&self, left: &Event, right: &Event) -> bool {
+        let is_discarded = self.has_discarded_previous(left) || self.has_discarded_previous(right);
+        let is_same_change = left.key == right.key && left.value == right.value;
+        is_same_change && (is_discarded || left.previous == right.previous)
     }
 }
 
@@ -102,6 +118,11 @@ pub(super) fn has_replayed_change(history: &History) -> bool {
     replays(history).iter().any(|replay| replay.events().next().is_some())
 }
 
+/// The oldest revision that a watch has returned.
+pub(super) fn first_revision(history: &History) -> Option<u64> {
+    all_watches(history).iter().flat_map(Watch::events).map(|(_, event)| event.revision).min()
+}
+
 impl Watch<'_> {
     /// The events of each revision in each response, with the index of the response.
     fn batches(&self) -> impl Iterator<Item = (usize, &[Event])> {
@@ -143,7 +164,7 @@ impl Watch<'_> {
     /// Finds a violation of the rules that hold for the events of any watch.
     fn wrong_events(&self, writes: &Writes) -> Option<Violation> {
         let found = self.out_of_order().or_else(|| self.wrong_content(writes));
-        found.or_else(|| self.gap(writes)).or_else(|| self.wrong_previous())
+        found.or_else(|| self.gap(writes)).or_else(|| self.wrong_previous(writes))
     }
 
     fn out_of_order(&self) -> Option<Violation> {
@@ -193,12 +214,12 @@ impl Watch<'_> {
     }
 
     /// Finds an event whose previous value is not what the last event of its key has left.
-    fn wrong_previous(&self) -> Option<Violation> {
+    fn wrong_previous(&self, writes: &Writes) -> Option<Violation> {
         let mut keys = BTreeMap::new();
         self.events().find_map(|(index, event)| {
             let (its_index, last) = keys.insert(&event.key, (index, event))?;
             let expected = last.value.clone().map(|value| (last.revision, value));
-            (event.previous != expected).then(|| {
+            (event.previous != expected && !writes.has_discarded_previous(event)).then(|| {
                 let Event { key, revision, .. } = event;
                 let reason = format!(
                     "the previous value of {key} at revision {revision} is not the one that \
@@ -211,7 +232,11 @@ impl Watch<'_> {
     }
 
     /// Finds a revision in which this replay differs from a long watch that has covered it.
-    fn difference(&self, long: &BTreeMap<u64, (usize, Vec<&Event>)>) -> Option<Violation> {
+    fn difference(
+        &self,
+        long: &BTreeMap<u64, (usize, Vec<&Event>)>,
+        writes: &Writes,
+    ) -> Option<Violation> {
         let own = self.revisions();
         let (index, ..) = self.responses.first()?;
         let first = self.start?.max(*long.first_key_value()?.0);
@@ -219,11 +244,20 @@ impl Watch<'_> {
         let last = reached.min(*long.last_key_value()?.0);
         let covered = (first <= last).then_some(first..=last)?;
         long.range(covered.clone()).chain(own.range(covered)).find_map(|(revision, (other, _))| {
-            let [own, long] = [&own, long].map(|it| it.get(revision).map(|(_, events)| events));
+            let [own, long] = [&own, long].map(|it| it.get(revision).map_or(&[][..], |it| &it.1));
+            let is_same = own.len() == long.len()
+                && own.iter().zip(long).all(|(own, long)| writes.is_same_event(own, long));
             let reason =
                 || format!("two watches returned different events for revision {revision}");
-            (own != long).then(|| violation(reason(), [*index, *other]))
+            (!is_same).then(|| violation(reason(), [*index, *other]))
         })
+    }
+
+    /// Finds a change that this long watch has not returned before the end.
+    fn missing_end(&self, writes: &Writes) -> Option<Violation> {
+        let last = self.events().last().map_or(0, |(_, event)| event.revision);
+        let (revision, write, _) = self.required(writes, u64::MAX).find(|it| last < it.0)?;
+        Some(violation(format!("the watch skipped revision {revision}"), [write]))
     }
 
     fn early_event(&self) -> Option<Violation> {
@@ -276,6 +310,23 @@ pub(in crate::workload) fn check_order(history: &History) -> CheckResult {
     CheckResult::new("raft/gapless-watch", title, checked, found)
 }
 
+/// Like [`check_order`], and checks that the long watches are complete in the end. It replaces
+/// [`check_delay`] for a store that may deliver events at any later time.
+pub(in crate::workload) fn check_completeness(history: &History) -> CheckResult {
+    let result = check_order(history);
+    let writes = Writes::new(history);
+    let closed: BTreeSet<_> = history.succeeded("close_watch").map(|it| it.1.client).collect();
+    let mut watches = long_watches(history);
+    let is_open = history.of("close_watch").count() < watches.len();
+    watches.retain(|watch| closed.contains(&watch.open.client));
+    let found = result.violation.or_else(|| watches.iter().find_map(|it| it.missing_end(&writes)));
+    let result = CheckResult::new(result.id, result.title, result.checked as usize, found);
+    if is_open || watches.is_empty() {
+        return result.inconclusive("a watch did not reach the last write");
+    }
+    result
+}
+
 /// Checks that no watch splits a revision. The other checks find a part that is missing.
 pub(in crate::workload) fn check_atomicity(history: &History) -> CheckResult {
     let watches = all_watches(history);
@@ -302,7 +353,11 @@ pub(in crate::workload) fn check_resumption(history: &History) -> CheckResult {
     let long: Vec<_> = long.iter().map(Watch::revisions).collect();
     let found = replays.iter().find_map(|replay| {
         let found = replay.early_event().or_else(|| replay.wrong_events(&writes));
-        found.or_else(|| long.iter().find_map(|long| replay.difference(long)))
+        // A replay with a wrong notification has ended too early, which another check reports.
+        if found.is_some() || replay.early_notification(&writes).is_some() {
+            return found;
+        }
+        long.iter().find_map(|long| replay.difference(long, &writes))
     });
     let checked = replays.iter().map(|replay| replay.events().count()).sum();
     let title = "A watch from an old revision returns exactly the changes since then";
@@ -312,7 +367,9 @@ pub(in crate::workload) fn check_resumption(history: &History) -> CheckResult {
 /// Checks that a progress notification never overtakes a change.
 pub(in crate::workload) fn check_notifications(history: &History) -> CheckResult {
     let writes = Writes::new(history);
-    let watches = all_watches(history);
+    let mut watches = all_watches(history);
+    // The watch with the fewest events is the most readable counterexample.
+    watches.sort_by_cached_key(|watch| watch.events().count());
     let found = watches.iter().find_map(|watch| watch.early_notification(&writes));
     let responses = watches.iter().flat_map(|watch| &watch.responses);
     let checked = responses.filter(|(.., it)| matches!(it, Response::Progress(_))).count();

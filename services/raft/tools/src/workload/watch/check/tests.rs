@@ -86,6 +86,27 @@ fn gaps_repetitions_and_wrong_contents_fail() {
 }
 
 #[test]
+fn previous_value_may_be_missing_up_to_a_compaction() {
+    let bare = Response::Events(vec![put(13), Event { previous: None, ..put(14) }]);
+    for (revision, expected) in [(14, "passed"), (13, "previous value of k at revision 14")] {
+        let mut history = replayed(13, std::slice::from_ref(&bare));
+        let found = json!({ "revision": revision });
+        history.operations.push(ok(50_000, "find_compaction", json!({}), found));
+        assert_result(&check_resumption(&history), expected);
+    }
+}
+
+#[test]
+fn watch_must_be_complete_at_the_marker() {
+    assert_result(&check_completeness(&watched([puts(1..=15)])), "inconclusive");
+    for (last, expected) in [(transfer(), "passed"), (puts([16]), "skipped revision 20")] {
+        let mut history = watched([puts(1..=15), last]);
+        history.operations.push(ok(30_000, "close_watch", json!({}), json!({})));
+        assert_result(&check_completeness(&history), expected);
+    }
+}
+
+#[test]
 fn revision_in_two_responses_fails() {
     let halves = ["a", "b"].map(|key| Response::Events(vec![account(key)]));
     assert_result(&check_atomicity(&watched(halves.clone())), "revision 20 in several parts");

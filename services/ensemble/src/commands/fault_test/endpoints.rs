@@ -1,0 +1,58 @@
+//! `ensemble test SYSTEM --endpoints`: tests a system that the user has started, and breaks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, ensure};
+use chassis::Tls;
+use chassis::client::channel::{Connector, is_address, needs_tls};
+use fault_test::{AtEndpoints, Endpoints, TestRun};
+
+use super::cluster::OPERATION_TIMEOUT;
+use super::show::ProgressDisplay;
+use super::{Options, interrupted};
+use crate::supervisor::stop_signals;
+
+/// The default of `--for`.
+pub(super) const LENGTH: Duration = Duration::from_secs(60);
+
+pub(super) async fn test(
+    test: &AtEndpoints,
+    options: &Options,
+    plan: &fault_test::Options,
+) -> Result<TestRun> {
+    let has_certs = options.certs.is_some();
+    let addresses = options.endpoints.iter().map(|endpoint| address(endpoint, has_certs));
+    let addresses = addresses.collect::<Result<_>>()?;
+    let connector = Connector::new(options.certs.as_deref().map(Tls::read).transpose()?);
+    let deadline = Duration::from_secs_f64(OPERATION_TIMEOUT);
+    let endpoints = Arc::new(Endpoints::new(addresses, connector, deadline));
+    for warning in (test.probe)(endpoints.clone()).await.map_err(|it| anyhow!("{it}"))? {
+        eprintln!("ensemble: {warning}");
+    }
+    let command = (test.clean_up_command)(&endpoints);
+    let remedy = format!(", but then you must run `{command}`");
+    let interrupted = interrupted(stop_signals()?, "removing the data of the test", remedy);
+    eprintln!("ensemble: writing only below {}/, which is removed in the end", endpoints.run);
+    eprintln!("ensemble: this test injects no fault, so inject yours now");
+    let display = ProgressDisplay::new(plan.seed, plan.length, plan.clients);
+    let on_progress = |progress| display.show(progress);
+    let test_run = fault_test::run_at_endpoints(test, endpoints, plan, on_progress, interrupted);
+    let test_run = test_run.await;
+    display.clear();
+    Ok(test_run)
+}
+
+/// Returns the `host:port` of an endpoint. One without a scheme uses TLS if there are certificates.
+fn address(endpoint: &str, has_certs: bool) -> Result<String> {
+    let Some((_, address)) = endpoint.split_once("://") else {
+        ensure!(is_address(endpoint), "{endpoint}: not a host and port, such as 127.0.0.1:2379");
+        return Ok(endpoint.to_owned());
+    };
+    if needs_tls(endpoint)? {
+        ensure!(has_certs, "{endpoint} uses TLS; add --certs with ca.crt, tls.crt and tls.key");
+    } else {
+        ensure!(!has_certs, "{endpoint} uses no TLS; remove --certs, or use https://");
+    }
+    Ok(address.trim_end_matches('/').to_owned())
+}

@@ -1,0 +1,135 @@
+//! Tests a system of which only the addresses are known: `ensemble test SYSTEM --endpoints`.
+//!
+//! There is no nemesis, because the user injects the faults, and no observer, because only our own
+//! nodes have views. The system may have other data and other clients.
+
+use std::ffi::OsStr;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chassis::client::channel::Connector;
+use command::{Cache, Failure, Frontend, Node};
+use history::{History, Outcome};
+use tokio::time::{Instant, sleep};
+
+use crate::load::Load;
+use crate::recorder::Recorder;
+use crate::run::{Options, Progress, report_progress};
+use crate::test_run::{Figure, TestRun};
+use crate::{Work, Workload};
+
+/// Returns a warning for each endpoint that is down, or fails if the test cannot run.
+pub type Probe = Pin<Box<dyn Future<Output = Result<Vec<String>, Failure>> + Send>>;
+
+/// How a workload tests other people's systems with the same API.
+#[derive(Debug)]
+pub struct AtEndpoints {
+    /// The clients and the checkers that need only that API.
+    pub workload: Workload,
+    /// The guarantees of our own system that they leave out, with the reasons.
+    pub not_checked: &'static [&'static str],
+    /// Examines the endpoints before the test, and writes nothing.
+    pub probe: fn(Arc<Endpoints>) -> Probe,
+    /// Removes what the clients of this history have written.
+    pub clean_up: fn(Arc<Endpoints>, &History) -> Work,
+    /// Returns the command with which the user can remove it.
+    pub clean_up_command: fn(&Endpoints) -> String,
+}
+
+/// The system under test.
+pub struct Endpoints {
+    /// The addresses of its nodes, as `host:port`.
+    pub addresses: Vec<String>,
+    /// Makes connections, with the certificates that the nodes expect.
+    pub connector: Connector,
+    /// The value of [`Client::run`](crate::Client::run). It names the test, because other people
+    /// will see it in their data.
+    pub run: String,
+    deadline: Duration,
+    cache: Cache,
+}
+
+impl Endpoints {
+    /// Prepares one run, in which an operation may take until `deadline`.
+    pub fn new(addresses: Vec<String>, connector: Connector, deadline: Duration) -> Self {
+        let run = format!("ensemble-test-{:016x}", chassis::seed());
+        Self { addresses, connector, run, deadline, cache: Cache::default() }
+    }
+}
+
+/// Runs the clients for the length of the test, or until `interrupted` completes. In both cases,
+/// removes their data and checks their history.
+pub async fn run_at_endpoints(
+    test: &AtEndpoints,
+    endpoints: Arc<Endpoints>,
+    options: &Options,
+    on_progress: impl Fn(Progress),
+    interrupted: impl Future<Output = ()>,
+) -> TestRun {
+    let AtEndpoints { workload, not_checked, .. } = test;
+    let Options { seed, clients, period, length, .. } = *options;
+    let mut recorder = Recorder::new(Instant::now());
+    recorder.run.clone_from(&endpoints.run);
+    let mut load = Load::start_with(recorder, workload, endpoints.clone(), seed, clients, period);
+    let recorder = load.recorder.clone();
+    let mut problems = Vec::new();
+    tokio::select! {
+        () = interrupted => (),
+        () = sleep(length.unwrap_or(Duration::MAX)) => on_progress(Progress::Finishing),
+        () = report_progress(&recorder, &on_progress) => (),
+        failure = load.failure() => problems.push(format!("a client failed: {failure}")),
+    }
+    let (history, failure) = load.end_anyway(workload).await;
+    let ended_us = recorder.elapsed_us();
+    problems.extend(failure.map(|failure| format!("the final operations failed: {failure}")));
+    if let Err(failure) = (test.clean_up)(endpoints.clone(), &history).await {
+        let command = (test.clean_up_command)(&endpoints);
+        problems.push(format!("the data of the test may remain: {failure}; run `{command}`"));
+    }
+    let mut results = (workload.check)(&history);
+    results.iter_mut().for_each(|result| result.limit = workload.limit(result.id));
+    let figures = figures(&history);
+    let test_run = TestRun { history, results, problems, ended_us, figures, ..TestRun::default() };
+    TestRun { is_external: true, not_checked, ..test_run }
+}
+
+/// Shows the user whether the clients have noticed any faults.
+fn figures(history: &History) -> Vec<Figure> {
+    let count = |name, has_outcome: fn(&Outcome) -> bool| {
+        let operations = history.operations.iter().filter(|it| has_outcome(&it.outcome));
+        Figure { name, value: operations.count() as f64, unit: "" }
+    };
+    vec![
+        count("Operations that failed", |it| matches!(it, Outcome::Failed(_))),
+        count("Operations with an unknown outcome", |it| matches!(it, Outcome::Unknown(_))),
+    ]
+}
+
+impl Frontend for Endpoints {
+    fn nodes(&self, _role: &str) -> Vec<Node> {
+        let node = |it: &String| Node { id: it.clone(), service: it.clone(), address: it.clone() };
+        self.addresses.iter().map(node).collect()
+    }
+
+    fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    fn deadline(&self) -> Duration {
+        self.deadline
+    }
+
+    fn cache(&self) -> &Cache {
+        &self.cache
+    }
+
+    fn setting(&self, _name: &str) -> Option<String> {
+        None
+    }
+
+    fn read(&self, name: &OsStr) -> io::Result<Vec<u8>> {
+        std::fs::read(name)
+    }
+}
