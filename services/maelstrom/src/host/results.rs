@@ -72,7 +72,10 @@ impl Host {
             }
             findings.figures.extend(self.figures(&history));
             let kinds: Vec<_> = history.faults.iter().map(|fault| fault.kind).collect();
-            self.problems.extend(nemesis::missing(&self.options, &kinds));
+            // The nemesis waits for a recovery, so an outage explains the missing faults.
+            if self.outage.is_none() {
+                self.problems.extend(nemesis::missing(&self.options, &kinds));
+            }
         }
         let Findings { mut results, figures, lost } = findings;
         let title = "The nodes keep running, and follow the protocol";
