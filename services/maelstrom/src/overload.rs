@@ -22,7 +22,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 const GAP: Duration = Duration::from_micros(500);
 /// A probe is slow from this factor on, which is about the number of busy processes for each core.
 const SLOWDOWN_LIMIT: u32 = 8;
-/// This many slow probes in a row are an overload.
+/// An overload has at least this many slow probes, and at least one in this many is slow. A busy
+/// moment neither spoils a long test nor explains a long outage.
 const SLOW_PROBES: usize = 3;
 /// The checks of the workloads that demand something only in the end.
 const EVENTUAL_CHECKS: [&str; 4] = ["broadcast/no-loss", "g-set/no-loss", "/sum", "/convergence"];
@@ -35,23 +36,23 @@ pub(crate) struct Monitor {
 
 #[derive(Default)]
 struct Delays {
-    /// The slowdowns of the slow probes since the last fast one.
-    slowdowns: Vec<u32>,
-    /// The first evidence of an overload.
-    evidence: Option<String>,
+    probes: usize,
+    slow_probes: usize,
+    /// The first time that a timer was far too late.
+    standstill: Option<String>,
 }
 
 impl Monitor {
     /// Starts the probes. Late timers alone miss a busy machine, because a scheduler prefers a
     /// process that has slept.
-    pub(crate) fn start(started: Instant) -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         let delays = Arc::<Mutex<Delays>>::default();
         let shared = delays.clone();
         let (stop, stopped) = mpsc::channel();
         thread::Builder::new().spawn(move || {
             while stopped.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let slowdown = probe();
-                lock(&shared).add_probe(started.elapsed(), slowdown);
+                lock(&shared).add_probe(slowdown);
             }
         })?;
         Ok(Self { delays, _stop: stop })
@@ -61,7 +62,7 @@ impl Monitor {
     pub(crate) fn add_timer(&self, due: Duration, now: Duration) {
         let lateness = now.saturating_sub(due);
         if LATENESS_LIMIT <= lateness {
-            lock(&self.delays).evidence.get_or_insert_with(|| {
+            lock(&self.delays).standstill.get_or_insert_with(|| {
                 let [due, lateness] = [due, lateness].map(|time| time.as_secs_f64());
                 format!("at {due:.1} s the test stood still for {lateness:.1} s")
             });
@@ -77,7 +78,7 @@ impl Monitor {
     /// says that the only mistake in the protocol is a late response. Returns whether there was an
     /// overload.
     pub(crate) fn qualify(&self, test_run: &mut TestRun, has_timed_out: bool) -> bool {
-        let Some(evidence) = lock(&self.delays).evidence.take() else { return false };
+        let Some(evidence) = lock(&self.delays).evidence() else { return false };
         for result in &mut test_run.results {
             let is_liveness = match result.id {
                 "test/protocol" => has_timed_out,
@@ -99,17 +100,18 @@ impl Monitor {
 }
 
 impl Delays {
-    fn add_probe(&mut self, now: Duration, slowdown: u32) {
-        if slowdown < SLOWDOWN_LIMIT {
-            return self.slowdowns.clear();
-        }
-        self.slowdowns.push(slowdown);
-        if self.slowdowns.len() == SLOW_PROBES {
-            let least = self.slowdowns.iter().min().unwrap_or(&slowdown);
-            let now = now.as_secs_f64();
-            let evidence = format!("at {now:.1} s a process got only 1/{least} of a core");
-            self.evidence.get_or_insert(evidence);
-        }
+    fn add_probe(&mut self, slowdown: u32) {
+        self.probes += 1;
+        self.slow_probes += usize::from(SLOWDOWN_LIMIT <= slowdown);
+    }
+
+    fn evidence(&self) -> Option<String> {
+        let Self { probes, slow_probes, .. } = *self;
+        let is_slow = SLOW_PROBES <= slow_probes && probes <= SLOW_PROBES * slow_probes;
+        let slowness = format!(
+            "in {slow_probes} of {probes} samples a process got at most 1/{SLOWDOWN_LIMIT} of a core"
+        );
+        self.standstill.clone().or(is_slow.then_some(slowness))
     }
 }
 
@@ -133,14 +135,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_slow_probes_in_a_row_are_an_overload() {
+    fn busy_moment_is_no_overload() {
         let mut delays = Delays::default();
-        for slowdown in [4, 4, 4, 200, 9, 5, 20, 12] {
-            delays.add_probe(Duration::ZERO, slowdown);
+        for slowdown in [20, 9, 200, 4, 4, 4, 1, 1, 1, 7] {
+            delays.add_probe(slowdown);
         }
-        assert_eq!(delays.evidence, None);
-        delays.add_probe(Duration::from_secs(3), 30);
-        assert_eq!(delays.evidence.unwrap(), "at 3.0 s a process got only 1/12 of a core");
+        assert_eq!(delays.evidence(), None);
+        delays.add_probe(30);
+        assert!(delays.evidence().unwrap().starts_with("in 4 of 11 samples"));
     }
 
     #[test]
@@ -155,7 +157,7 @@ mod tests {
             let violation = Violation { reason: String::new(), operations: Vec::new() };
             let results = vec![CheckResult::new(id, "", 1, Some(violation))];
             let mut test_run = TestRun { results, ..TestRun::default() };
-            let monitor = Monitor::start(Instant::now()).unwrap();
+            let monitor = Monitor::start().unwrap();
             monitor.add_timer(Duration::ZERO, LATENESS_LIMIT);
             monitor.qualify(&mut test_run, has_timed_out);
             assert_eq!(test_run.verdict(), expected, "{id}");

@@ -89,7 +89,7 @@ pub async fn run(
         logs: logs.with_context(cannot_write)?,
         journal: Journal::create(&directory.join("messages.jsonl")).with_context(cannot_write)?,
         started,
-        monitor: Monitor::start(started.into_std()).context("cannot start a thread")?,
+        monitor: Monitor::start().context("cannot start a thread")?,
         last_step: Duration::ZERO,
         is_starting: true,
         owners: Vec::new(),
