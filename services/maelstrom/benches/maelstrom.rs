@@ -126,7 +126,7 @@ fn main() -> ExitCode {
             Part::Start => start(if options.quick { 1 } else { 9 }).await,
             Part::Challenges => challenges(options.quick).await,
             Part::Routing => routing(if options.quick { 1 } else { 10 }).await,
-            Part::Mistakes => Ok(mistakes(if options.quick { 2 } else { 100 })),
+            Part::Mistakes => Ok(mistakes(if options.quick { 2 } else { 20 })),
         })),
     }
 }

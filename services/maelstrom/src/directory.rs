@@ -1,9 +1,9 @@
 //! The working directory of the nodes, which is new for each run.
 //!
 //! Relative paths must work in it as in the user's directory, so it mirrors that one. Small files
-//! and directories are copied, so that a node changes only the copy. Large and hidden ones, such as
-//! `target` and `.git`, are linked, and so is whatever `..` leads to. A node that writes below such
-//! a link changes the original.
+//! and directories are copied, so that a node changes only the copy. Large ones, such as `target`,
+//! are linked, and so is whatever `..` leads to. A node that writes below such a link changes the
+//! original. Of a small hidden directory only the files are linked, because they may be secrets.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -65,8 +65,7 @@ impl WorkingDirectory {
         }
         let mut budget = TOTAL_BYTES;
         for entry in entries(&original) {
-            let is_hidden = entry.file_name().is_some_and(|it| it.as_encoded_bytes()[0] == b'.');
-            let size = directory.size(&entry, budget.min(ENTRY_BYTES)).filter(|_| !is_hidden);
+            let size = directory.size(&entry, budget.min(ENTRY_BYTES));
             budget -= size.unwrap_or(0);
             directory.add(&entry, &mirror(&entry), size.is_some())?;
         }
@@ -118,7 +117,10 @@ impl WorkingDirectory {
                 self.add(entry, &to.join(entry.file_name().unwrap_or_default()), true)
             });
         }
-        if metadata.is_some_and(|metadata| metadata.is_file()) && File::open(from).is_ok() {
+        let is_hidden = from
+            .strip_prefix(&self.original)
+            .is_ok_and(|it| it.as_os_str().as_encoded_bytes().starts_with(b"."));
+        if metadata.is_some_and(|it| it.is_file()) && !is_hidden && File::open(from).is_ok() {
             fs::copy(from, to)?;
             // A build tool would otherwise build again, which is only slower.
             let _ = modified(from).map(|time| File::open(to)?.set_modified(time));
@@ -183,6 +185,7 @@ mod tests {
             fs::create_dir_all(user.join(name).parent().unwrap()).unwrap();
             fs::write(user.join(name), text).unwrap();
         }
+        fs::create_dir(user.join(".state")).unwrap();
         let output = user.join("out");
         fs::create_dir(&output).unwrap();
         for _ in 0..2 {
@@ -191,7 +194,7 @@ mod tests {
                 assert!(fs::read_to_string(directory.path.join(name)).unwrap() == text, "{name}");
             }
             assert_eq!(directory.leftovers, [Path::new("data/raft-n0.json")]);
-            for name in ["data/raft-n0.json", "new"] {
+            for name in ["data/raft-n0.json", "new", ".state/new"] {
                 File::create_new(directory.path.join(name)).unwrap();
             }
             fs::write(directory.path.join("data/state"), "changed").unwrap();
@@ -199,7 +202,7 @@ mod tests {
         assert_eq!(entries(&output), [output.join("files")]);
         assert_eq!(
             entries(&output.join("files")),
-            ["files/data", "files/new"].map(|it| output.join(it))
+            ["files/.state", "files/data", "files/new"].map(|it| output.join(it))
         );
         assert_eq!(fs::read_to_string(user.join("data/raft-n0.json")).unwrap(), "old");
         assert!(WorkingDirectory::create(&output.join("files"), &output, &[]).is_err());

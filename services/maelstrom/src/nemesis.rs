@@ -9,6 +9,7 @@ mod plans;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use chassis::client::inject::Direction;
 use fault_test::{Episode, FaultKind, Groups, Schedule};
 use rand::Rng as _;
 
@@ -257,7 +258,10 @@ impl Nemesis {
         // The others replace a paused leader only if they are a majority.
         let count = nodes.len();
         let max_faulty = if kind == FaultKind::Pause { (count - 1) / 2 } else { count / 2 + 1 };
-        let groups = self.schedule.split(kind, order, max_faulty);
+        let mut groups = self.schedule.split(kind, order, max_faulty);
+        if kind == FaultKind::OneWayPartition && matches!(aim, Aim::Busiest) {
+            groups.direction = Direction::Out;
+        }
         if kind.is_network_fault() {
             self.groups = Some(groups.clone());
         }

@@ -137,13 +137,16 @@ fn check(
     let initial = options.initial_value.as_ref().unwrap_or(&Value::Null);
     // Another tool's history names processes, and only some of them send final reads.
     let nodes = nodes(history, |operation| is_maelstrom || is_final(operation));
+    let has_final_reads = history.operations.iter().any(is_final);
     Ok(match options.model {
         ModelName::CasRegister => vec![register::check(history, LINEARIZABLE, initial)],
         ModelName::Mutex => vec![register::check_mutex(history, LINEARIZABLE)],
         ModelName::Kv => vec![kv::check(history, LINEARIZABLE)],
         ModelName::RwRegister => transactions::check(history, Datatype::Register, consistency),
         ModelName::ListAppend => transactions::check(history, Datatype::List, consistency),
-        ModelName::Set | ModelName::SetFull if is_maelstrom => {
+        ModelName::Set | ModelName::SetFull
+            if is_maelstrom || (options.model == ModelName::Set && has_final_reads) =>
+        {
             by_key(history, |history| set::check(history, &set::G_SET, &nodes).0)
         }
         ModelName::Set => by_key(history, |history| set::check_last_read(history, false)),

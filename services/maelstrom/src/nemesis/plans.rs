@@ -122,11 +122,11 @@ pub(super) fn episode(episode: Episode, aim: Aim, short: Duration) -> Vec<Step> 
     steps
 }
 
-/// Blocks one direction for a moment. Requests arrive and their responses are lost, so a retry must
-/// not count twice.
+/// Blocks the messages from the busiest node for a moment. Requests take effect there and their
+/// responses are lost, so a retry must not count twice, and a timeout is no definite error.
 pub(super) fn lost_responses(short: Duration) -> Vec<Step> {
     vec![
-        Step::after(Duration::ZERO, Action::Inject(FaultKind::OneWayPartition, Aim::Other)),
+        Step::after(short / 4, Action::Inject(FaultKind::OneWayPartition, Aim::Busiest)),
         Step::after(short / 2, Action::Heal),
     ]
 }

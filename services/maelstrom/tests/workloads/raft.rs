@@ -16,7 +16,7 @@ use crate::node::{Message, Node, Outbox, Program};
 pub(crate) const FLAGS: &str = "-w lin-kv --node-count 3 --concurrency 2n --rate 30 \
     --time-limit 60 --nemesis partition,kill";
 const ELECTION_TICKS: Range<u64> = 5..11;
-const ENTRIES_LIMIT: usize = 200;
+const ENTRIES_LIMIT: usize = 40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mistake {

@@ -29,17 +29,51 @@ pub fn check(history: &History, id: &'static str, initial: &Value) -> CheckResul
         let (indexes, operations): (Vec<_>, Vec<_>) =
             operations.filter_map(|(index, it)| Some((index, values.translate(it)?))).unzip();
         let outcome = register::check(&operations);
-        result(id, &indexes, responses(&operations), outcome, |operations, states| {
-            explain(history, operations, &format!("the value was {}", values.words(&states)))
-        })
+        let mut writes = Vec::new();
+        let mut result =
+            result(id, &indexes, responses(&operations), outcome, |operations, states| {
+                let last = operations.last().map(|index| &history.operations[*index]);
+                let seen = last.and_then(observed_value).map(|value| values.state(value));
+                writes = values.last_writes(history, &states, operations);
+                let rejected = values.last_writes(history, seen.as_slice(), operations);
+                let rejected =
+                    rejected.into_iter().find(|it| error(&history.operations[*it]).is_some());
+                writes.extend(rejected);
+                let state = format!("the value was {}", values.words(&states));
+                explain(history, operations, &state) + &blame_rejection(history, rejected)
+            });
+        if let Some(violation) = &mut result.violation {
+            violation.operations.extend(writes);
+            violation.operations.sort_unstable();
+            violation.operations.dedup();
+        }
+        result
     });
     // A store that forgets every write is linearizable until a client looks.
-    let reads = history.succeeded("read").map(|(.., value)| value);
-    let mut observed = reads.chain(history.succeeded("cas").map(|(_, cas, _)| &cas.input["from"]));
-    if observed.any(|value| value != initial) {
+    if history.operations.iter().filter_map(observed_value).any(|value| value != initial) {
         return result;
     }
     result.inconclusive("no read and no successful cas has observed a written value")
+}
+
+/// The value that a successful read or cas has found.
+fn observed_value(operation: &Operation) -> Option<&Value> {
+    let response = operation.response().filter(|_| operation.name != "write")?;
+    Some(if operation.name == "read" { response } else { &operation.input["from"] })
+}
+
+/// Names the write of the observed value, if its node has claimed that it had no effect.
+fn blame_rejection(history: &History, rejected: Option<usize>) -> String {
+    let Some(write) = rejected.map(|index| &history.operations[index]) else {
+        return String::new();
+    };
+    format!(
+        "; the last {} of the observed value was rejected by {} at {}, with an error that means \
+         that it had no effect",
+        write.name,
+        node(write),
+        seconds(write.ended_us)
+    )
 }
 
 /// Checks locks with `acquire` and `release`, which are free at first.
@@ -88,6 +122,19 @@ impl Values {
         };
         let response = Some((operation.ended_us, output));
         Some(Translated { input, invoked: operation.began_us, response })
+    }
+
+    /// For each state, the last write or cas of it that began before the end of these operations.
+    fn last_writes(&mut self, history: &History, states: &[u64], before: &[usize]) -> Vec<usize> {
+        let until_us = before.iter().map(|index| history.operations[*index].ended_us).max();
+        let mut writes = BTreeMap::new();
+        for (index, operation) in history.operations.iter().enumerate() {
+            let field = if operation.name == "cas" { "to" } else { "value" };
+            if operation.name != "read" && Some(operation.began_us) <= until_us {
+                writes.insert(self.state(&operation.input[field]), index);
+            }
+        }
+        states.iter().filter_map(|state| writes.get(state).copied()).collect()
     }
 
     fn words(&self, states: &[u64]) -> String {

@@ -107,7 +107,17 @@ impl Reader {
                  does not, add --ignore-fields {name}"
             );
         }
+        let has_value = event.contains_key("value");
         let fields = Fields::deserialize(Value::Object(event))?;
+        ensure!(
+            fields.time.is_null() || fields.time.is_number(),
+            "\"time\" must be a number; if the events are in the order of time, add \
+             --ignore-fields time"
+        );
+        ensure!(
+            has_value || fields.kind != Kind::Ok || fields.f.as_deref() != Some("read"),
+            "this read has no \"value\"; write null if it has found nothing"
+        );
         let model = options.model;
         let names = model.operations();
         // Elle looks only at the steps of a transaction, so its histories may omit the name.

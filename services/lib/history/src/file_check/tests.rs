@@ -126,3 +126,22 @@ fn time_that_goes_backwards_is_an_error_only_if_it_changes_the_result() {
     let error = error(&text("1 :time 1 > 1 :time 2"), CasRegister);
     assert!(error.starts_with("line 3: the time goes backwards"), "{error}");
 }
+
+#[test]
+fn times_values_and_final_reads_are_not_ignored() {
+    let invoke = r#"{"process":0,"type":"invoke","f":"read","time":"10:00"}"#;
+    assert!(error(invoke, CasRegister).starts_with("line 1: \"time\" must be a number"));
+    let read = edn("ok read nil").replace(" :value nil", "");
+    assert!(error(&read, CasRegister).starts_with("line 2: this read has no \"value\""));
+    let reads = edn("ok read nil > [], ok read nil > [1]").replace(":read", ":read :final? true");
+    assert_eq!(verdict(&(edn("ok add 1") + &reads), &CheckOptions::new(Set)), Failed);
+}
+
+#[test]
+fn read_of_a_rejected_write_names_that_write() {
+    let text = edn("ok write 1, fail write 2, ok read nil > 2");
+    let (_, results) = check_file(&text, &CheckOptions::new(CasRegister)).unwrap();
+    let violation = results[0].violation.as_ref().unwrap();
+    assert!(violation.reason.contains("was rejected by the node of process 1"), "{violation:?}");
+    assert_eq!(violation.operations, [0, 1, 2]);
+}
