@@ -65,7 +65,7 @@ impl Protocol for Node {
             Input::Timeout(id)
             | Input::Message(_, Message::No(id))
             | Input::Request(Request::Abort(id)) => self.decide(id, Status::Aborted, out),
-            Input::Unreachable(_) | Input::Transferring(_) => (),
+            Input::Unreachable(_) | Input::Transferring(_) | Input::Synced(_) => (),
         }
     }
 

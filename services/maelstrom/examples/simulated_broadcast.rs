@@ -91,7 +91,7 @@ impl Protocol for Broadcast {
                 }
                 out.arm((), RETRY_INTERVAL);
             }
-            Input::Start | Input::Unreachable(_) | Input::Transferring(_) => (),
+            Input::Start | Input::Unreachable(_) | Input::Transferring(_) | Input::Synced(_) => (),
         }
     }
 

@@ -217,7 +217,6 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let (storage, records) = Storage::open(&directory, &owner)
         .with_context(|| format!("RAFT_DIRECTORY={}", directory.display()))?;
     let random = StdRng::seed_from_u64(chassis::seed());
-    let heartbeat_interval = config.heartbeat_interval;
     let protocol = Raft::new(config, initial_members, records, random);
     let (inbox, receiver) = Inbox::new();
     // The legacy client's `suspend` (see `docs/origin.md`) needs no setting on loopback, whose
@@ -236,7 +235,6 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         owner,
         storage,
         quota_bytes,
-        heartbeat_interval,
         accepts_suspend,
         is_textbook,
     };

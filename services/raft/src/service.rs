@@ -6,7 +6,7 @@
 //! | `store.rs` | how a request reaches the store; sessions |
 //! | `cluster.rs`, `backup.rs` | members, leadership, snapshots, backup and restore |
 //! | `peers.rs` | the links to the other members, and when a blank node may vote |
-//! | `slow_disk.rs` | keeps a leader when all disks are slow, and replaces one whose disk stalls |
+//! | `slow_disk.rs` | notices a disk that has stalled |
 //! | `rights.rs` | what each certificate allows |
 //! | `raft.rs`, `peer.rs`, `compat.rs` | the calls of the course document |
 //! | `lab.rs` | elections with the servers of students, in textbook mode |
@@ -59,7 +59,6 @@ use self::metrics::Metrics;
 use self::peer::UnaryCallers;
 pub(crate) use self::peers::Bootstrap;
 use self::peers::Membership;
-use self::slow_disk::Disks;
 use self::spans::CommandSpans;
 use self::store::Routing;
 use crate::config::Members;
@@ -91,7 +90,6 @@ pub(crate) struct Node {
     pub(crate) owner: Owner,
     pub(crate) storage: Storage,
     pub(crate) quota_bytes: u64,
-    pub(crate) heartbeat_interval: Duration,
     /// Whether the course's client may suspend the node.
     pub(crate) accepts_suspend: bool,
     /// Whether it runs the paper's algorithm without additions.
@@ -109,7 +107,7 @@ struct Shared {
     membership: Arc<Membership>,
     connector: Connector,
     faults: InjectedFaults,
-    disks: Mutex<Disks>,
+    is_disk_stalled: watch::Sender<bool>,
     event_log: EventLog,
     events: Events,
     shutdown: Shutdown,
@@ -159,7 +157,7 @@ impl Service {
             node,
             connector: chassis.connector.clone(),
             faults: chassis.faults.clone(),
-            disks: Mutex::default(),
+            is_disk_stalled: watch::Sender::new(false),
             event_log: EventLog::new(raft.state()),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
@@ -210,18 +208,24 @@ impl Service {
         self.0.leadership.borrow().leader.is_some()
     }
 
-    /// Keeps the node ready while it has a leader and the data of the cluster.
+    /// Keeps the node ready while it has a leader, the data of the cluster, and a working disk.
     async fn track_readiness(self) {
         let mut leadership = self.0.leadership.subscribe();
+        let mut is_disk_stalled = self.0.is_disk_stalled.subscribe();
         loop {
+            let has_disk = !*is_disk_stalled.borrow_and_update();
             let has_leader = leadership.borrow_and_update().leader.is_some();
-            let can_serve = has_leader && self.lab_obstacle().is_none();
+            let can_serve = has_disk && has_leader && self.lab_obstacle().is_none();
             let is_ready = can_serve && self.has_data().await.unwrap_or(false);
             self.0.is_ready.send_if_modified(|was| std::mem::replace(was, is_ready) != is_ready);
             if has_leader && !is_ready {
                 sleep(POLL_INTERVAL).await;
-            } else if leadership.changed().await.is_err() {
-                return;
+            } else {
+                // This task keeps the senders alive, so neither fails.
+                tokio::select! {
+                    _ = leadership.changed() => (),
+                    _ = is_disk_stalled.changed() => (),
+                }
             }
         }
     }
@@ -236,7 +240,7 @@ impl Service {
 
     /// What this node waits for, and how to end the wait.
     fn waiting(&self) -> Option<String> {
-        if self.disks().is_stalled() {
+        if *self.0.is_disk_stalled.borrow() {
             return Some("waits for its disk".to_owned());
         }
         if !self.has_leader() {
@@ -251,10 +255,6 @@ impl Service {
     /// Why this node is not ready; empty if it is.
     fn problem(&self) -> String {
         self.waiting().map(|waiting| format!("it {waiting}")).unwrap_or_default()
-    }
-
-    fn disks(&self) -> MutexGuard<'_, Disks> {
-        lock(&self.0.disks)
     }
 
     async fn view(&self) -> Result<View, Status> {
@@ -381,9 +381,6 @@ impl Service {
 
 impl EffectHandler<Raft> for Service {
     fn receive(&mut self, from: NodeId, message: &mut Message) -> bool {
-        if self.is_from_stalled_leader(from, message) {
-            return false;
-        }
         let Err(error) = wire::check_storable(message) else { return true };
         tracing::warn!(from = from.0, %error, "ignored an invalid message");
         false

@@ -172,6 +172,7 @@ impl Connection {
         match effect {
             Effect::Arm(timer, after) => _ = self.timers.insert(timer, now + after),
             Effect::Disarm(timer) => _ = self.timers.remove(&timer),
+            Effect::Write(_) => unreachable!("a transfer writes nothing in the background"),
             Effect::Persist(Record::Write { offset, chunk }) => {
                 self.writes.push(PendingWrite { offset, chunk })
             }

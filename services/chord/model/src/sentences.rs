@@ -34,6 +34,7 @@ impl Narrator {
             Trigger::Start
             | Trigger::Message(..)
             | Trigger::Unreachable(_)
+            | Trigger::Synced
             | Trigger::Timeout(_) => (),
         }
         let mut clauses = Vec::from_iter(input(step));
@@ -73,7 +74,8 @@ impl Narrator {
             Effect::Notify(Notification::Joined(_) | Notification::Ready)
             | Effect::Arm(..)
             | Effect::Disarm(_)
-            | Effect::Persist(_) => None,
+            | Effect::Persist(_)
+            | Effect::Write(_) => None,
         }
     }
 
@@ -159,6 +161,7 @@ fn input(step: &Step<'_>) -> Option<Sentence> {
         Trigger::Start => Sentence::new("starts", rules::JOIN),
         Trigger::Restart => Sentence::new("restarts without its keys", rules::JOIN),
         Trigger::Message(from, message) => return received(step, *from, message),
+        Trigger::Synced => return None,
         Trigger::Unreachable(peer) => {
             Sentence::routine(format!("cannot reach {peer}"), rules::TIMEOUT)
         }

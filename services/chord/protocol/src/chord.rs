@@ -159,6 +159,7 @@ impl Protocol for Chord {
             Input::Start => ring.step(Input::Start),
             Input::Message(from, message) => ring.step(Input::Message(from, message)),
             Input::Unreachable(node) => ring.step(Input::Unreachable(node)),
+            Input::Synced(_) => (),
             Input::Transferring(node) => {
                 ring.step(Input::Transferring(node));
                 self.storage.on_transferring(node.into(), ring);

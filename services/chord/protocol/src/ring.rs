@@ -253,6 +253,7 @@ impl Protocol for Ring {
             Input::Message(_, message) => self.on_message(message, out),
             Input::Timeout(RingTimer::Rpc(request_id)) => self.on_timeout(request_id, out),
             Input::Unreachable(node) => self.on_unreachable(node.into(), out),
+            Input::Synced(_) => (),
             Input::Transferring(node) => self.on_transferring(node.into(), out),
             Input::Request(RingRequest::FindSuccessor(caller, id)) => {
                 self.look_up(id, Goal::Find(caller), None, out);

@@ -96,6 +96,7 @@ fn describe_input(step: &Step) -> Sentence {
             Sentence::new(format!("takes the request {request}"), rule)
         }
         Trigger::Request(_) => mongering::update(step, learned(step)),
+        Trigger::Synced => Sentence::routine("has synced its disk", Rule::NONE),
         Trigger::Unreachable(peer) => {
             Sentence::routine(format!("notices that its connection to {peer} broke"), Rule::NONE)
         }

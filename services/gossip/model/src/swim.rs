@@ -32,7 +32,11 @@ fn rule(step: &Step, text: &'static str) -> Rule {
             rule!(text, "protocol/src/membership.rs", disseminate)
         }
         Trigger::Unreachable(_) => rule!(text, "protocol/src/membership.rs", suspect),
-        Trigger::Start | Trigger::Restart | Trigger::Timeout(_) | Trigger::Request(_) => {
+        Trigger::Start
+        | Trigger::Restart
+        | Trigger::Synced
+        | Trigger::Timeout(_)
+        | Trigger::Request(_) => {
             rule!(text, "protocol/src/membership.rs", announce)
         }
     }

@@ -111,6 +111,7 @@ impl Protocol for Gossip {
             Input::Timeout(Timer::Period) => self.on_period(now, out),
             // The rest belongs to the additions.
             Input::Timeout(Timer::AntiEntropy) => self.start_anti_entropy(now, out),
+            Input::Synced(_) => (),
             Input::Transferring(node) => self.on_transferring(now, node),
             Input::Timeout(Timer::ReportTimeout(version)) => self.reports.respond(version, out),
             Input::Timeout(Timer::Membership(number)) => self.swim(|it| it.on_timeout(number, out)),

@@ -108,7 +108,7 @@ impl Scenario {
                             on_send(([tick, node as u8, to as u8], &message));
                             inputs.push_back((to, Input::Message(ids[node], message)));
                         }
-                        Effect::Notify(_) | Effect::Persist(_) => (),
+                        Effect::Notify(_) | Effect::Persist(_) | Effect::Write(_) => (),
                     }
                 }
             }

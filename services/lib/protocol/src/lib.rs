@@ -5,11 +5,14 @@
 //! dependencies in `Cargo.toml` guarantee that a protocol does no I/O.
 
 pub mod trace;
+mod write_queue;
 
 use std::fmt::{self, Debug, Display};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+pub use self::write_queue::WriteQueue;
 
 /// The shortest time between two [`Input::Transferring`] about one direction of a link.
 pub const TRANSFER_HINT_INTERVAL: Duration = Duration::from_millis(20);
@@ -61,7 +64,7 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     type Request: Debug + Send;
     /// A notification for a local caller.
     type Notification: Debug + Send;
-    /// A record that must be durable before any later effect is performed.
+    /// A change of the durable state. Records reach the disk in the order of their effects.
     type Record: Clone + Debug + Send;
     /// The state that observers see, such as role, term, neighbours and queue.
     type View: Clone + Debug + PartialEq + Serialize + Send;
@@ -92,6 +95,8 @@ pub enum Input<P: Protocol> {
     /// This is only a hint that lets a protocol be patient with a peer behind a slow link. It
     /// repeats about every [`TRANSFER_HINT_INTERVAL`] while the message is under way.
     Transferring(NodeId),
+    /// This many more records of [`Effect::Write`] are durable.
+    Synced(usize),
     /// A timer has fired and is no longer armed.
     Timeout(P::Timer),
     /// A request of a local caller.
@@ -106,6 +111,7 @@ impl<P: Protocol> Debug for Input<P> {
             Self::Message(from, message) => write!(f, "from {from:?} {message:?}"),
             Self::Unreachable(peer) => write!(f, "{peer:?} unreachable"),
             Self::Transferring(peer) => write!(f, "transferring with {peer:?}"),
+            Self::Synced(count) => write!(f, "synced {count}"),
             Self::Timeout(timer) => write!(f, "timeout {timer:?}"),
             Self::Request(request) => write!(f, "request {request:?}"),
         }
@@ -120,8 +126,10 @@ pub enum Effect<P: Protocol> {
     Disarm(P::Timer),
     /// Notifies a local caller.
     Notify(P::Notification),
-    /// Makes a record durable before any later effect is performed.
+    /// Makes a record durable before any later message or notification, also of later steps.
     Persist(P::Record),
+    /// Makes a record durable in the background, and reports that with [`Input::Synced`].
+    Write(P::Record),
     /// Sends a message to a peer. Delivery is not guaranteed.
     Send(NodeId, P::Message),
 }
@@ -133,6 +141,7 @@ impl<P: Protocol> Debug for Effect<P> {
             Self::Disarm(timer) => write!(f, "disarm {timer:?}"),
             Self::Notify(notification) => write!(f, "notify {notification:?}"),
             Self::Persist(record) => write!(f, "persist {record:?}"),
+            Self::Write(record) => write!(f, "write {record:?}"),
             Self::Send(to, message) => write!(f, "to {to:?} {message:?}"),
         }
     }
@@ -165,9 +174,14 @@ impl<P: Protocol> Outbox<P> {
         self.effects.push(Effect::Notify(notification));
     }
 
-    /// Makes a record durable before any later effect is performed.
+    /// Makes a record durable before any later message or notification.
     pub fn persist(&mut self, record: P::Record) {
         self.effects.push(Effect::Persist(record));
+    }
+
+    /// Makes a record durable in the background.
+    pub fn write(&mut self, record: P::Record) {
+        self.effects.push(Effect::Write(record));
     }
 
     /// Sends a message to a peer.

@@ -474,7 +474,9 @@ impl<P: Protocol> Simulator<P> {
                 self.incarnation(node).timers.remove(&timer);
             }
             Effect::Notify(notification) => notifications.push(notification),
-            Effect::Persist(record) => self.member(node).records.push(record),
+            Effect::Persist(record) | Effect::Write(record) => {
+                self.member(node).records.push(record)
+            }
             Effect::Send(to, message) => self.send(node, to, message),
         }
     }

@@ -20,6 +20,8 @@ pub enum Trigger<P: Protocol> {
     Message(NodeId, P::Message),
     /// The link to a peer broke.
     Unreachable(NodeId),
+    /// The disk has finished writes that ran in the background.
+    Synced,
     /// A timer has fired.
     Timeout(P::Timer),
     /// A request of a client, in the words of [`Model::describe_request`]. They are empty in a
@@ -69,6 +71,7 @@ impl<'a, M: Model> NarratedStep<'a, M> {
             Trigger::Message(from, message) => {
                 format!("receives {message:?} from {}", M::name(*from))
             }
+            Trigger::Synced => "has synced its disk".to_owned(),
             Trigger::Unreachable(peer) => format!("cannot reach {}", M::name(*peer)),
             Trigger::Timeout(timer) => format!("times out with {timer:?}"),
             Trigger::Request(request) => format!("receives the request {request}"),

@@ -156,6 +156,7 @@ fn describe_input(step: &Step) -> Sentence {
             let rule = if request.starts_with("send") { ADD_TO_BATCH } else { Rule::NONE };
             Sentence::routine(format!("takes the request {request}"), rule)
         }
+        Trigger::Synced => Sentence::routine("has synced its disk", Rule::NONE),
         Trigger::Unreachable(peer) => {
             Sentence::new(format!("suspects {peer}, because their connection broke"), SUSPECT)
         }

@@ -134,7 +134,9 @@ fn describe_event(step: &Step) -> Sentence {
             Sentence::new("has heard from all processes, and begins", BEGIN)
         }
         Trigger::Message(from, _) => Sentence::routine(format!("is greeted by {from}"), BEGIN),
-        Trigger::Unreachable(_) | Trigger::Timeout(_) => Sentence::routine("waits", Rule::NONE),
+        Trigger::Unreachable(_) | Trigger::Synced | Trigger::Timeout(_) => {
+            Sentence::routine("waits", Rule::NONE)
+        }
     }
 }
 

@@ -112,7 +112,11 @@ impl<T: Clone + Debug + Send + 'static> Protocol for Lamport<T> {
             Input::Request(content) => self.multicast(content, out),
             Input::Message(from, message) => self.on_message(from, message, out),
             // The algorithm has no timer, and knows nothing of failures.
-            Input::Start | Input::Timeout(_) | Input::Unreachable(_) | Input::Transferring(_) => (),
+            Input::Start
+            | Input::Timeout(_)
+            | Input::Unreachable(_)
+            | Input::Transferring(_)
+            | Input::Synced(_) => (),
         }
         while let Some(delivery) = self.next_delivery() {
             out.notify(delivery);

@@ -278,6 +278,7 @@ impl Protocol for Multicast {
                 self.suspect(peer);
                 self.check_view(now, out);
             }
+            Input::Synced(_) => (),
             Input::Transferring(peer) => self.on_transferring(now, peer),
             Input::Message(from, message) => match message {
                 Message::Heartbeat(heartbeat) => self.on_heartbeat(now, from, heartbeat, out),

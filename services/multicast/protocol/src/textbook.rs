@@ -54,7 +54,10 @@ impl Multicast {
                 | Message::DoViewChange(_)
                 | Message::StartView(_) => (),
             },
-            Input::Message(..) | Input::Unreachable(_) | Input::Transferring(_) => (),
+            Input::Message(..)
+            | Input::Unreachable(_)
+            | Input::Transferring(_)
+            | Input::Synced(_) => (),
         }
     }
 

@@ -193,7 +193,8 @@ impl Process {
                 | Effect::Disarm(_)
                 | Effect::Notify(_)
                 | Effect::Send(..)
-                | Effect::Persist(_) => (),
+                | Effect::Persist(_)
+                | Effect::Write(_) => (),
             }
         }
         if let Trigger::Message(from, Message::Heartbeat { two_way: true }) = *step.trigger {

@@ -117,6 +117,7 @@ impl Node {
                 Input::Message(from, message)
             }
             Input::Unreachable(peer) => Input::Unreachable(peer),
+            Input::Synced(count) => Input::Synced(count),
             Input::Transferring(peer) => Input::Transferring(peer),
             Input::Timeout(Timer::Heartbeat) => Input::Timeout(overlay::Timer::Heartbeat),
             Input::Timeout(Timer::Expire(id)) => Input::Timeout(overlay::Timer::Expire(id)),

@@ -70,6 +70,7 @@ pub(crate) fn explain(step: &Step<'_>) -> Sentence {
     let (cause, rule) = match step.trigger {
         Trigger::Start => ("starts".to_owned(), Rule::NONE),
         Trigger::Restart => ("restarts without its requests".to_owned(), Rule::NONE),
+        Trigger::Synced => ("has synced its disk".to_owned(), Rule::NONE),
         Trigger::Unreachable(peer) => {
             (format!("has no connection to {}", name(*peer)), UNREACHABLE)
         }
@@ -84,6 +85,7 @@ pub(crate) fn explain(step: &Step<'_>) -> Sentence {
         step.trigger,
         Trigger::Start
             | Trigger::Unreachable(_)
+            | Trigger::Synced
             | Trigger::Timeout(Timer::Heartbeat | Timer::Work(_))
             | Trigger::Message(_, Message::Heartbeat { .. })
     );

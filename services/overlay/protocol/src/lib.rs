@@ -212,7 +212,7 @@ impl Protocol for Overlay {
             Input::Message(from, message) => self.receive(from, message, out),
             Input::Unreachable(peer) => self.mark_down(peer, out),
             // A request has a deadline, however slow the link is.
-            Input::Transferring(_) => (),
+            Input::Transferring(_) | Input::Synced(_) => (),
             Input::Timeout(Timer::Heartbeat) => self.check_heartbeats(out),
             Input::Timeout(Timer::Expire(request_id)) => self.expire(request_id, out),
             Input::Request(Request::Forward(request_id, task, hops)) => {

@@ -1,7 +1,7 @@
 //! The bugs that a setup can inject. Each breaks one rule of the paper.
 
 use protocol::{Effect, Input, NodeId};
-use raft_protocol::{EntryId, Index, Term};
+use raft_protocol::{AppendEntriesResponse, EntryId, Index, Term};
 use raft_store::replicated::{Message, Raft, Record, Request};
 use simulator::{Bug, Mutation, persist_last};
 
@@ -13,6 +13,12 @@ pub(crate) const ALL: &[Bug<Raft>] = &[
         about: "A node responds before its vote or its entries are on disk",
         test: "restarts",
         mutation: || Box::new(PersistAfterSend),
+    },
+    Bug {
+        name: "acknowledge-early",
+        about: "A follower acknowledges entries while its disk still writes them in the background",
+        test: "slow-disks",
+        mutation: || Box::new(AcknowledgeEarly(None)),
     },
     Bug {
         name: "forget-vote",
@@ -53,6 +59,29 @@ impl Mutation<Raft> for PersistAfterSend {
             let Effect::Send(to, Message::AppendEntriesResponse(_)) = effect else { return None };
             Some(format!("{node} acknowledges entry {index} to {to} before it is on disk"))
         })
+    }
+}
+
+/// Has the sender and the round of the AppendEntries in this step.
+struct AcknowledgeEarly(Option<(NodeId, u64)>);
+
+impl Mutation<Raft> for AcknowledgeEarly {
+    fn input(&mut self, _: &Raft, input: Input<Raft>) -> Option<Input<Raft>> {
+        if let Input::Message(leader, Message::AppendEntries(request)) = &input {
+            self.0 = Some((*leader, request.round));
+        }
+        Some(input)
+    }
+
+    fn effects(&mut self, node: NodeId, raft: &Raft, effects: &mut Effects) -> Option<String> {
+        let (leader, round) = self.0.take()?;
+        let index = effects.iter().find_map(|effect| {
+            let Effect::Write(Record::Append(entries)) = effect else { return None };
+            Some(entries.last()?.index)
+        })?;
+        let response = AppendEntriesResponse { term: raft.stats().term, round, outcome: Ok(index) };
+        effects.push(Effect::Send(leader, Message::AppendEntriesResponse(response)));
+        Some(format!("{node} acknowledges entry {index} to {leader} before it is on disk"))
     }
 }
 

@@ -4,7 +4,6 @@
 //! before it has any effect. Each check covers only what the last step has added.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use protocol::{Effect, NodeId};
@@ -37,8 +36,8 @@ pub(crate) const STATE_MACHINE_SAFETY: Invariant = Invariant::new(
 // The rules of a node.
 const PERSISTENCE: Invariant = Invariant::new(
     "Persistence",
-    "A node stores its term and its vote before it sends them, and an entry before it applies it. \
-     Its term never decreases, and it votes once in a term.",
+    "A node stores its term and its vote before it sends them, and a majority stores an entry \
+     before it is committed. A node's term never decreases, and it votes once in a term.",
 );
 const SINGLE_CHANGE: Invariant = Invariant::new(
     "One Change at a Time",
@@ -158,20 +157,25 @@ impl Disk {
     }
 }
 
-/// Entries that a node has applied in memory. That counts only when its disk has caught up.
+/// Entries that a node has applied in memory. That counts only when its messages no longer wait for
+/// its disk.
 struct Commit {
-    indexes: RangeInclusive<u64>,
+    first: Index,
+    last: EntryId,
     /// The node's term at that time.
     term: Term,
-    /// The number of records that the node had written by then.
+    /// The number of records that its messages waited for.
     records: usize,
+    /// How many disks must have the entries: for a leader, a majority of its voters.
+    copies: usize,
 }
 
 /// A running node after its last step.
 struct Memory {
     stats: Stats,
-    /// The number of its records, durable or not.
+    /// The number of its records, durable or not, and of those that its messages wait for.
     records: usize,
+    awaited_records: usize,
     /// Its last entry, if it leads.
     last_as_leader: Option<Entry>,
 }
@@ -228,10 +232,20 @@ impl Invariants {
             memory.last_as_leader = raft.entry(stats.last).filter(|_| stats.is_leader).cloned();
         }
 
-        memory.records += step.effects.iter().filter(|it| matches!(it, Effect::Persist(_))).count();
+        for effect in step.effects {
+            memory.records += usize::from(matches!(effect, Effect::Persist(_) | Effect::Write(_)));
+            if let Effect::Persist(_) = effect {
+                memory.awaited_records = memory.records;
+            }
+        }
         if before.applied < stats.applied {
-            let indexes = before.applied.0 + 1..=stats.applied.0;
-            let commit = Commit { indexes, term: stats.term, records: memory.records };
+            let commit = Commit {
+                first: before.applied.next(),
+                last: EntryId { index: stats.applied, term: stats.applied_term },
+                term: stats.term,
+                records: memory.awaited_records,
+                copies: if stats.is_leader { before.voters.min(stats.voters) / 2 + 1 } else { 1 },
+            };
             self.disk(node).commits.push_back(commit);
         }
         Ok(())
@@ -271,18 +285,18 @@ impl Invariants {
     pub(crate) fn check(&mut self, step: &Step) -> Result<(), Violation> {
         let node = step.node;
         let records = step.cluster.records(node);
-        self.check_durable_commits(step)?;
         while let Some(record) = records.get(self.disk(node).records) {
             self.disk(node).records += 1;
             self.check_record(step, record)?;
-            self.check_durable_commits(step)?;
         }
+        self.check_durable_commits(step)?;
         if let Some(raft) = step.protocol.filter(|_| !self.memories.contains_key(&node)) {
             // The node has just started, and the crash before has erased its waiting commits.
             self.disk(node).commits.clear();
             let stats = raft.stats();
             require!(self.disk(node).term <= stats.term, PERSISTENCE, "{node} forgets its term");
-            let memory = Memory { stats, records: records.len(), last_as_leader: None };
+            let records = records.len();
+            let memory = Memory { stats, records, awaited_records: records, last_as_leader: None };
             self.memories.insert(node, memory);
         }
         for notification in step.notifications {
@@ -403,17 +417,35 @@ impl Invariants {
             let Some(commit) = disk.commits.pop_front_if(|it| it.records <= disk.records) else {
                 return Ok(());
             };
-            let base = disk.base.index;
-            // A crash may have torn the last record.
-            let has_crashed = step.protocol.is_none() || !self.memories.contains_key(&node);
-            for index in commit.indexes.map(Index).filter(|index| base < *index) {
-                let Some(entry) = self.disk(node).log.get(&index).cloned() else {
-                    require!(has_crashed, PERSISTENCE, "{node} applies the unstored entry {index}");
-                    break;
-                };
-                self.check_commit(step, entry, commit.term)?;
+            let Commit { first, last, term, copies, .. } = commit;
+            let has_copy = |disk: &&Disk| last.index < disk.base.index || disk.has(last);
+            let found = self.disks.values().filter(has_copy).count();
+            if found < copies {
+                // A crash may have torn the last record.
+                let has_crashed = step.protocol.is_none() || !self.memories.contains_key(&node);
+                if has_crashed {
+                    continue;
+                }
+                let index = last.index;
+                let is_valid = !self.checks_persistence;
+                require!(is_valid, PERSISTENCE, "{node} commits entry {index} on {found} disks");
+            }
+            for entry in self.durable_entries(first, last).into_iter().rev() {
+                self.check_commit(step, entry, term)?;
             }
         }
+    }
+
+    /// The entries from `last` back to `first`, or none if `last` has never been durable.
+    fn durable_entries(&self, first: Index, mut last: EntryId) -> Vec<Arc<Entry>> {
+        let mut entries = Vec::new();
+        while first <= last.index
+            && let Some(Evidence { fact: (entry, previous_term), .. }) = self.entries.get(&last)
+        {
+            entries.push(entry.clone());
+            last = EntryId { index: last.index.previous(), term: *previous_term };
+        }
+        entries
     }
 
     fn check_commit(

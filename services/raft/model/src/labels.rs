@@ -137,9 +137,6 @@ pub(crate) fn label(message: &Message) -> Label {
         Message::TimeoutNow { term } => {
             request("TimeoutNow", 5, "take over", numbers([("term", term.0)]))
         }
-        Message::Syncing { term } => {
-            Label { is_routine: true, ..request("Syncing", 6, "", numbers([("term", term.0)])) }
-        }
         Message::Propose(..) | Message::ReadIndex(_) | Message::ConfChange(..) => {
             request("Forwarded request", 1, "request", vec![("content", format!("{message:?}"))])
         }

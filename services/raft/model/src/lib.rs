@@ -85,6 +85,7 @@ impl Model for RaftModel {
         Parameter::addition("no_op", "No-op: a leader begins with an empty entry"),
         Parameter::addition("fast_backtracking", "Fast backtracking: go back by a whole term"),
         Parameter::addition("pipelining", "Pipelining: send before the last response"),
+        Parameter::addition("background_writes", "Background writes: go on while a disk syncs"),
         Parameter::addition("commit_broadcast", "Commit broadcast: announce a commit at once"),
         Parameter::addition("forwarding", "Forwarding: followers pass requests to the leader"),
         Parameter::advanced("doublings", "How often backoff may double the timeout", [0, 4, 4]),
@@ -126,6 +127,7 @@ impl Model for RaftModel {
         "no-op",
         "fast-backtracking",
         "pipelining",
+        "background-writes",
         "commit-broadcast",
         "forwarding",
         // The injected bugs.
@@ -137,6 +139,7 @@ impl Model for RaftModel {
         let election_timeout = setup.duration("election_min")..=setup.duration("election_max");
         ensure!(!election_timeout.is_empty(), "election_max must be at least election_min");
         let size = |name| setup.number(name) as usize;
+        let has_slow_disks = 0 < setup.number("sync") || 0 < setup.number("stalls");
         let config = Config {
             election_timeout,
             heartbeat_interval: setup.duration("heartbeat"),
@@ -149,6 +152,8 @@ impl Model for RaftModel {
             no_op: setup.is_on("no_op"),
             fast_backtracking: setup.is_on("fast_backtracking"),
             pipelining: setup.is_on("pipelining"),
+            // A disk that needs no time would only add a step to each write.
+            background_writes: setup.is_on("background_writes") && has_slow_disks,
             commit_broadcast: setup.is_on("commit_broadcast"),
             lease_reads: setup.is_on("lease_reads"),
             log_bytes: size("log_bytes"),

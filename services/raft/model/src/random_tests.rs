@@ -150,6 +150,14 @@ pub(crate) const ALL: &[RandomTest<RaftModel>] = &[
         generate: restart_often,
         covers: &[(HISTORIES, 300), ("lost records", 100)],
     },
+    RandomTest {
+        name: "slow-disks",
+        seeds: 20,
+        // A sync takes many round trips, so leaders often commit through their followers.
+        setup: |_| "nodes=3 latency=1 sync=40 stalls=5 stall_max=400".to_owned(),
+        generate: lose_power,
+        covers: &[(HISTORIES, 20), ("lost records", 100)],
+    },
 ];
 
 /// Draws the settings of the nodes. The election timeout must exceed a round trip (§5.6).
@@ -299,6 +307,22 @@ fn restart_often(test: &mut Test) -> Result<(), Stop> {
             let put = format!("put x {}", tick / 8);
             let words = if test.random().random_bool(0.4) { "get x" } else { &put };
             test.request(node, words)?;
+        }
+    }
+    test.recover()
+}
+
+/// Restarts all nodes at once between puts and gets, so that all unsynced writes may be lost.
+fn lose_power(test: &mut Test) -> Result<(), Stop> {
+    for tick in 1..=200 {
+        test.run_for(ms(15))?;
+        let node = random_node(test);
+        let put = format!("put x {tick}");
+        let words = if test.random().random_bool(0.4) { "get x" } else { &put };
+        test.request(node, words)?;
+        if tick % 50 == 0 {
+            test.run_for(ms(5))?;
+            test.execute("restart n1 n2 n3")?;
         }
     }
     test.recover()

@@ -4,7 +4,7 @@
 mod elections;
 mod replication;
 
-use protocol::NodeId;
+use protocol::{Effect, NodeId};
 use raft_protocol::{Config, Error, RoleView, ServerEvent, Timer};
 use raft_store::Output;
 use raft_store::replicated::{Message, Notification, Record};
@@ -105,6 +105,7 @@ pub(crate) fn explain(step: &Step, config: &Config) -> Sentence {
             )
         }
         Trigger::Unreachable(peer) => elections::on_unreachable(step, *peer),
+        Trigger::Synced => replication::on_synced(step),
         Trigger::Timeout(timer) => on_timeout(step, *timer, config),
         Trigger::Request(request) => on_request(step, request, "a client"),
         Trigger::Message(from, message) => on_message(step, *from, message, config),
@@ -187,9 +188,6 @@ fn on_message(step: &Step, from: NodeId, message: &Message, config: &Config) -> 
         Message::TimeoutNow { .. } => {
             Sentence::routine(format!("{me} ignores an old request to take over"), Rule::NONE)
         }
-        Message::Syncing { .. } => {
-            Sentence::routine(format!("{me} learns that {from} waits for its disk"), Rule::NONE)
-        }
         Message::Propose(_, _, command) => {
             on_request(step, &format!("{:?}", command.action), &from.to_string())
         }
@@ -215,7 +213,9 @@ fn on_message(step: &Step, from: NodeId, message: &Message, config: &Config) -> 
 fn on_request(step: &Step, request: &str, sender: &str) -> Sentence {
     let me = step.node;
     let view = step.after;
-    let has_snapshot = |it: &_| matches!(it, protocol::Effect::Persist(Record::Compact(_)));
+    let has_snapshot = |it: &_| {
+        matches!(it, Effect::Persist(Record::Compact(_)) | Effect::Write(Record::Compact(_)))
+    };
     if step.effects.iter().any(has_snapshot) {
         let content = entries(1, view.snapshot.0);
         return Sentence::new(

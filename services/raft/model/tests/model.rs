@@ -52,7 +52,8 @@ fn each_bug_violates_an_invariant_that_the_correct_algorithm_keeps() {
 #[test]
 fn simulated_nodes_have_the_settings_of_the_real_ones() {
     let me = NodeId(1);
-    for (setup, config) in [("", Config::new(me)), ("textbook", Config::textbook(me))] {
+    for (setup, config) in [("sync=1", Config::new(me)), ("textbook sync=1", Config::textbook(me))]
+    {
         assert_eq!(Run::<RaftModel>::start(setup).unwrap().model().config(), &config);
     }
 }

@@ -13,6 +13,7 @@
 //! | `no_op.rs` | the entries of the last leader stay uncommitted until a client comes |
 //! | `fast_backtracking.rs` | the repair of a log takes a round trip for each entry |
 //! | `pipelining.rs` | an entry waits for the response to the one before it |
+//! | `background_writes.rs` | heartbeats, reads and later entries wait while a disk syncs |
 //! | `commit_broadcast.rs` | followers apply an entry up to a heartbeat interval late |
 //!
 //! The others act only if a request, the host or the state machine asks for them:
@@ -21,10 +22,11 @@
 //! |---|---|
 //! | `forwarding.rs` | a client must find the leader itself |
 //! | `bootstrap.rs` | servers that have lost their disks form a second cluster |
-//! | `keep_alive.rs` | a slow disk or a long message looks like a dead server |
+//! | `keep_alive.rs` | a long message looks like a dead server |
 //! | `clock.rs` | servers disagree about when a lease expires |
 //! | `validation.rs` | a corrupt message stops a server, or uses up its terms |
 
+pub(crate) mod background_writes;
 mod backoff;
 mod bootstrap;
 mod check_quorum;

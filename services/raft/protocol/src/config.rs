@@ -34,6 +34,8 @@ pub struct Config {
     pub fast_backtracking: bool,
     /// Whether a leader sends further entries before the earlier ones are acknowledged.
     pub pipelining: bool,
+    /// Whether messages overtake the write of entries. An entry then counts once it is durable.
+    pub background_writes: bool,
     /// Whether a leader sends a new commit index without waiting for the next heartbeat.
     pub commit_broadcast: bool,
     /// Whether a leader serves reads locally while its lease lasts, without a round of heartbeats.
@@ -70,6 +72,7 @@ impl Config {
             no_op: true,
             fast_backtracking: true,
             pipelining: true,
+            background_writes: true,
             commit_broadcast: true,
             ..Self::textbook(me)
         }
@@ -90,6 +93,7 @@ impl Config {
             no_op: false,
             fast_backtracking: false,
             pipelining: false,
+            background_writes: false,
             commit_broadcast: false,
             lease_reads: false,
             bootstraps: true,

@@ -66,7 +66,6 @@ impl<S: StateMachine> Debug for Message<S> {
                 write!(f, " next chunk {next_chunk}")
             }
             Self::TimeoutNow { term } => write!(f, "TimeoutNow {term:?}"),
-            Self::Syncing { term } => write!(f, "Syncing {term:?}"),
             Self::Propose(term, request_id, command) => {
                 write!(f, "Propose {term:?} {request_id:?} {command:?}")
             }

@@ -93,6 +93,7 @@ use std::time::Duration;
 use protocol::{NodeId, RequestId};
 use rand::rngs::StdRng;
 
+use self::additions::background_writes::BackgroundWrites;
 use self::additions::clock::Clock;
 use self::additions::forwarding::{Forwarded, Proposal, ReceivedRequestIds};
 use self::additions::pipelining::SendMode;
@@ -169,6 +170,7 @@ pub struct Raft<S: StateMachine> {
     reads: ForwardedReads<S>,
 
     // The additions.
+    writes: BackgroundWrites,
     /// When the last message from a leader arrived. With lease reads, it is initially the time at
     /// which this server started.
     last_heard: Option<Duration>,

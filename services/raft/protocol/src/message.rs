@@ -29,12 +29,6 @@ pub enum Message<S: StateMachine> {
         /// The leader's term.
         term: Term,
     },
-    /// The sender is alive, but waits for its disk and can send nothing else. Its host sends this,
-    /// so that a slow sync causes no election.
-    Syncing {
-        /// The sender's term.
-        term: Term,
-    },
     /// A follower forwards a client's command to the leader of this term, with a unique request id.
     /// It learns the result when it applies the entry.
     Propose(Term, RequestId, S::Command),
@@ -170,7 +164,6 @@ impl<S: StateMachine> Message<S> {
             | Self::InstallSnapshot(InstallSnapshot { term, .. })
             | Self::InstallSnapshotResponse(InstallSnapshotResponse { term, .. })
             | Self::TimeoutNow { term }
-            | Self::Syncing { term }
             | Self::Propose(term, ..) => Some(*term),
             Self::ProposeRejected(..)
             | Self::ReadIndex(_)

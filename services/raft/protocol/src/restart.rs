@@ -9,6 +9,7 @@ use protocol::Outbox;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
+use crate::additions::background_writes::BackgroundWrites;
 use crate::additions::forwarding::INCARNATION_SHIFT;
 use crate::log::Log;
 use crate::read_index::ForwardedReads;
@@ -40,6 +41,7 @@ impl<S: StateMachine> Raft<S> {
             configurations: vec![(Index(0), Arc::new(initial_members))],
             role: Role::Follower,
             leader: None,
+            writes: BackgroundWrites::default(),
             last_heard: None,
             leader_time: (Term(0), Time(0)),
             leader_disconnected: false,

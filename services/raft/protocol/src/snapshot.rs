@@ -54,8 +54,8 @@ impl<S: StateMachine> Raft<S> {
     /// Takes a snapshot and removes the log before it, except for the last `retained_bytes` bytes.
     pub(crate) fn compact(&mut self, retained_bytes: usize, out: &mut Outbox<Self>) {
         let snapshot = self.current_snapshot();
-        self.snapshot_index = snapshot.last.index;
-        out.persist(Record::Compact(Arc::new(snapshot)));
+        self.write_snapshot(snapshot, out); // background_writes.rs
+        self.snapshot_index = self.last_applied;
         out.notify(Notification::Event(ServerEvent::SnapshotTaken(self.snapshot_index)));
         self.log.compact(retained_bytes, self.last_applied);
         self.drop_old_configurations();

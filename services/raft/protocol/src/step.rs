@@ -22,6 +22,7 @@ impl<S: StateMachine> Protocol for Raft<S> {
             Input::Message(from, message) => self.on_message(from, message, out),
             Input::Unreachable(peer) => self.on_unreachable(peer, out),
             Input::Transferring(peer) => self.on_transferring(peer, out),
+            Input::Synced(count) => self.on_synced(count, out),
             Input::Timeout(timer) => self.on_timeout(timer, out),
             Input::Request(request) => self.on_request(request, out),
         }
@@ -67,7 +68,6 @@ impl<S: StateMachine> Raft<S> {
             Message::Propose(term, request_id, command) => {
                 self.on_forwarded_proposal(from, request_id, term, command, out)
             }
-            Message::Syncing { term } => self.on_syncing(from, term, out),
             Message::ProposeRejected(request_id, error) => {
                 self.on_proposal_rejected(request_id, error, out)
             }

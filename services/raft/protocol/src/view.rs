@@ -136,6 +136,10 @@ pub struct Stats {
     pub last: Index,
     /// The last applied entry.
     pub applied: Index,
+    /// The term of that entry.
+    pub applied_term: Term,
+    /// The number of voters in its latest configuration.
+    pub voters: usize,
     /// The size of its log in memory, in bytes.
     pub log_bytes: usize,
     /// The size of its own uncommitted entries, in bytes.
@@ -160,6 +164,8 @@ impl<S: StateMachine> Raft<S> {
             first: self.log.first(),
             last: self.log.last().index,
             applied: self.last_applied,
+            applied_term: self.log.term(self.last_applied).unwrap_or_default(),
+            voters: self.voters().count(),
             log_bytes: self.log.bytes(),
             uncommitted: leader.map_or(0, |leader| leader.uncommitted),
             pending: [self.pending.len(), forwarded, pending_reads],
@@ -192,8 +198,9 @@ impl<S: StateMachine> Raft<S> {
         let mut members = Vec::new();
         for (id, member) in &self.configuration().members {
             let progress = leader.and_then(|leader| leader.progress.get(id));
-            let leader_match =
-                leader.filter(|_| *id == self.config.me).map(|leader| leader.flushed);
+            let leader_match = leader
+                .filter(|_| *id == self.config.me)
+                .map(|leader| leader.flushed.min(self.last_durable()));
             let silence = progress.map(|progress| now.saturating_sub(progress.last_heard));
             members.push(MemberView {
                 id: *id,

@@ -127,7 +127,7 @@ fn master(step: &Step<'_>, before: &MasterView, after: &MasterView) -> Vec<Sente
         Trigger::Restart => Some(recovered(after)),
         Trigger::Message(from, message) => Some(master_received(step, *from, message)),
         Trigger::Timeout(_) => Some(Sentence::routine("checks the leases", CHECK)),
-        Trigger::Unreachable(_) | Trigger::Request(_) => None,
+        Trigger::Unreachable(_) | Trigger::Synced | Trigger::Request(_) => None,
     };
     input.into_iter().chain(changes.map(|change| changed(step, before, change))).collect()
 }
@@ -249,13 +249,17 @@ fn worker(step: &Step<'_>, before: &WorkerView, after: &WorkerView) -> Vec<Sente
         Trigger::Request(_) => {
             Some(Sentence::new("rejects the request, which is for m1", Rule::NONE))
         }
-        Trigger::Start | Trigger::Restart | Trigger::Timeout(_) | Trigger::Unreachable(_) => None,
+        Trigger::Start
+        | Trigger::Restart
+        | Trigger::Timeout(_)
+        | Trigger::Unreachable(_)
+        | Trigger::Synced => None,
     };
     let effects = step.effects.iter().filter_map(|effect| match effect {
         Effect::Notify(Notification::Attempt(id, event)) => {
             attempt_changed(step, &describe_attempt(*id), *event)
         }
-        Effect::Persist(_) => {
+        Effect::Persist(_) | Effect::Write(_) => {
             Some(Sentence::new(format!("begins session {}", after.session), NEW_SESSION))
         }
         Effect::Notify(_) | Effect::Send(..) | Effect::Arm(..) | Effect::Disarm(_) => None,

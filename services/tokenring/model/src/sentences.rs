@@ -25,7 +25,7 @@ pub(crate) fn explain(step: &Step<'_>, clients: &Clients) -> Sentence {
     clauses.extend(step.effects.iter().filter_map(|effect| match effect {
         Effect::Notify(notification) => notified(step, notification, clients),
         Effect::Send(to, message) => sent(step, *to, message, clients),
-        Effect::Arm(..) | Effect::Disarm(_) | Effect::Persist(_) => None,
+        Effect::Arm(..) | Effect::Disarm(_) | Effect::Persist(_) | Effect::Write(_) => None,
     }));
     // A message to all nodes has one clause.
     clauses.dedup_by(|one, other| one.text == other.text);
@@ -66,6 +66,7 @@ fn input(step: &Step<'_>) -> Option<Sentence> {
             Sentence::new("starts with an empty disk", rules::PROBE)
         }
         Trigger::Message(from, message) => received(step, *from, message),
+        Trigger::Synced => Sentence::routine("has synced its disk", Rule::NONE),
         Trigger::Unreachable(peer) => Sentence::routine(format!("cannot reach {peer}"), Rule::NONE),
         Trigger::Timeout(Timer::TokenLost) if step.sent().next().is_none() && !after.has_token => {
             Sentence::routine("may not start an election now", rules::MISS_TOKEN)

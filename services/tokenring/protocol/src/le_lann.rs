@@ -96,7 +96,7 @@ impl Protocol for LeLann {
             Input::Message(_, token) => self.receive(token, out),
             Input::Timeout(Idle) => self.pass(out),
             // The algorithm knows no failures.
-            Input::Start | Input::Unreachable(_) | Input::Transferring(_) => (),
+            Input::Start | Input::Unreachable(_) | Input::Transferring(_) | Input::Synced(_) => (),
         }
     }
 

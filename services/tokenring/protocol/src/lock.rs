@@ -248,7 +248,7 @@ impl RobustLock {
             Input::Message(from, message) => self.on_message(from, message, out),
             Input::Unreachable(peer) => self.suspect(peer, out),
             // No message of the ring is long.
-            Input::Transferring(_) => (),
+            Input::Transferring(_) | Input::Synced(_) => (),
             Input::Timeout(Timer::Idle) => (),
             Input::Timeout(Timer::Heartbeat) => self.on_heartbeat(out),
             Input::Timeout(Timer::Lock) => self.expire_lock(out),

@@ -41,7 +41,11 @@ impl Textbook {
             }
             Input::Timeout(_) => self.run(Input::Timeout(Idle), out),
             Input::Request(request) => self.on_request(request, out),
-            Input::Start | Input::Message(..) | Input::Unreachable(_) | Input::Transferring(_) => {}
+            Input::Start
+            | Input::Message(..)
+            | Input::Unreachable(_)
+            | Input::Transferring(_)
+            | Input::Synced(_) => {}
         }
     }
 
@@ -63,7 +67,7 @@ impl Textbook {
                     out.notify(Notification::Event(Event::Received(FencingToken(token.counter))));
                 }
                 Effect::Notify(Report::Entered) => self.grant(out),
-                Effect::Persist(()) => (),
+                Effect::Persist(()) | Effect::Write(()) => (),
             }
         }
     }

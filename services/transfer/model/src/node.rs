@@ -343,6 +343,7 @@ impl Node {
             match effect {
                 Effect::Arm(timer, after) => out.arm(Timer::Transfer(id, timer), after),
                 Effect::Disarm(timer) => out.disarm(Timer::Transfer(id, timer)),
+                Effect::Write(_) => unreachable!("a transfer writes nothing in the background"),
                 Effect::Persist(record) => {
                     let record = match record {
                         transfer::Record::Write { offset, chunk } => {
@@ -465,7 +466,7 @@ impl Protocol for Node {
                 self.drive(id, Input::Timeout(timer), None, out);
             }
             (Input::Timeout(Timer::Store(id)), _) => self.store(id, out),
-            (Input::Unreachable(_) | Input::Transferring(_), _) => (),
+            (Input::Unreachable(_) | Input::Transferring(_) | Input::Synced(_), _) => (),
         }
         if let Some(wait) = self.path.bottleneck.as_ref().and_then(|link| link.wait(now)) {
             out.arm(Timer::Bottleneck, wait);

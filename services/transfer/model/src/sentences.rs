@@ -144,12 +144,14 @@ pub(crate) fn explain(step: &Step<'_>) -> Sentence {
         | Trigger::Start
         | Trigger::Restart
         | Trigger::Unreachable(_)
+        | Trigger::Synced
         | Trigger::Request(_) => false,
     };
     let [before, after] = [step.before, step.after].map(|it| it.transfers.iter().rfind(is_own));
     let Cause { text, rule, is_routine } = match step.trigger {
         Trigger::Start => routine("starts", Rule::NONE),
         Trigger::Restart => cause("restarts, and has forgotten its transfers", Rule::NONE),
+        Trigger::Synced => routine("has synced its disk".to_owned(), Rule::NONE),
         Trigger::Unreachable(peer) => routine(format!("cannot reach {peer}"), Rule::NONE),
         Trigger::Request(request) if 0 < step.sent().count() => {
             cause(format!("begins to {request}"), HELLO)

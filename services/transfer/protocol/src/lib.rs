@@ -707,7 +707,13 @@ impl Protocol for Transfer {
             (Input::Timeout(Timer::Ack), Phase::CompatReceiving(receiver)) => {
                 receiver.acknowledge(output);
             }
-            (Input::Timeout(_) | Input::Unreachable(_) | Input::Transferring(_), _) => (),
+            (
+                Input::Timeout(_)
+                | Input::Unreachable(_)
+                | Input::Transferring(_)
+                | Input::Synced(_),
+                _,
+            ) => (),
         }
     }
 

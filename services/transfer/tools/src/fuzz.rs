@@ -94,7 +94,9 @@ fn drive(mut transfer: Transfer, datagrams: &[&[u8]]) {
                         inputs.push(Input::Request(Request::Stored));
                     }
                     Effect::Notify(Notification::Failed(_) | Notification::Closed) => return,
-                    Effect::Notify(_) | Effect::Persist(Record::Progress(_)) => (),
+                    Effect::Notify(_) | Effect::Write(_) | Effect::Persist(Record::Progress(_)) => {
+                        ()
+                    }
                 }
             }
         }

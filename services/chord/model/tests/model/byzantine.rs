@@ -55,6 +55,7 @@ impl Protocol for Node {
                     Input::Start => Input::Start,
                     Input::Message(from, message) => Input::Message(from, message),
                     Input::Unreachable(node) => Input::Unreachable(node),
+                    Input::Synced(count) => Input::Synced(count),
                     Input::Transferring(node) => Input::Transferring(node),
                     Input::Timeout(timer) => Input::Timeout(timer),
                     Input::Request(request) => Input::Request(request),
@@ -65,7 +66,7 @@ impl Protocol for Node {
                         Effect::Arm(timer, after) => out.arm(timer, after),
                         Effect::Disarm(timer) => out.disarm(timer),
                         Effect::Notify(notification) => out.notify(notification),
-                        Effect::Persist(record) => match record {},
+                        Effect::Persist(record) | Effect::Write(record) => match record {},
                         Effect::Send(to, message) => out.send(to, message),
                     }
                 }
@@ -117,7 +118,10 @@ impl ByzantineNode {
                 let body = self.body();
                 self.send(to, body, out);
             }
-            Input::Unreachable(_) | Input::Transferring(_) | Input::Request(_) => (),
+            Input::Unreachable(_)
+            | Input::Transferring(_)
+            | Input::Synced(_)
+            | Input::Request(_) => (),
         }
     }
 

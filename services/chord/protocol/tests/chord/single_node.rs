@@ -81,7 +81,7 @@ impl TestNode {
                     }
                 }
                 Effect::Notify(notification) => self.notifications.push(notification),
-                Effect::Send(..) | Effect::Disarm(_) | Effect::Persist(_) => (),
+                Effect::Send(..) | Effect::Disarm(_) | Effect::Persist(_) | Effect::Write(_) => (),
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Runs a protocol on a real clock: a loop over a bounded inbox and the earliest timer.
+//! Runs a protocol on a real clock: a loop over a bounded inbox, the earliest timer and the sync
+//! of its disk.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -6,7 +7,7 @@ use std::future::Future;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace as trace_line};
+use protocol::{Effect, Input, NodeId, Outbox, Protocol, WriteQueue, trace as trace_line};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -19,6 +20,8 @@ use crate::{InboxReceiver, InjectedFaults};
 
 /// Inputs that are processed together, so that one sync makes all their records durable.
 const BATCH_LIMIT: usize = 256;
+/// With this many records and effects that wait for the disk, the protocol gets no more inputs.
+const BACKLOG_LIMIT: usize = 4_096;
 /// If a timer is overdue by more than this, messages that have arrived are processed first.
 const OVERDUE_THRESHOLD: Duration = Duration::from_millis(5);
 /// How often the driver yields before an overdue timer, so that messages reach the inbox: each
@@ -27,8 +30,9 @@ const YIELDS: usize = 3;
 /// The most messages that an injected delay holds back. Further ones are dropped.
 const DELAYED_LIMIT: usize = 65_536;
 
-/// Performs the effects of a protocol for a role.
-pub trait EffectHandler<P: Protocol>: Send + 'static {
+/// Performs the effects of a protocol for a role. A clone persists the records, while the protocol
+/// goes on.
+pub trait EffectHandler<P: Protocol>: Clone + Send + 'static {
     /// Inspects a message from a peer before the protocol does, and may change it. Returns false if
     /// the protocol must not receive it.
     fn receive(&mut self, _from: NodeId, _message: &mut P::Message) -> bool {
@@ -74,9 +78,7 @@ pub async fn drive<P: Protocol, H: EffectHandler<P>>(
         out: Outbox::default(),
         timers: Timers::new(),
         delayed: BTreeMap::new(),
-        records: Vec::new(),
-        pending: Vec::new(),
-        first_persist: 0,
+        writes: WriteQueue::default(),
         sequence: 0,
         trace: tracing::enabled!(target: "protocol", tracing::Level::TRACE),
     };
@@ -91,6 +93,9 @@ async fn run_as_task(
     JoinSet::from_iter([driver]).join_all().await.remove(0)
 }
 
+/// A running call of [`EffectHandler::persist`].
+type DiskSync = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
+
 struct Driver<P: Protocol, H> {
     node: NodeId,
     protocol: P,
@@ -100,10 +105,7 @@ struct Driver<P: Protocol, H> {
     out: Outbox<P>,
     timers: Timers<P::Timer>,
     delayed: BTreeMap<(Instant, u64), (NodeId, P::Message)>,
-    records: Vec<P::Record>,
-    pending: Vec<Pending<P>>,
-    /// How many of `pending` precede the first of `records`.
-    first_persist: usize,
+    writes: WriteQueue<P>,
     sequence: u64,
     trace: bool,
 }
@@ -116,7 +118,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
         let mut batch = Vec::with_capacity(BATCH_LIMIT);
         self.step(Input::Start);
         self.fire_timers();
-        self.perform().await?;
+        let mut sync = self.begin_sync();
         // Postponing one timer is cheap. Registering a new one often costs a system call.
         let mut wakeup = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
@@ -124,13 +126,24 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
             if let Some(at) = next {
                 wakeup.as_mut().reset(at);
             }
+            let has_room = self.writes.backlog() < BACKLOG_LIMIT;
+            let mut is_synced = false;
             tokio::select! {
-                received = inbox.recv_many(&mut batch, BATCH_LIMIT) => {
+                biased;
+                result = async { sync.as_mut().expect("it runs").await }, if sync.is_some() => {
+                    result?;
+                    is_synced = true;
+                }
+                received = inbox.recv_many(&mut batch, BATCH_LIMIT), if has_room => {
                     anyhow::ensure!(received > 0, "all inbox senders were dropped");
                 }
-                () = &mut wakeup, if next.is_some() => (),
+                () = &mut wakeup, if next.is_some() && has_room => (),
             }
             self.faults.wait_until_resumed().await;
+            if is_synced {
+                sync = None;
+                self.end_sync();
+            }
             if self.timers.next().is_some_and(|at| at + OVERDUE_THRESHOLD <= Instant::now()) {
                 receive_waiting(&mut inbox, &mut batch).await;
             }
@@ -146,7 +159,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
                 }
             }
             self.fire_timers();
-            self.perform().await?;
+            sync = sync.or_else(|| self.begin_sync());
         }
     }
 
@@ -167,9 +180,8 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
     }
 
     /// Processes delayed messages and timers that are due. The clock is read again for each timer,
-    /// so that a timer with a zero delay fires before the effects of this batch are performed. The
-    /// number of timers is limited, so that a protocol that always arms such a timer cannot block
-    /// its own effects.
+    /// so that a timer with a zero delay fires before the next sync begins. The number of timers is
+    /// limited, so that a protocol that always arms such a timer cannot block its own records.
     fn fire_timers(&mut self) {
         let now = Instant::now();
         while let Some(entry) = self.delayed.first_entry().filter(|entry| entry.key().0 <= now) {
@@ -182,8 +194,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
         }
     }
 
-    /// Processes one input. Timers are updated immediately, so that a disarmed timer cannot fire.
-    /// Other effects wait for [`Self::perform`].
+    /// Processes one input. Its effects are performed at once, unless they wait for the disk.
     fn step(&mut self, mut input: Input<P>) {
         if let Input::Message(from, message) = &mut input
             && !self.handler.receive(*from, message)
@@ -196,53 +207,49 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
             trace!(target: "protocol", "{}", trace_line::input(elapsed, self.node, &input));
         }
         self.protocol.step(elapsed, input, &mut self.out);
-        for effect in self.out.drain() {
+        let mut out = std::mem::take(&mut self.out);
+        for effect in out.drain() {
             if self.trace {
                 trace!(target: "protocol", "{}", trace_line::effect(elapsed, self.node, &effect));
             }
-            match effect {
-                Effect::Arm(timer, after) => self.timers.arm(timer, now + after),
-                Effect::Disarm(timer) => self.timers.disarm(timer),
-                Effect::Persist(record) => {
-                    if self.records.is_empty() {
-                        self.first_persist = self.pending.len();
-                    }
-                    self.records.push(record);
-                }
-                Effect::Notify(notification) => self.pending.push(Pending::Notify(notification)),
-                Effect::Send(to, message) => self.pending.push(Pending::Send(to, message)),
+            if let Some(effect) = self.writes.push(effect) {
+                self.perform(effect, now);
             }
+        }
+        self.out = out;
+    }
+
+    fn perform(&mut self, effect: Effect<P>, now: Instant) {
+        match effect {
+            Effect::Arm(timer, after) => self.timers.arm(timer, now + after),
+            Effect::Disarm(timer) => self.timers.disarm(timer),
+            Effect::Notify(notification) => self.handler.notify(notification),
+            Effect::Send(to, message) if self.faults.allows_sending_to(to) => {
+                self.handler.send(to, message);
+            }
+            Effect::Send(..) => (),
+            Effect::Persist(_) | Effect::Write(_) => unreachable!("the queue keeps all records"),
         }
     }
 
-    /// Performs the effects that precede the first record, persists the records of the whole batch
-    /// with one sync, then performs the other effects in order. Peers can process the first
-    /// messages during the sync. Persisting a record earlier than its step asked for is always
-    /// safe.
-    async fn perform(&mut self) -> anyhow::Result<()> {
-        if !self.records.is_empty() {
-            self.perform_pending(self.first_persist);
-            self.handler.persist(std::mem::take(&mut self.records)).await?;
-        }
-        self.perform_pending(self.pending.len());
-        Ok(())
+    /// Begins one sync for all records so far.
+    fn begin_sync(&mut self) -> Option<DiskSync> {
+        let records = self.writes.begin_sync()?;
+        let mut handler = self.handler.clone();
+        Some(Box::pin(async move { handler.persist(records).await }))
     }
 
-    fn perform_pending(&mut self, count: usize) {
-        for pending in self.pending.drain(..count) {
-            match pending {
-                Pending::Notify(notification) => self.handler.notify(notification),
-                Pending::Send(to, message) => {
-                    if self.faults.allows_sending_to(to) {
-                        self.handler.send(to, message);
-                    }
-                }
-            }
+    fn end_sync(&mut self) {
+        let (effects, writes) = self.writes.end_sync();
+        let now = Instant::now();
+        effects.into_iter().for_each(|effect| self.perform(effect, now));
+        if 0 < writes {
+            self.step(Input::Synced(writes));
         }
     }
 }
 
-/// Adds the messages that have arrived to a batch. After a slow sync, or a wait for the CPU,
+/// Adds the messages that have arrived to a batch. After a stalled disk, or a wait for the CPU,
 /// they may show that a peer is alive, although its failure timeout is due.
 async fn receive_waiting<P: Protocol>(
     inbox: &mut mpsc::Receiver<Item<P>>,
@@ -256,12 +263,6 @@ async fn receive_waiting<P: Protocol>(
     {
         batch.push(item);
     }
-}
-
-/// An effect that waits for the end of its batch and for the records before it.
-enum Pending<P: Protocol> {
-    Notify(P::Notification),
-    Send(NodeId, P::Message),
 }
 
 #[cfg(test)]
@@ -279,6 +280,7 @@ mod tests {
     enum Request {
         Persist(u32),
         Send(u32),
+        Write(u32),
         Flush,
         FlushLater,
     }
@@ -316,6 +318,11 @@ mod tests {
                     out.send(NodeId(2), number);
                     out.persist(number);
                 }
+                Input::Request(Request::Write(number)) => {
+                    out.write(number);
+                    out.notify(number);
+                }
+                Input::Synced(count) => out.notify(200 + count as u32),
                 Input::Request(Request::Flush) | Input::Timeout(Timer::Later) => self.flush(out),
                 Input::Request(Request::FlushLater) => {
                     out.arm(Timer::Later, Duration::from_millis(20));
@@ -341,6 +348,7 @@ mod tests {
         Sent(u32),
     }
 
+    #[derive(Clone)]
     struct Disk {
         sender: mpsc::Sender<Event>,
         full: bool,
@@ -390,6 +398,16 @@ mod tests {
         assert_eq!(
             events,
             [Event::Synced(3), Event::Notified(1), Event::Notified(2), Event::Notified(3)]
+        );
+    }
+
+    #[tokio::test]
+    async fn effects_overtake_a_background_write_but_no_earlier_persist() {
+        let requests = [Request::Write(1), Request::Persist(2), Request::Write(3)];
+        let [first, second, third, synced] = [1, 2, 3, 202].map(Event::Notified);
+        assert_eq!(
+            run_batch(requests, false).await,
+            [first, Event::Synced(3), second, third, synced]
         );
     }
 

@@ -116,7 +116,9 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
             Item::Input(Input::Unreachable(peer)) => Event::Unreachable(peer.0),
             Item::Input(Input::Request(peer)) => Event::WrongNode(peer),
             Item::Input(Input::Transferring(_)) => Box::pin(self.next()).await,
-            Item::Input(Input::Start | Input::Timeout(())) | Item::View(_) => unreachable!(),
+            Item::Input(Input::Start | Input::Synced(_) | Input::Timeout(())) | Item::View(_) => {
+                unreachable!()
+            }
         }
     }
 

@@ -1,10 +1,10 @@
 //! Simulates syncs, and the loss of unsynced records in a crash.
 
-use protocol::{Effect, NodeId, Protocol};
+use protocol::{Effect, Input, NodeId, Protocol};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::disk::{Disk, Sync};
+use super::disk::Disk;
 use super::member::{Arrival, CrashPoint};
 use super::{Change, Event, Simulator, Step};
 
@@ -21,40 +21,32 @@ impl<P: Protocol> Simulator<P> {
         effect: Effect<P>,
         notifications: &mut Vec<P::Notification>,
     ) {
-        let slow = self.profile.has_slow_disks();
+        let is_slow = self.profile.has_slow_disks();
         let queue = &mut self.incarnation(node).disk.queue;
-        let waits = match &effect {
-            Effect::Arm(..) | Effect::Disarm(_) => false,
-            Effect::Notify(_) | Effect::Send(..) => !queue.is_empty(),
-            Effect::Persist(_) => slow || !queue.is_empty(),
-        };
-        if waits {
-            queue.push_back(effect);
-        } else {
+        let is_instant = matches!(effect, Effect::Persist(_)) && !is_slow && queue.backlog() == 0;
+        let due = if is_instant { Some(effect) } else { queue.push(effect) };
+        if let Some(effect) = due {
             self.perform(node, effect, notifications);
         }
     }
 
     /// Starts a sync of all queued records unless one is running.
     pub(super) fn begin_sync(&mut self, node: NodeId) {
-        let disk = &self.incarnation(node).disk;
-        if disk.sync.is_some() || disk.queue.is_empty() {
-            return;
-        }
-        let records =
-            disk.queue.iter().filter(|effect| matches!(effect, Effect::Persist(_))).count();
+        let Some(records) = self.incarnation(node).disk.queue.begin_sync() else { return };
         let duration = self.profile.draw_sync(&mut self.random);
         let serial = self.next_serial();
-        self.incarnation(node).disk.sync = Some(Sync { serial, records });
-        self.trace_fault(node, format_args!("syncs {records} records in {duration:?}"));
+        self.trace_fault(node, format_args!("syncs {} records in {duration:?}", records.len()));
+        self.incarnation(node).disk.sync = Some((serial, records));
         self.schedule_after(duration, Event::Arrive(node, Arrival::Synced(serial)));
     }
 
-    /// Persists the records of a sync and performs the effects that waited for them. A scheduled
-    /// crash may interrupt this.
+    /// Persists the records of a sync, performs the effects that waited for them, and reports the
+    /// background writes. A scheduled crash may interrupt this.
     pub(super) fn end_sync(&mut self, node: NodeId) -> Step<P> {
         self.record(|| Change::Step(node, None));
-        let (records, effects) = self.incarnation(node).disk.release();
+        let disk = &mut self.incarnation(node).disk;
+        let (_, records) = disk.sync.take().expect("a sync is running");
+        let (effects, writes) = disk.queue.end_sync();
         let mut notifications = Vec::new();
         for record in records {
             self.perform(node, Effect::Persist(record), &mut notifications);
@@ -64,7 +56,12 @@ impl<P: Protocol> Simulator<P> {
         for effect in effects.into_iter().take(crash_after.unwrap_or(total)) {
             self.perform(node, effect, &mut notifications);
         }
-        self.finish_step(node, notifications, total, crash_after)
+        if writes == 0 || crash_after.is_some() {
+            return self.finish_step(node, notifications, total, crash_after);
+        }
+        let mut step = self.handle_input(node, Input::Synced(writes));
+        step.notifications.splice(..0, notifications);
+        step
     }
 
     /// Returns how many of the released effects are performed, if a crash is scheduled for the end

@@ -216,5 +216,5 @@ fn is_timer<P: Protocol>(arrival: &Arrival<P>) -> bool {
 }
 
 fn is_persist<P: Protocol>(effect: &Effect<P>) -> bool {
-    matches!(effect, Effect::Persist(_))
+    matches!(effect, Effect::Persist(_) | Effect::Write(_))
 }

@@ -99,6 +99,7 @@ impl<M: Model> Host<M> {
             Input::Unreachable(peer) => Trigger::Unreachable(*peer),
             // Only tests that limit the bandwidth themselves have this hint, and no script.
             Input::Transferring(_) => return None,
+            Input::Synced(_) => Trigger::Synced,
             Input::Timeout(timer) => Trigger::Timeout(*timer),
             Input::Request(it) if self.is_narrated => Trigger::Request(M::describe_request(it)),
             Input::Request(_) => Trigger::Request(String::new()),
@@ -130,7 +131,7 @@ fn describe_effect<M: Model>(effect: &Effect<M::Protocol>) -> Option<String> {
     match effect {
         Effect::Arm(..) | Effect::Disarm(_) => None,
         Effect::Send(to, message) => Some(format!("to {} {message:?}", M::name(*to))),
-        Effect::Notify(_) | Effect::Persist(_) => Some(format!("{effect:?}")),
+        Effect::Notify(_) | Effect::Persist(_) | Effect::Write(_) => Some(format!("{effect:?}")),
     }
 }
 
@@ -140,6 +141,7 @@ fn push<P: Protocol>(outbox: &mut Outbox<P>, effect: Effect<P>) {
         Effect::Disarm(timer) => outbox.disarm(timer),
         Effect::Notify(notification) => outbox.notify(notification),
         Effect::Persist(record) => outbox.persist(record),
+        Effect::Write(record) => outbox.write(record),
         Effect::Send(to, message) => outbox.send(to, message),
     }
 }

@@ -51,7 +51,7 @@ impl Protocol for Relay {
                 assert!(number != FATAL, "the number is fatal");
                 out.notify(number);
             }
-            Input::Unreachable(_) | Input::Transferring(_) => (),
+            Input::Unreachable(_) | Input::Transferring(_) | Input::Synced(_) => (),
         }
     }
 

@@ -41,6 +41,7 @@ impl Protocol for Stub {
             | Input::Message(..)
             | Input::Unreachable(_)
             | Input::Transferring(_)
+            | Input::Synced(_)
             | Input::Timeout(_) => {
                 self.inputs.push(format!("{} {input:?}", now.as_millis()));
             }

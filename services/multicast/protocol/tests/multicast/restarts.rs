@@ -18,7 +18,11 @@ fn receive(node: &mut Multicast, from: NodeId, message: Message) -> Vec<Message>
     node.step(Duration::ZERO, Input::Message(from, message), &mut out);
     let messages = out.drain().filter_map(|effect| match effect {
         Effect::Send(_, message) => Some(message),
-        Effect::Arm(..) | Effect::Disarm(_) | Effect::Notify(_) | Effect::Persist(()) => None,
+        Effect::Arm(..)
+        | Effect::Disarm(_)
+        | Effect::Notify(_)
+        | Effect::Persist(())
+        | Effect::Write(()) => None,
     });
     messages.collect()
 }

@@ -74,6 +74,12 @@ const FAST_BACKTRACKING: Rule = rule!(
     "protocol/src/additions/fast_backtracking.rs",
     skip_conflicting_term
 );
+const BACKGROUND_WRITES: Rule = rule!(
+    "Background writes: a node goes on during a sync, and an entry counts as a copy once it is \
+     durable (dissertation §10.2.1)",
+    "protocol/src/additions/background_writes.rs",
+    on_synced
+);
 const PROMOTE: Rule = rule!(
     "A new member votes only once it has caught up (§6)",
     "protocol/src/membership.rs",
@@ -127,7 +133,9 @@ pub(super) fn on_flush(step: &Step) -> Sentence {
     let receivers = receivers_of_entries(step);
     let is_noop = first == last && step.protocol.entry(Index(last)).is_some_and(|it| it.is_noop());
     let new = if is_noop { format!("its no-op, entry {last},") } else { entries(first, last) };
-    let mut text = format!("{me} stores {new} on its disk");
+    let is_background = step.effects.iter().any(|effect| matches!(effect, Effect::Write(_)));
+    let verb = if is_background { "begins to store" } else { "stores" };
+    let mut text = format!("{me} {verb} {new} on its disk");
     if !receivers.is_empty() {
         text += &format!(", and sends AppendEntries to {}", list(receivers));
     }
@@ -140,10 +148,30 @@ pub(super) fn on_flush(step: &Step) -> Sentence {
     Sentence::new(text, REPLICATE)
 }
 
+pub(super) fn on_synced(step: &Step) -> Sentence {
+    let mut text = format!("{} has synced its disk", step.node);
+    for (leader, message) in step.sent() {
+        if let Message::AppendEntriesResponse(response) = message
+            && let Ok(index) = response.outcome
+        {
+            text += &format!(", and acknowledges entry {index} to {leader}");
+        }
+    }
+    if step.before.commit < step.after.commit {
+        text +=
+            &format!(", and commits {}", entries(step.before.commit.0 + 1, step.after.commit.0));
+    }
+    Sentence::new(text, BACKGROUND_WRITES)
+}
+
 /// The first and the last entry that the step has written to disk.
 fn stored(step: &Step) -> Option<(u64, u64)> {
     step.effects.iter().find_map(|effect| {
-        let Effect::Persist(Record::Append(entries)) = effect else { return None };
+        let (Effect::Persist(Record::Append(entries)) | Effect::Write(Record::Append(entries))) =
+            effect
+        else {
+            return None;
+        };
         Some((entries.first()?.index.0, entries.last()?.index.0))
     })
 }

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use protocol::{NodeId, Outbox};
 
 use crate::{
-    AppendEntries, AppendEntriesResponse, Entry, EntryId, Index, Message, Mismatch, Raft, Record,
-    Role, StateMachine, Term,
+    AppendEntries, AppendEntriesResponse, Entry, EntryId, Index, Message, Mismatch, Raft, Role,
+    StateMachine, Term,
 };
 
 impl<S: StateMachine> Raft<S> {
@@ -90,7 +90,7 @@ impl<S: StateMachine> Raft<S> {
         for entry in entries {
             self.push(entry.clone());
         }
-        out.persist(Record::Append(entries.to_vec()));
+        self.write_entries(entries.to_vec(), out);
         self.notify_if_members_changed(has_conflict, entries, out); // membership.rs
     }
 
@@ -121,12 +121,14 @@ impl<S: StateMachine> Raft<S> {
     /// `outcome` is the figure's `success`. It names the entry that it is about, because responses
     /// may overtake each other.
     pub(crate) fn respond_to_leader(
-        &self,
+        &mut self,
         leader: NodeId,
         outcome: Result<Index, Mismatch>,
         round: u64,
         out: &mut Outbox<Self>,
     ) {
+        let outcome = outcome.map(|it| self.acknowledge_now(it, round)); // background_writes.rs
+        let Some(outcome) = outcome.transpose() else { return };
         let response = AppendEntriesResponse { term: self.current_term, round, outcome };
         out.send(leader, Message::AppendEntriesResponse(response));
     }

@@ -37,7 +37,7 @@ use crate::log::size;
 use crate::proposal::Origin;
 use crate::{
     AppendEntries, AppendEntriesResponse, Entry, EntryId, Index, Leader, Message, Mismatch,
-    Notification, Payload, Progress, Raft, Record, Role, ServerEvent, StateMachine, Timer,
+    Notification, Payload, Progress, Raft, Role, ServerEvent, StateMachine, Timer,
 };
 
 /// The maximum number of entries in one request.
@@ -113,11 +113,9 @@ impl<S: StateMachine> Raft<S> {
         let leader = self.as_leader().expect("this node is the leader");
         let from = std::mem::replace(&mut leader.flushed, last).next();
         let entries = self.log.slice(from, usize::MAX, usize::MAX);
-        if !entries.is_empty() {
-            // Persisting after sending lets the followers write in parallel (10.2.1). The leader
-            // counts itself only from here on, so all effects that depend on its copy follow.
-            out.persist(Record::Append(entries));
-        }
+        // Writing after sending lets the followers write in parallel (10.2.1). The leader counts
+        // itself only from here on, and nothing that depends on its copy leaves before the sync.
+        self.write_entries(entries, out);
         // A single server is its own majority.
         self.advance_commit(out);
         self.serve_confirmed_reads(out); // read_index.rs
@@ -254,11 +252,12 @@ impl<S: StateMachine> Raft<S> {
     }
 
     /// If a majority has an entry of the current term: commits it, and all before it (§5.3, §5.4).
-    fn advance_commit(&mut self, out: &mut Outbox<Self>) {
+    pub(crate) fn advance_commit(&mut self, out: &mut Outbox<Self>) {
         let Role::Leader(leader) = &self.role else { return };
+        let own = leader.flushed.min(self.last_durable()); // background_writes.rs
         // A majority, because every later leader needs the vote of one of these servers, and gets
         // it only with a log that is as up-to-date.
-        let index = self.majority_reached(leader, leader.flushed, |it| it.match_index);
+        let index = self.majority_reached(leader, own, |it| it.match_index);
         if index <= self.commit_index {
             return;
         }

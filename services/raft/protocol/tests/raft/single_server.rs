@@ -54,25 +54,6 @@ fn append(from: u64, term: u64, time: u64, has_entry: bool) -> Input<Raft> {
     Input::Message(NodeId(from), Message::AppendEntries(request))
 }
 
-fn syncing(from: u64, term: u64) -> Input<Raft> {
-    Input::Message(NodeId(from), Message::Syncing { term: Term(term) })
-}
-
-#[test]
-fn leader_stays_in_office_while_a_majority_waits_for_its_disks() {
-    for (term, stays) in [(1, true), (0, false)] {
-        let mut raft = start();
-        win_election(&mut raft, 0);
-        for now_ms in (50..2_000).step_by(50) {
-            step(&mut raft, now_ms, syncing(2, term));
-            step(&mut raft, now_ms, Input::Timeout(Timer::Heartbeat));
-        }
-        let stats = raft.stats();
-        // It is no acknowledgement.
-        assert_eq!((stats.is_leader, stats.applied), (stays, Index(0)));
-    }
-}
-
 #[test]
 fn leader_that_was_stalled_waits_one_more_heartbeat_for_responses() {
     let mut raft = start();
@@ -83,15 +64,25 @@ fn leader_that_was_stalled_waits_one_more_heartbeat_for_responses() {
     }
 }
 
+/// The leader of term 3 replaces an entry, and that of term 4 brings it back.
 #[test]
-fn follower_postpones_its_election_only_for_the_disk_of_its_leader() {
-    for (from, term, postpones) in [(2, 2, true), (2, 1, false), (3, 2, false)] {
-        let mut raft = start();
-        step(&mut raft, 0, append(2, 2, 0, true));
-        let effects = step(&mut raft, 100, syncing(from, term));
-        let is_armed = effects.iter().any(|it| matches!(it, Effect::Arm(Timer::Election, _)));
-        assert_eq!(is_armed, postpones, "from n{from} in term {term}");
+fn follower_acknowledges_an_entry_only_after_its_last_write() {
+    let mut raft = start();
+    let mut restored = append(2, 2, 0, true);
+    if let Input::Message(_, Message::AppendEntries(request)) = &mut restored {
+        request.term = Term(4);
     }
+    let acknowledges = |effects: Vec<Effect<Raft>>| {
+        effects.iter().any(|effect| {
+            matches!(effect, Effect::Send(_, Message::AppendEntriesResponse(response))
+                if response.outcome == Ok(Index(1)))
+        })
+    };
+    let synced = || Input::Synced(1);
+    for input in [append(2, 2, 0, true), append(3, 3, 0, true), restored, synced(), synced()] {
+        assert!(!acknowledges(step(&mut raft, 0, input)));
+    }
+    assert!(acknowledges(step(&mut raft, 0, synced())));
 }
 
 /// The clock of another leader may be ahead of the one that has granted the leases in the log. They

@@ -178,16 +178,17 @@ async fn request_waits_for_the_election_after_the_death_of_the_leader() {
 }
 
 #[tokio::test]
-async fn leader_with_a_stalled_disk_is_replaced() {
+async fn leader_with_a_stalled_disk_commits_through_its_followers() {
     let cluster = RaftCluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
     cluster.wait_for_replication().await;
-    let (leader, follower) = cluster.leader_and_follower().await;
+    let (leader, _) = cluster.leader_and_follower().await;
     let stall = Injection::Stall { for_ms: 600_000 };
     stall.inject(&Connector::new(None), cluster.nodes.address(leader)).await.unwrap();
-    // A node gives a request 7 s, and a leader keeps sending `Syncing` for 10 s.
-    KvClient::new(cluster.channel(follower).await).put(put("k", "1")).await.unwrap();
+    let mut client = KvClient::new(cluster.channel(leader).await);
+    client.put(put("k", "1")).await.unwrap();
+    assert_eq!(client.range(get("k")).await.unwrap().get_ref().kvs[0].value, "1");
     let node = &cluster.nodes[leader];
-    until(node, async || node.log().contains("waits for its disk").then_some(())).await;
+    until(node, async || node.log().contains("the disk does not respond").then_some(())).await;
     Injection::Heal.inject(&Connector::new(None), cluster.nodes.address(leader)).await.unwrap();
     cluster.wait_for_replication().await;
 }

@@ -143,7 +143,10 @@ impl Master {
             Input::Message(_, Message::Report(session, attempt, outcome)) => {
                 self.on_report(session, attempt, outcome);
             }
-            Input::Message(..) | Input::Unreachable(_) | Input::Transferring(_) => (),
+            Input::Message(..)
+            | Input::Unreachable(_)
+            | Input::Transferring(_)
+            | Input::Synced(_) => (),
             Input::Request(Request::Submit(id, task)) => {
                 self.submit(task);
                 request = Some(id);

@@ -56,7 +56,8 @@ impl Worker {
             }
             Input::Timeout(Timer::Lease | Timer::Check)
             | Input::Unreachable(_)
-            | Input::Transferring(_) => (),
+            | Input::Transferring(_)
+            | Input::Synced(_) => (),
             Input::Request(Request::Submit(id, _) | Request::SetLease(id, _)) => {
                 out.notify(Notification::Response(id, false));
             }

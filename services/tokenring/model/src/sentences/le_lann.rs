@@ -47,7 +47,7 @@ pub(crate) fn explain(step: &Step<'_>, clients: &Clients) -> Sentence {
             Some(Sentence::new(format!("passes the token to {to}"), EXIT))
         }
         Effect::Send(to, _) => Some(Sentence::new(format!("passes the idle token to {to}"), PASS)),
-        Effect::Arm(..) | Effect::Disarm(_) | Effect::Persist(_) => None,
+        Effect::Arm(..) | Effect::Disarm(_) | Effect::Persist(_) | Effect::Write(_) => None,
     }));
     let Some(main) = clauses.last().cloned() else {
         return Sentence::routine(format!("{} has nothing to do", step.node), Rule::NONE);
@@ -66,7 +66,9 @@ fn input(step: &Step<'_>) -> Option<Sentence> {
         Trigger::Request(_) if step.before.waiting < step.after.waiting => {
             Sentence::new(format!("lets {} wait for the token", new_waiter(step)), WAIT)
         }
-        Trigger::Message(..) | Trigger::Unreachable(_) | Trigger::Timeout(_) => return None,
+        Trigger::Message(..) | Trigger::Unreachable(_) | Trigger::Synced | Trigger::Timeout(_) => {
+            return None;
+        }
         Trigger::Request(_) => return None,
     })
 }
