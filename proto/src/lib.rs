@@ -27,6 +27,18 @@ pub mod mvccpb {
     include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
 }
 
+/// etcd's service `Election`.
+#[allow(clippy::all)]
+pub mod v3electionpb {
+    include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
+}
+
+/// etcd's service `Lock`.
+#[allow(clippy::all)]
+pub mod v3lockpb {
+    include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
+}
+
 /// `ensemble.*`: our own services.
 pub mod ensemble {
     macro_rules! packages {

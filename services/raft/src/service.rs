@@ -2,7 +2,7 @@
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | `etcd.rs` | etcd's API: keys, watches, leases, and the JSON gateway |
+//! | `etcd.rs` | etcd's API: keys, watches, leases, locks, and the JSON gateway |
 //! | `store.rs` | how a request reaches the store; sessions |
 //! | `cluster.rs`, `backup.rs` | members, leadership, snapshots, backup and restore |
 //! | `peers.rs` | the links to the other members, and when a blank node may vote |
@@ -117,6 +117,8 @@ struct Shared {
     command_spans: CommandSpans,
     unary_callers: UnaryCallers,
     lab_servers: LabServers,
+    /// Each call of `Lock` or `Campaign` holds a clone.
+    campaigns: Arc<()>,
     scans: Arc<Semaphore>,
     response_budget: ResponseBudget,
     /// The response is `None` for a request that is not for the store.
@@ -154,6 +156,7 @@ impl Service {
         Self(Arc::new(Shared {
             peers: membership.open_links(chassis, inbox.clone()),
             membership,
+            campaigns: Arc::default(),
             scans: Arc::new(Semaphore::new(SCANS_LIMIT)),
             response_budget: ResponseBudget::new(node.quota_bytes),
             node,
@@ -278,7 +281,9 @@ impl Service {
             }
         }
         let deadline = Instant::now() + HANDOVER_TIMEOUT;
-        while !self.0.pending_requests.is_empty() && Instant::now() < deadline {
+        let is_idle =
+            || self.0.pending_requests.is_empty() && Arc::strong_count(&self.0.campaigns) == 1;
+        while !is_idle() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
         self.0.membership.has_handed_over.send_replace(true);

@@ -53,6 +53,8 @@ struct Stream {
 
 impl Watch {
     pub(crate) async fn open(client: Client, request: WatchCreateRequest) -> Result<Self, Error> {
+        // A watch cannot resume within a revision.
+        let request = WatchCreateRequest { fragment: false, ..request };
         let pending = VecDeque::new();
         let mut watch = Self { client, request, stream: None, pending, made_progress: true };
         watch.connect().await?;

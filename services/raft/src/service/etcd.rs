@@ -2,8 +2,10 @@
 
 pub(super) mod budget;
 pub(super) mod convert;
+mod election;
 pub(super) mod gateway;
 mod lease;
+mod left_out;
 mod maintenance;
 pub(super) mod watch;
 
@@ -11,11 +13,14 @@ use chassis::Services;
 use pb::request_op::Request as WireRequest;
 use pb::response_op::Response as WireResponse;
 use proto::etcdserverpb as pb;
+use proto::etcdserverpb::auth_server::AuthServer;
 use proto::etcdserverpb::cluster_server::ClusterServer;
 use proto::etcdserverpb::kv_server::{Kv, KvServer};
 use proto::etcdserverpb::lease_server::LeaseServer;
 use proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use proto::etcdserverpb::watch_server::WatchServer;
+use proto::v3electionpb::election_server::ElectionServer;
+use proto::v3lockpb::lock_server::LockServer;
 use protocol::NodeId;
 use raft_store::{Action, Revision, StoreError};
 use tonic::{Request, Response, Status};
@@ -35,6 +40,10 @@ pub(super) fn add_services(service: &Service, services: Services) -> Services {
         .with(LeaseServer::new(service.clone()))
         .with(ClusterServer::new(service.clone()))
         .with(MaintenanceServer::new(service.clone()))
+        .with(LockServer::new(service.clone()))
+        .with(ElectionServer::new(service.clone()))
+        .with(AuthServer::new(service.clone()))
+        .with_unknown_method_error(left_out::error)
         .with_http(gateway::routes(service.clone()))
         .with_json_health()
 }

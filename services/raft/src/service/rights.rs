@@ -1,8 +1,9 @@
 //! The rights of a certificate under TLS, by its common name.
 //!
 //! A peer may do everything, an administrator everything but speak Raft, and a client may use the
-//! keys, watches and leases. A right covers whole methods: there are no rights for single keys. A
-//! path that is not listed here needs an administrator, so a new method is never open by mistake.
+//! keys, watches, leases and locks. A right covers whole methods: there are no rights for single
+//! keys. A path that is not listed here needs an administrator, so a new method is never open by
+//! mistake.
 
 use anyhow::anyhow;
 
@@ -22,6 +23,11 @@ const CLIENT_PATHS: &[&str] = &[
     "/etcdserverpb.KV/*",
     "/etcdserverpb.Watch/*",
     "/etcdserverpb.Lease/*",
+    "/v3lockpb.Lock/*",
+    "/v3electionpb.Election/*",
+    // A client with a password must learn that it needs none.
+    "/etcdserverpb.Auth/Authenticate",
+    "/etcdserverpb.Auth/AuthStatus",
     "/etcdserverpb.Cluster/MemberList",
     // `etcdctl endpoint health` lists the alarms. The same method also changes them.
     "/etcdserverpb.Maintenance/Alarm",
@@ -36,8 +42,18 @@ const CLIENT_PATHS: &[&str] = &[
     "/RaftService/GetVal",
 ];
 /// The paths of the JSON gateway for clients, after `/v3/` or an older prefix.
-const CLIENT_GATEWAY_PATHS: &[&str] =
-    &["kv/*", "watch", "lease/*", "cluster/member/list", "maintenance/alarm", "maintenance/status"];
+const CLIENT_GATEWAY_PATHS: &[&str] = &[
+    "kv/*",
+    "watch",
+    "lease/*",
+    "lock/*",
+    "election/*",
+    "auth/authenticate",
+    "auth/status",
+    "cluster/member/list",
+    "maintenance/alarm",
+    "maintenance/status",
+];
 
 /// Each right includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,6 +137,9 @@ mod tests {
             ("/ensemble.raft.v1.ClusterService/GetStatus", "raft-2 console client"),
             ("/etcdserverpb.KV/Txn", "raft-2 console client"),
             ("/etcdserverpb.Maintenance/Alarm", "raft-2 console client"),
+            ("/v3lockpb.Lock/Lock", "raft-2 console client"),
+            ("/etcdserverpb.Auth/Authenticate", "raft-2 console client"),
+            ("/v3/election/observe", "raft-2 console client"),
             ("/v3/kv/put", "raft-2 console client"),
             ("/v3beta/watch", "raft-2 console client"),
             ("/metrics", "raft-2 console client rafter"),

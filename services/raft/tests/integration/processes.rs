@@ -5,6 +5,7 @@ mod bad_input;
 mod cluster;
 mod commands;
 mod disasters;
+mod elections;
 mod gateway;
 mod guarantees;
 mod load;

@@ -9,9 +9,9 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::response::IntoResponse as _;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
-use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
+use tonic::{Code, Status};
 use tower::{BoxError, Service, ServiceExt as _};
 
 use crate::server::observe::ViewRequest;
@@ -53,11 +53,13 @@ pub(crate) struct Routes {
     /// By name. They are not in `http`, because that router allocates a dozen times per request.
     pub(super) grpc: BTreeMap<&'static str, Arc<dyn GrpcService>>,
     pub(super) http: Router,
+    /// See [`Services::with_unknown_method_error`](crate::Services::with_unknown_method_error).
+    pub(super) unknown_method_error: Option<fn(&str) -> Status>,
 }
 
 impl Routes {
     pub(super) fn new(http: Router) -> Self {
-        Self { grpc: BTreeMap::new(), http }
+        Self { http, ..Self::default() }
     }
 
     pub(super) fn with(mut self, service: Arc<dyn GrpcService>) -> Self {
@@ -65,9 +67,25 @@ impl Routes {
         self
     }
 
+    pub(super) fn handle(&self, request: Request<Body>) -> ResponseFuture {
+        let Some(error) = self.unknown_method_error else { return self.route(request) };
+        let uri = request.uri().clone();
+        let response = self.route(request);
+        Box::pin(async move {
+            let response = response.await;
+            // A server that tonic has generated rejects an unknown method without a message.
+            let headers = response.headers();
+            let code = headers.get(Status::GRPC_STATUS).map(|it| Code::from_bytes(it.as_bytes()));
+            if code == Some(Code::Unimplemented) && !headers.contains_key(Status::GRPC_MESSAGE) {
+                return error(uri.path()).into_http();
+            }
+            response
+        })
+    }
+
     /// Restricts gRPC methods to HTTP/2 and the content type of gRPC. This protects against
     /// requests that another website sends from a browser: without TLS these use HTTP/1.
-    pub(super) fn handle(&self, request: Request<Body>) -> ResponseFuture {
+    fn route(&self, request: Request<Body>) -> ResponseFuture {
         let method = request.uri().path().strip_prefix('/').and_then(|it| it.split_once('/'));
         match method.and_then(|(service, _)| self.grpc.get(service)) {
             Some(service) if is_grpc_call(&request) => service.handle(request),

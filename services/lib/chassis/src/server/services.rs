@@ -98,6 +98,14 @@ impl Services {
         self
     }
 
+    /// Sets the error for a gRPC method or service that is not served. `error` receives the path of
+    /// the request. The default is UNIMPLEMENTED without a message.
+    #[must_use]
+    pub fn with_unknown_method_error(mut self, error: fn(&str) -> tonic::Status) -> Self {
+        self.routes.unknown_method_error = Some(error);
+        self
+    }
+
     /// Gives requests the extension [`OtherUser`], unless they come from the user of this process
     /// or from root. No request has it where the operating system does not
     /// [list connections](crate::platform::lists_connections).

@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get, post};
@@ -24,18 +24,22 @@ use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor,
     SerializeOptions,
 };
+use proto::etcdserverpb::auth_server::Auth;
 use proto::etcdserverpb::cluster_server::Cluster;
 use proto::etcdserverpb::kv_server::Kv;
 use proto::etcdserverpb::lease_server::Lease;
 use proto::etcdserverpb::maintenance_server::Maintenance;
+use proto::v3electionpb::LeaderRequest;
+use proto::v3electionpb::election_server::Election;
+use proto::v3lockpb::lock_server::Lock;
 use serde_json::json;
 use serde_json::value::RawValue;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Status};
 
-use super::VERSION;
 use super::budget::EncodingCost;
+use super::{VERSION, left_out};
 use crate::service::Service;
 
 /// The current prefix of the paths, and those of etcd 3.3 and 3.2.
@@ -53,7 +57,8 @@ const JSON: [(HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json"
 /// The descriptors of etcd's API. Most nodes never need them.
 static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
     let mut set = FileDescriptorSet::decode(proto::DESCRIPTORS).expect("compiled by the build");
-    set.file.retain(|file| matches!(file.package(), "etcdserverpb" | "mvccpb"));
+    let packages = ["etcdserverpb", "mvccpb", "v3electionpb", "v3lockpb"];
+    set.file.retain(|file| packages.contains(&file.package()));
     set.file.iter_mut().for_each(|file| file.source_code_info = None);
     DescriptorPool::from_file_descriptor_set(set).expect("etcd's files import no others")
 });
@@ -70,6 +75,10 @@ pub(in crate::service) fn routes(service: Service) -> Router {
     });
     let keep_alive = streaming_route(&service, "LeaseKeepAlive", |service, metadata, requests| {
         service.keep_alive_stream(metadata, tokio_stream::iter(requests).map(Ok))
+    });
+    let observe = streaming_route(&service, "Observe", |service, metadata, mut requests| {
+        let LeaderRequest { name } = requests.pop().unwrap_or_default();
+        service.observe_stream(metadata, name)
     });
     let revoke = unary!("LeaseRevoke", Lease::lease_revoke);
     let time_to_live = unary!("LeaseTimeToLive", Lease::lease_time_to_live);
@@ -89,6 +98,18 @@ pub(in crate::service) fn routes(service: Service) -> Router {
         .route("/lease/keepalive", keep_alive)
         .route("/lease/timetolive", time_to_live)
         .route("/lease/leases", leases)
+        .route("/lock/lock", unary!("Lock", Lock::lock))
+        .route("/lock/unlock", unary!("Unlock", Lock::unlock))
+        .route("/election/campaign", unary!("Campaign", Election::campaign))
+        .route("/election/proclaim", unary!("Proclaim", Election::proclaim))
+        .route("/election/leader", unary!("Leader", Election::leader))
+        .route("/election/observe", observe)
+        .route("/election/resign", unary!("Resign", Election::resign))
+        .route("/auth/status", unary!("AuthStatus", Auth::auth_status))
+        .route("/auth/disable", unary!("AuthDisable", Auth::auth_disable))
+        .route("/auth/user/list", unary!("UserList", Auth::user_list))
+        .route("/auth/role/list", unary!("RoleList", Auth::role_list))
+        .route("/{*other}", post(async |uri: Uri| error_response(&left_out::error(uri.path()))))
         .route("/cluster/member/list", unary!("MemberList", Cluster::member_list))
         .route("/maintenance/alarm", unary!("Alarm", Maintenance::alarm))
         .route("/maintenance/status", unary!("Status", Maintenance::status))

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
+use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_server::Watch;
 use raft_store::{Changes, Event, KeyRange, Query, Revision, Store};
@@ -37,6 +38,8 @@ use crate::service::{POLL_INTERVAL, ResponseStream, Service, lock, shutting_down
 
 /// A response ends with the revision that reaches this size, in bytes. Clients accept 4 MiB.
 const RESPONSE_BYTES: usize = 512 << 10;
+/// The size limit of a response to a watch with `fragment`, in bytes. One event may exceed it.
+const FRAGMENT_BYTES: usize = 1536 << 10;
 /// The size of an event in a response besides its keys and values, in bytes.
 const EVENT_BYTES: usize = 96;
 /// A watch reads about this many events of the log before other tasks run.
@@ -118,6 +121,7 @@ struct Watcher {
     with_puts: bool,
     with_deletes: bool,
     with_previous: bool,
+    accepts_fragments: bool,
     wants_progress: bool,
     /// Whether it has had no events since the last periodic progress.
     is_idle: bool,
@@ -246,6 +250,7 @@ impl WatchStream {
             with_puts: !is_filtered(FilterType::Noput),
             with_deletes: !is_filtered(FilterType::Nodelete),
             with_previous: request.prev_kv,
+            accepts_fragments: request.fragment,
             wants_progress: request.progress_notify,
             is_idle: true,
         };
@@ -290,7 +295,7 @@ impl WatchStream {
         log.revision
     }
 
-    /// Sends each watch at most one response.
+    /// Sends each watch at most one response, or the fragments of one.
     async fn send_events(&mut self) -> Result<(), Status> {
         self.read_mailbox();
         for id in std::mem::take(&mut self.awake) {
@@ -308,10 +313,21 @@ impl WatchStream {
                 Ok(events) if events.is_empty() => (),
                 Ok(events) => {
                     watcher.is_idle = false;
-                    let events =
-                        events.iter().map(|it| convert::event(it, with_previous)).collect();
-                    self.send(pb::WatchResponse { events, ..self.response(id, read_until) })
-                        .await?;
+                    let accepts_fragments = watcher.accepts_fragments;
+                    let mut response = self.response(id, read_until);
+                    let mut bytes = 0;
+                    for event in events.iter().map(|it| convert::event(it, with_previous)) {
+                        let size =
+                            if accepts_fragments { EVENT_BYTES + event.encoded_len() } else { 0 };
+                        if 0 < bytes && FRAGMENT_BYTES < bytes + size {
+                            self.send(pb::WatchResponse { fragment: true, ..response }).await?;
+                            response = self.response(id, read_until);
+                            bytes = 0;
+                        }
+                        bytes += size;
+                        response.events.push(event);
+                    }
+                    self.send(response).await?;
                 }
                 Err(compacted) => {
                     self.remove(id);

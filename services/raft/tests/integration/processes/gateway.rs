@@ -80,6 +80,10 @@ async fn every_unary_call_is_served_as_json() {
     }
     call("kv/lease/revoke", r#"{"ID":5}"#);
     assert_eq!(call("lease/timetolive", r#"{"ID":5}"#)["TTL"], "-1");
+    let key = &call("lock/lock", r#"{"name":"YQ=="}"#)["key"];
+    assert_eq!(&call("election/leader", r#"{"name":"YQ=="}"#)["kv"]["key"], key);
+    assert_eq!(call("auth/status", ""), json!({ "authRevision": "1" }));
+    assert_eq!(call("auth/user/list", ""), json!({}));
     let url = format!("http://{}", cluster.nodes.address(1));
     assert_eq!(call("cluster/member/list", "{}")["members"][0]["clientURLs"], json!([url]));
     assert_eq!(call("maintenance/alarm", ""), json!({}));
@@ -91,6 +95,27 @@ async fn every_unary_call_is_served_as_json() {
         assert_eq!(request(&cluster, "GET", "/version", ""), (200, version));
     }
     assert_eq!(request(&cluster, "GET", "/health", "").1["health"], "true");
+}
+
+#[tokio::test]
+async fn calls_that_are_left_out_name_a_remedy() {
+    let cluster = RaftCluster::start(1, &[]).await;
+    let mut grpc = tonic::client::Grpc::new(cluster.channel(1).await);
+    for (method, path, expected) in [
+        ("/etcdserverpb.Auth/Authenticate", "/v3/auth/authenticate", "is not enabled"),
+        ("/etcdserverpb.Auth/UserAdd", "/v3beta/auth/user/add", "RAFT_CLIENTS"),
+        ("/etcdserverpb.Maintenance/Downgrade", "/v3/maintenance/downgrade", "raft backup"),
+        ("/etcdserverpb.Unknown/Call", "/v3/unknown/call", "OPERATIONS.md"),
+    ] {
+        grpc.ready().await.unwrap();
+        let codec = tonic_prost::ProstCodec::<(), ()>::default();
+        let call = grpc.unary(tonic::Request::new(()), method.parse().unwrap(), codec);
+        let status = call.await.unwrap_err();
+        assert!(status.message().contains(expected), "{status}");
+        let (_, error) = request(&cluster, "POST", path, "{}");
+        assert!(error["message"].as_str().unwrap().contains(expected), "{error}");
+        assert_eq!(error["code"], status.code() as i32);
+    }
 }
 
 #[tokio::test]

@@ -219,3 +219,20 @@ async fn stream_ends_when_its_node_is_cut_off() {
         assert!(status.message().starts_with("this node reaches no leader"), "{status}");
     }
 }
+
+#[tokio::test]
+async fn revision_above_the_message_limit_arrives_in_fragments() {
+    let (cluster, mut stream) = start().await;
+    let client = cluster.client();
+    for number in 0..7 {
+        client.send(put(format!("a{number}"), vec![0; 700 << 10])).await.unwrap();
+    }
+    stream.create(WatchCreateRequest { fragment: true, prev_kv: true, ..watch_of("a") }).await;
+    let range_end = prefix_end(b"a");
+    let deletion = etcd::DeleteRangeRequest { key: "a".into(), range_end, prev_kv: false };
+    client.send(deletion).await.unwrap();
+    for expected in [(2, true), (2, true), (2, true), (1, false)] {
+        let response = stream.next().await;
+        assert_eq!((response.events.len(), response.fragment), expected);
+    }
+}

@@ -2,7 +2,8 @@
 //!
 //! Each contender creates the key `NAME/LEASE` with its own lease. The key with the lowest create
 //! revision holds the lock. A contender watches only the key before its own, so that a release
-//! wakes one contender.
+//! wakes one contender. The service `Lock` does the same, but its waiter loses its place when the
+//! call ends. This one keeps it while nodes hang or restart.
 //!
 //! A holder that stops renewing is dead before its lease ends. A holder whose key or lease another
 //! client deletes notices that only afterwards, so the guarded resource should check the fencing
