@@ -554,6 +554,7 @@ impl Links {
             |link: &PeerLink| (link.peer.name.clone(), link.used.clone(), link.is_replaced.clone());
         let Some((name, used, is_replaced)) = self.links().get(&from).map(link) else { return };
         info!(peer = name, "linked");
+        let traffic = self.0.traffic.to(&name);
         let mut messages = Reader::new(self, from, messages);
         let mut is_peer_stopping = false;
         let result = loop {
@@ -566,6 +567,7 @@ impl Links {
                 break Ok(());
             }
             used.store(true, Ordering::Relaxed);
+            traffic.count_received(message.len());
             if message == link::STOPPING {
                 is_peer_stopping = true;
                 continue;

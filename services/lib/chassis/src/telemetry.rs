@@ -2,6 +2,7 @@
 //! traces and metrics by OTLP if `OTEL_EXPORTER_OTLP_ENDPOINT` or a variable for one of them is
 //! set.
 //!
+//! - `call_counts.rs`: the numbers of started and of ended gRPC calls.
 //! - `escape.rs`: makes a peer's bytes safe to show.
 //! - `events.rs`: events that a role publishes to observers.
 //! - `export.rs`: the export by OTLP, with backoff while the collector is down.
@@ -9,9 +10,10 @@
 //! - `log_stream.rs`: the log for observers.
 //! - `sampling.rs`: chooses the requests that start a trace.
 //! - `span.rs`: spans, and the propagation of their context.
-//! - `traffic.rs`: the number of messages sent to each peer.
+//! - `traffic.rs`: the messages and bytes exchanged with each peer, and with all clients.
 //! - `view_metrics.rs`: metrics from the view of a protocol.
 
+pub(crate) mod call_counts;
 pub(crate) mod escape;
 pub(crate) mod events;
 mod export;
@@ -109,6 +111,8 @@ impl Telemetry {
         let version = KeyValue::new("service.version", env!("CARGO_PKG_VERSION"));
         let resource = resource.with_attribute(version).build();
         let registry = prometheus::Registry::new();
+        #[cfg(target_os = "linux")]
+        registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
         let exporter = opentelemetry_prometheus::exporter()
             .with_registry(registry.clone())
             .build()

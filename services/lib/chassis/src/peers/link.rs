@@ -204,7 +204,7 @@ impl PeerLink {
         }
         self.failures += 1;
         // The messages were meant for this attempt.
-        self.queue.renew();
+        self.queue.fail();
         if rejection.is_some() {
             self.retry_at = Some(Instant::now() + REJECTED_DELAY);
         }

@@ -37,6 +37,7 @@ impl<M> Queue<M> {
             return true;
         }
         self.bytes.fetch_sub(length, Ordering::Relaxed);
+        self.sent.count_failure();
         false
     }
 
@@ -47,6 +48,12 @@ impl<M> Queue<M> {
         }
         let messages = self.receiver.take().expect("there is a receiver");
         Outgoing { messages, bytes: self.bytes.clone(), sent: self.sent.clone() }
+    }
+
+    /// Drops the messages, because no stream could be opened for them.
+    pub(crate) fn fail(&mut self) {
+        self.sent.count_failure();
+        self.renew();
     }
 
     /// Ends the stream after the messages that are queued, or drops them if there is no stream.
@@ -70,6 +77,7 @@ impl<M> Stream for Outgoing<M> {
         Poll::Ready(ready!(self.messages.poll_recv(context)).map(|(message, length)| {
             self.bytes.fetch_sub(length, Ordering::Relaxed);
             self.sent.count();
+            self.sent.count_sent(length);
             message
         }))
     }

@@ -203,7 +203,7 @@ impl Chassis {
             health.set_service_status(*name, ServingStatus::NotServing).await;
         }
         let ready = services.ready.clone();
-        let calls = Arc::new(Calls::new(&self.telemetry)?);
+        let calls = Arc::new(Calls::new(&self.telemetry, self.traffic.clients())?);
         let mut services = with_reflection(services.with(health_server))?;
         let second = services.second_listener.take();
         if let Some((address, ..)) = &second {

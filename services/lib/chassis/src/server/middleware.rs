@@ -18,10 +18,12 @@ use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use crate::Counter;
 use crate::server::body_limits::{BufferPool, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
 use crate::server::routes::{ResponseFuture, Routes};
 use crate::server::status::is_redirect;
+use crate::telemetry::call_counts::{self, CallCounts};
 use crate::telemetry::sampling::{Caller, RequestRate};
 use crate::telemetry::{Span, Telemetry, names};
 
@@ -65,10 +67,12 @@ pub(crate) struct Calls {
     other: Arc<str>,
     telemetry: Arc<Telemetry>,
     duration: Histogram<f64>,
+    counts: Arc<[CallCounts]>,
+    clients: Counter,
     buffers: BufferPool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct MethodKind {
     /// Whether the client sends a stream.
     is_streaming: bool,
@@ -76,6 +80,8 @@ struct MethodKind {
     is_long_lived: bool,
     /// Whether each call is a span: unary calls, except those of [`UNTRACED_SERVICES`].
     traced: bool,
+    /// Its position in [`Calls::counts`], if it is a method for clients.
+    position: Option<usize>,
 }
 
 /// Services that are called periodically.
@@ -101,8 +107,9 @@ pub(crate) struct Call {
 }
 
 impl Calls {
-    pub(crate) fn new(telemetry: &Arc<Telemetry>) -> anyhow::Result<Self> {
+    pub(crate) fn new(telemetry: &Arc<Telemetry>, clients: Counter) -> anyhow::Result<Self> {
         let mut known = BTreeMap::new();
+        let mut counts = Vec::new();
         for descriptors in [proto::DESCRIPTORS, tonic_health::pb::FILE_DESCRIPTOR_SET] {
             let set = prost_types::FileDescriptorSet::decode(descriptors)
                 .context("reading our own descriptors")?;
@@ -117,10 +124,10 @@ impl Calls {
                         let is_streaming = method.client_streaming();
                         let is_long_lived = is_streaming || method.server_streaming();
                         let traced = !untraced && !is_long_lived;
-                        (
-                            format!("{name}/{}", method.name()).into(),
-                            MethodKind { is_streaming, is_long_lived, traced },
-                        )
+                        let path = format!("{name}/{}", method.name());
+                        let position = (!untraced && path != PEER_LINK).then_some(counts.len());
+                        counts.push(CallCounts::new(&name, method));
+                        (path.into(), MethodKind { is_streaming, is_long_lived, traced, position })
                     }));
                 }
             }
@@ -135,16 +142,29 @@ impl Calls {
                 1.0, 2.5, 5.0, 10.0,
             ])
             .build();
+        let counts = counts.into();
+        call_counts::export(&telemetry.meter(), &counts);
         let telemetry = telemetry.clone();
         let other = "_OTHER".into();
-        Ok(Self { known, other, telemetry, duration, buffers: BufferPool::default() })
+        Ok(Self {
+            known,
+            other,
+            telemetry,
+            duration,
+            counts,
+            clients,
+            buffers: BufferPool::default(),
+        })
     }
 
     /// Unknown methods share one label, because the number of labels must be bounded.
     pub(crate) fn begin(self: &Arc<Self>, path: &str, connection: &RequestRate) -> Call {
         let known = self.known.get_key_value(path.trim_start_matches('/'));
-        let unknown = MethodKind { is_streaming: false, is_long_lived: false, traced: false };
+        let unknown = MethodKind::default();
         let (method, kind) = known.unwrap_or((&self.other, &unknown));
+        if let Some(position) = kind.position {
+            self.counts[position].count_start();
+        }
         let started = Instant::now();
         Call {
             calls: self.clone(),
@@ -186,7 +206,14 @@ impl Call {
             if *self.method == *PEER_LINK {
                 return Body::new(body);
             }
-            Body::new(LimitedBody::new(body, self.kind.is_streaming, &self.calls.buffers))
+            let body = LimitedBody::new(body, self.kind.is_streaming, &self.calls.buffers);
+            let clients = self.kind.position.map(|_| self.calls.clients.clone());
+            Body::new(body.map_frame(move |frame| {
+                if let Some((clients, bytes)) = clients.as_ref().zip(frame.data_ref()) {
+                    clients.count_received(bytes.len());
+                }
+                frame
+            }))
         });
         let handling = self.span.scope(routes.handle(request));
         Box::pin(async move {
@@ -213,6 +240,9 @@ impl Call {
         let kind = headers.get("content-type").map(|kind| kind.as_bytes());
         if !kind.is_some_and(|kind| kind.starts_with(b"application/grpc")) {
             // This is not a gRPC response.
+            if let Some(position) = self.kind.position {
+                self.calls.counts[position].count_end(Code::Unknown);
+            }
             self.ended = true;
             return response;
         }
@@ -223,6 +253,8 @@ impl Call {
             Body::new(body.map_frame(move |frame| {
                 if let Some(trailers) = frame.trailers_ref() {
                     self.record_status(trailers);
+                } else if let Some(bytes) = self.kind.position.and(frame.data_ref()) {
+                    self.calls.clients.count_sent(bytes.len());
                 }
                 frame
             }))
@@ -233,19 +265,21 @@ impl Call {
     fn record_status(&mut self, headers: &HeaderMap) -> bool {
         let Some(code) = headers.get("grpc-status") else { return false };
         let code = Code::from_bytes(code.as_bytes());
-        if code != Code::Ok && self.span.is_sampled() {
-            let status = Status::from_header_map(headers);
-            if !status.as_ref().is_some_and(is_redirect) {
-                let message = status.as_ref().map(Status::message).filter(|it| !it.is_empty());
-                self.span.fail(message.unwrap_or(code_name(code)).to_owned());
-            }
+        let status = (code != Code::Ok).then(|| Status::from_header_map(headers)).flatten();
+        let failure = status.filter(|status| !is_redirect(status));
+        if let Some(status) = failure.as_ref().filter(|_| self.span.is_sampled()) {
+            let message = Some(status.message()).filter(|it| !it.is_empty());
+            self.span.fail(message.unwrap_or(code_name(code)).to_owned());
         }
-        self.end(code);
+        self.end(code, failure.is_some());
         true
     }
 
-    fn end(&mut self, status: Code) {
+    fn end(&mut self, status: Code, has_failed: bool) {
         self.ended = true;
+        if let Some(position) = self.kind.position {
+            self.calls.counts[position].count_end(if has_failed { status } else { Code::Ok });
+        }
         let attributes = [
             KeyValue::new(names::RPC_SYSTEM, "grpc"),
             KeyValue::new(names::RPC_METHOD, self.method.clone()),
@@ -265,7 +299,7 @@ impl Drop for Call {
     fn drop(&mut self) {
         if !self.ended {
             self.span.fail("the client disconnected".to_owned());
-            self.end(Code::Cancelled);
+            self.end(Code::Cancelled, true);
         }
     }
 }

@@ -70,7 +70,7 @@ pub fn status_with_reason(
 }
 
 /// Whether a status sends the client on to the leader. That is a normal step of a request.
-pub(crate) fn is_redirect(status: &Status) -> bool {
+pub fn is_redirect(status: &Status) -> bool {
     let info = status.get_details_error_info();
     status.code() == Code::FailedPrecondition
         && info.is_some_and(|info| info.metadata.contains_key("leader_address"))

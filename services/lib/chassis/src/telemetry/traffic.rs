@@ -1,4 +1,5 @@
-//! Counts the messages that this process has sent to each peer, and lists the linked peers.
+//! Counts what this process exchanges with each peer and with all clients, and lists the linked
+//! peers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,6 +12,7 @@ const PEERS_LIMIT: usize = 256;
 #[derive(Clone, Default)]
 pub struct Traffic {
     counters: Arc<Mutex<BTreeMap<String, Counter>>>,
+    clients: Counter,
     linked: Arc<OnceLock<Box<ListLinked>>>,
 }
 
@@ -23,14 +25,49 @@ impl fmt::Debug for Traffic {
     }
 }
 
-/// The number of messages sent to one peer. Clones share it.
+/// The traffic with one peer, or with all clients. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Counter(Arc<AtomicU64>);
+pub struct Counter(Arc<Counts>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    sent_messages: AtomicU64,
+    sent_bytes: AtomicU64,
+    received_bytes: AtomicU64,
+    failures: AtomicU64,
+}
 
 impl Counter {
     /// Counts a message.
     pub fn count(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.0.sent_messages.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_sent(&self, bytes: usize) {
+        self.0.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_received(&self, bytes: usize) {
+        self.0.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_failure(&self) {
+        self.0.failures.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The bytes of the sent messages.
+    pub fn sent_bytes(&self) -> u64 {
+        self.0.sent_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The bytes of the received messages.
+    pub fn received_bytes(&self) -> u64 {
+        self.0.received_bytes.load(Ordering::Relaxed)
+    }
+
+    /// How often the peer could not be connected to, or its queue was full.
+    pub fn failures(&self) -> u64 {
+        self.0.failures.load(Ordering::Relaxed)
     }
 }
 
@@ -55,6 +92,16 @@ impl Traffic {
         all.entry(peer.to_owned()).or_default().clone()
     }
 
+    /// Returns the counter of each peer, by its name.
+    pub fn peers(&self) -> BTreeMap<String, Counter> {
+        self.all().clone()
+    }
+
+    /// Returns the counter of all gRPC clients, except health checks and observers.
+    pub fn clients(&self) -> Counter {
+        self.clients.clone()
+    }
+
     /// Sets the source of [`Self::linked`]. A process has one.
     pub(crate) fn list_linked_by(&self, list: Box<ListLinked>) {
         let _ = self.linked.set(list);
@@ -66,9 +113,8 @@ impl Traffic {
     }
 
     pub(crate) fn sent(&self) -> BTreeMap<String, u64> {
-        let all = self.all();
-        let sent = all.iter().map(|(peer, Counter(count))| (peer, count.load(Ordering::Relaxed)));
-        sent.map(|(peer, count)| (peer.clone(), count)).collect()
+        let sent = |Counter(counts)| counts.sent_messages.load(Ordering::Relaxed);
+        self.peers().into_iter().map(|(peer, counter)| (peer, sent(counter))).collect()
     }
 }
 

@@ -1,0 +1,83 @@
+//! Counts the calls of clients, under the names and labels that Go's gRPC servers have made common.
+//!
+//! A histogram knows a call only when it has ended. The difference of these two counters is the
+//! number of calls in progress, such as open watch streams.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use opentelemetry::KeyValue;
+use opentelemetry::metrics::Meter;
+use prost_types::MethodDescriptorProto;
+use tonic::Code;
+
+const CODES: usize = Code::Unauthenticated as usize + 1;
+
+/// The calls of one method.
+pub(crate) struct CallCounts {
+    labels: [KeyValue; 3],
+    started: AtomicU64,
+    handled: [AtomicU64; CODES],
+}
+
+impl CallCounts {
+    pub(crate) fn new(service: &str, method: &MethodDescriptorProto) -> Self {
+        let kind = match (method.client_streaming(), method.server_streaming()) {
+            (false, false) => "unary",
+            (true, false) => "client_stream",
+            (false, true) => "server_stream",
+            (true, true) => "bidi_stream",
+        };
+        let labels = [
+            KeyValue::new("grpc_type", kind),
+            KeyValue::new("grpc_service", service.to_owned()),
+            KeyValue::new("grpc_method", method.name().to_owned()),
+        ];
+        Self { labels, started: AtomicU64::default(), handled: Default::default() }
+    }
+
+    pub(crate) fn count_start(&self) {
+        self.started.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_end(&self, code: Code) {
+        self.handled[code as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn started(&self) -> u64 {
+        self.started.load(Ordering::Relaxed)
+    }
+}
+
+/// Exports the counts of the methods that have been called.
+pub(crate) fn export(meter: &Meter, methods: &Arc<[CallCounts]>) {
+    let all = methods.clone();
+    meter
+        .u64_observable_counter("grpc.server.started")
+        .with_description("Calls of clients that have started.")
+        .with_callback(move |counter| {
+            for method in all.iter().filter(|method| method.started() > 0) {
+                counter.observe(method.started(), &method.labels);
+            }
+        })
+        .build();
+    let all = methods.clone();
+    meter
+        .u64_observable_counter("grpc.server.handled")
+        .with_description("Calls of clients that have ended. A redirect counts as OK.")
+        .with_callback(move |counter| {
+            // Zeros too, because `rate` misses the increase with which a series begins.
+            for method in all.iter().filter(|method| method.started() > 0) {
+                for (code, count) in (0..).map(Code::from_i32).zip(&method.handled) {
+                    let code = KeyValue::new("grpc_code", name_in_go(code));
+                    let labels = [&method.labels[..], &[code]].concat();
+                    counter.observe(count.load(Ordering::Relaxed), &labels);
+                }
+            }
+        })
+        .build();
+}
+
+fn name_in_go(code: Code) -> String {
+    format!("{code:?}").replace("Ok", "OK").replace("Cancelled", "Canceled")
+}
