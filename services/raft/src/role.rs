@@ -25,6 +25,8 @@ const CONFIG_FILE: &str = "config.conf";
 /// The subdirectory for the data of textbook mode. That mode can lose entries together with a disk
 /// or by the fault of a lab server, so it never opens the data of the default mode.
 const TEXTBOOK_DIRECTORY: &str = "textbook";
+/// The file in the data directory with which its creator says that the cluster is new.
+const NEW_CLUSTER_FILE: &str = "new-cluster";
 
 chassis::settings! {
     /// The settings of a node.
@@ -45,7 +47,8 @@ chassis::settings! {
         /// `on` joins as a learner, which receives the log but does not vote until it is promoted.
         learner: Switch = "off",
         /// The directory for the log and snapshots of this node alone [default: `raft-data-ID`].
-        /// With ENSEMBLE_TEXTBOOK=on, the node uses its subdirectory `textbook`.
+        /// With ENSEMBLE_TEXTBOOK=on, the node uses its subdirectory `textbook`. A file
+        /// `new-cluster` in it says that no member has data yet, which saves a wait of 1.5 s.
         directory: Option<String> = "",
         /// The name of the cluster. Nodes of other clusters are rejected.
         cluster: String = "ensemble",
@@ -216,6 +219,8 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     };
     let (storage, records) = Storage::open(&directory, &owner)
         .with_context(|| format!("RAFT_DIRECTORY={}", directory.display()))?;
+    // The file counts once, so that it does not outlast a later loss of the other files.
+    let is_marked_new = std::fs::remove_file(directory.join(NEW_CLUSTER_FILE)).is_ok();
     let random = StdRng::seed_from_u64(chassis::seed());
     let heartbeat_interval = config.heartbeat_interval;
     let protocol = Raft::new(config, initial_members, records, random);
@@ -235,6 +240,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         initial_members,
         owner,
         storage,
+        is_marked_new,
         quota_bytes,
         heartbeat_interval,
         accepts_suspend,

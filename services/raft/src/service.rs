@@ -90,6 +90,8 @@ pub(crate) struct Node {
     pub(crate) initial_members: Members,
     pub(crate) owner: Owner,
     pub(crate) storage: Storage,
+    /// Whether the creator of the data directory has said that the cluster is new.
+    pub(crate) is_marked_new: bool,
     pub(crate) quota_bytes: u64,
     pub(crate) heartbeat_interval: Duration,
     /// Whether the course's client may suspend the node.
@@ -156,6 +158,7 @@ impl Service {
             membership,
             scans: Arc::new(Semaphore::new(SCANS_LIMIT)),
             response_budget: ResponseBudget::new(node.quota_bytes),
+            metrics: Metrics::new(chassis, node.quota_bytes),
             node,
             connector: chassis.connector.clone(),
             faults: chassis.faults.clone(),
@@ -163,7 +166,6 @@ impl Service {
             event_log: EventLog::new(raft.state()),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
-            metrics: Metrics::new(&chassis.telemetry.meter()),
             command_spans: CommandSpans::new(&chassis.telemetry),
             unary_callers: UnaryCallers::default(),
             lab_servers: LabServers::default(),
@@ -373,7 +375,10 @@ impl Service {
             ServerEvent::Removed => (None, "was removed from the cluster".to_owned()),
         };
         if let Some((term, leader)) = leadership {
-            self.0.leadership.send_replace(Leadership { term, leader });
+            let before = self.0.leadership.send_replace(Leadership { term, leader });
+            if leader.is_some() && leader != before.leader {
+                self.0.metrics.count_leader_change();
+            }
         }
         self.0.events.publish(&text);
     }
@@ -431,8 +436,8 @@ impl EffectHandler<Raft> for Service {
         if self.0.node.is_textbook {
             self.send_to_lab_server(to, &message);
         }
-        if !self.0.unary_callers.respond(to, &message) && !self.0.peers.send(to, &message) {
-            self.0.metrics.count_lost_message(to);
+        if !self.0.unary_callers.respond(to, &message) {
+            self.0.peers.send(to, &message);
         }
     }
 }

@@ -107,13 +107,23 @@ impl<'a> Cluster<'a> {
         let connections = addresses.iter().copied().map(Connection::lazy).collect();
         let processes = Vec::new();
         let mut cluster = Self { kind, setup, processes, addresses, peers, connections, directory };
+        if kind == Kind::Ours {
+            (0..size).try_for_each(|index| cluster.mark_as_new(index))?;
+        }
         let started = Instant::now();
         for index in 0..size {
             cluster.processes.push(cluster.start_node(index)?);
         }
-        let acknowledged = cluster.put_acknowledged(&ALL_NODES, key(0)).await?;
+        let acknowledged = cluster.put_acknowledged(&ALL_NODES[..size.min(NODES)], key(0)).await?;
         cluster.agreed_leader().await?;
         Ok((cluster, acknowledged - started))
+    }
+
+    /// Tells a node of ours what `--initial-cluster-state new` tells etcd.
+    fn mark_as_new(&self, index: usize) -> std::io::Result<()> {
+        let directory = self.directory.path().join(index.to_string());
+        std::fs::create_dir(&directory)?;
+        std::fs::write(directory.join("new-cluster"), "")
     }
 
     fn start_node(&self, index: usize) -> anyhow::Result<Process> {

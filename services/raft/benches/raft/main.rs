@@ -59,7 +59,7 @@ enum Part {
     Large,
     /// Elections and the latency of puts during large ranges
     Range,
-    /// The time from the start of three empty nodes to the first put
+    /// The time from the start of one or three empty nodes to the first put
     Start,
     /// The memory of a node, idle and with keys
     Memory,
@@ -78,7 +78,7 @@ struct Schedule {
     /// How often a measurement is repeated that needs a new cluster each time.
     runs: usize,
     failovers: usize,
-    /// How often three empty nodes are started.
+    /// How often empty nodes are started.
     starts: usize,
     /// How long a cluster idles before its memory is read.
     idle: Duration,

@@ -1,24 +1,28 @@
-//! Three empty nodes start: the time until the first put is acknowledged.
-//!
-//! There is no goal, because blank nodes wait on purpose for a cluster that may exist already.
+//! One or three empty nodes start: the time until the first put is acknowledged.
 
-use testing::bench::figures::{Figure, Section};
+use testing::bench::figures::{Figure, Goal, Section};
 
 use super::Schedule;
 use super::cluster::{Cluster, Kind, Setup};
 
+const ROWS: [(&str, usize, Goal); 2] =
+    [("one node", 1, Goal::AtMost(100.0)), ("three nodes", 3, Goal::RatioAtMost(0.5))];
+
 /// The clusters take turns, and none runs while another starts.
 pub(super) async fn measure(setup: &Setup, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
-    let mut section = Section::new("three empty nodes started: time until the first put", "etcd");
-    let mut samples_ms = [(Kind::Ours, Vec::new()), (Kind::Etcd, Vec::new())];
-    for _ in 0..schedule.starts {
-        for (kind, samples_ms) in &mut samples_ms {
-            let (_, until_first_put) = Cluster::start(setup, *kind).await?;
-            samples_ms.push(until_first_put.as_secs_f64() * 1e3);
+    let mut section = Section::new("empty nodes started: time until the first put", "etcd");
+    for (name, size, goal) in ROWS {
+        let mut samples_ms = [(Kind::Ours, Vec::new()), (Kind::Etcd, Vec::new())];
+        for _ in 0..schedule.starts {
+            for (kind, samples_ms) in &mut samples_ms {
+                let (_, until_first_put) = Cluster::start_with(setup, *kind, size).await?;
+                samples_ms.push(until_first_put.as_secs_f64() * 1e3);
+            }
         }
+        let [(_, ours), (_, peer)] = samples_ms;
+        let what = format!("{name}, median of {}", schedule.starts);
+        section.add(Figure::of_rounds(what, "ms", &ours, &peer).goal(goal));
     }
-    let [(_, ours), (_, peer)] = samples_ms;
-    section.add(Figure::of_rounds(format!("median of {}", schedule.starts), "ms", &ours, &peer));
-    section.note("our empty nodes wait on purpose for a cluster that may exist already");
+    section.note("both are told that the cluster is new; otherwise our nodes wait 1.5 s longer");
     Ok(vec![section])
 }

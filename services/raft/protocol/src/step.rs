@@ -100,7 +100,7 @@ impl<S: StateMachine> Raft<S> {
                 }
                 out.notify(Notification::Done(request_id));
             }
-            Request::Bootstrap => self.config.bootstraps = true,
+            Request::Bootstrap => self.on_bootstrap(out),
             Request::Cancel(request_id) => self.cancel(request_id),
         }
     }

@@ -40,7 +40,7 @@ pub(super) fn add_services(service: &Service, services: Services) -> Services {
 }
 
 /// The id of a member in etcd's API, where 0 means none. Our ids are below 2^63.
-fn member_id(node: NodeId) -> u64 {
+pub(super) fn member_id(node: NodeId) -> u64 {
     if node.0 == 0 { 1 << 63 } else { node.0 }
 }
 

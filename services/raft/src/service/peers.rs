@@ -8,7 +8,8 @@
 //!
 //! **Blank nodes.** A node with an empty log cannot tell a new cluster from the loss of its disk.
 //! So it does not vote until it has met all initial members, each with an empty log, and no node
-//! with a log has called it.
+//! with a log has called it. Only time shows the latter, so the node waits, unless a file in its
+//! data directory says that the cluster is new. A lost disk takes that file with it.
 //!
 //! Textbook mode has neither of these two defences, because the paper assumes that no disk is lost.
 //!
@@ -26,8 +27,8 @@ use protocol::{Input, NodeId};
 use raft_protocol::{ConfChange, Configuration, Index, MemberRole};
 use raft_store::replicated::{Raft, Request};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use super::store::Routing;
@@ -69,6 +70,7 @@ struct Details {
 pub(super) struct Membership {
     node: Arc<Node>,
     state: Mutex<State>,
+    has_met_peer: Notify,
     /// Whether a stopping node no longer needs its links.
     pub(super) has_handed_over: watch::Sender<bool>,
 }
@@ -101,6 +103,7 @@ impl Membership {
         Arc::new(Self {
             node,
             state: Mutex::new(state),
+            has_met_peer: Notify::new(),
             has_handed_over: watch::Sender::new(false),
         })
     }
@@ -310,6 +313,7 @@ impl Hooks for LinkChecks {
         }
         membership.record_rejection(peer.id, None);
         lock(&membership.state).met.insert(peer.id, theirs.identity);
+        membership.has_met_peer.notify_one();
         membership.record_identities(&[peer.id]).await.map_err(failed)
     }
 
@@ -356,10 +360,8 @@ impl Service {
             let mut linked = membership.other_members();
             linked.iter().for_each(|id| self.0.peers.connect(*id));
             linked.retain(|id| self.0.peers.is_linked(*id));
-            let is_new = BOOTSTRAP_DELAY <= waited;
-            if membership.unmet(&lock(&membership.state)).next().is_none() {
-                waited += MAINTENANCE_INTERVAL;
-            }
+            let has_met_all = membership.unmet(&lock(&membership.state)).next().is_none();
+            let is_new = has_met_all && (self.0.node.is_marked_new || BOOTSTRAP_DELAY <= waited);
             let mut outcome = Ok(());
             if is_initial && (is_new || bootstrap == Bootstrap::Majority) {
                 outcome = membership.decide_bootstrap(true).await;
@@ -373,7 +375,10 @@ impl Service {
             if !has_told_protocol && lock(&membership.state).bootstraps == Some(true) {
                 has_told_protocol = self.0.inbox.put(Input::Request(Request::Bootstrap)).await;
             }
-            sleep(MAINTENANCE_INTERVAL).await;
+            let meeting = timeout(MAINTENANCE_INTERVAL, membership.has_met_peer.notified());
+            if meeting.await.is_err() && has_met_all {
+                waited += MAINTENANCE_INTERVAL;
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chassis::server::status::invalid;
+use chassis::server::status::{invalid, is_redirect};
 use chassis::telemetry::Span;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::session_service_server::SessionService;
@@ -148,7 +148,11 @@ impl Service {
         let trace = Span::current().trace();
         let command = Command { session_sequence, quota_bytes, trace, ..action.into() };
         let request = |id, route| Request::Propose(id, command.clone(), route);
-        self.submit(routing, request).await?.ok_or_else(unexpected_response)
+        let mut proposal = self.0.metrics.start_proposal();
+        let response = self.submit(routing, request).await;
+        // A redirect is no failure: the client proposes the command to the leader.
+        proposal.has_failed = response.as_ref().is_err_and(|status| !is_redirect(status));
+        response?.ok_or_else(unexpected_response)
     }
 
     /// Reads linearizably, or without a `routing` from this node's own copy.

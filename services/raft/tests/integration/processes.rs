@@ -8,6 +8,7 @@ mod disasters;
 mod gateway;
 mod guarantees;
 mod load;
+mod metrics;
 mod removal;
 mod rights;
 mod store;

@@ -225,6 +225,17 @@ fn blank_servers_form_a_cluster_only_on_request() {
 }
 
 #[test]
+fn new_cluster_elects_its_leader_without_an_election_timeout() {
+    for voters in [1, 3] {
+        let mut cluster = Cluster::new(0, voters, false);
+        cluster.run(ms(1));
+        (1..=voters).for_each(|id| cluster.simulator.request(NodeId(id), Request::Bootstrap));
+        assert!(cluster.run_until(|cluster| cluster.leader().is_some()) < ms(100));
+        assert_eq!(cluster.candidates, [NodeId(1)]);
+    }
+}
+
+#[test]
 fn majority_that_has_lost_its_disks_elects_no_leader() {
     for seed in 0..10 {
         let mut cluster = Cluster::new(seed, 5, false);

@@ -16,8 +16,7 @@ use testing::wait;
 /// The time limit of each step, with a margin for slow machines.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Timeouts that keep the leader when heartbeats are late, as on a busy machine. The first election
-/// takes as long.
+/// Timeouts that keep the leader when heartbeats are late, as on a busy machine.
 pub(crate) const LONG_ELECTION_TIMEOUTS: [(&str, &str); 2] =
     [("RAFT_ELECTION_MIN_MS", "4000"), ("RAFT_ELECTION_MAX_MS", "5000")];
 
@@ -55,6 +54,10 @@ impl RaftCluster {
         variables: &[(&'static str, &str)],
     ) -> Self {
         let mut cluster = Self { connector, ..Self::new(initial_size, variables) };
+        for id in 1..=initial_size {
+            std::fs::create_dir(cluster.directory(id)).unwrap();
+            std::fs::write(cluster.directory(id).join("new-cluster"), "").unwrap();
+        }
         cluster.nodes.run_all(1..=initial_size);
         cluster.leader().await;
         cluster
