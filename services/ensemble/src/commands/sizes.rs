@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::compose::roles::system_of;
 use crate::compose::sizes::{Scaling, Size, Sizes};
@@ -78,7 +78,7 @@ fn contradiction(
 }
 
 /// Stores the sizes of the systems that start. That of a running one belongs to `ensemble scale`,
-/// which may be changing it at this moment.
+/// which may be changing it at this moment. Marks the volumes of a system without data as new.
 pub(super) fn store(
     topology: &Topology,
     directory: &StateDirectory,
@@ -86,8 +86,16 @@ pub(super) fn store(
     sizes: &Sizes,
 ) -> Result<()> {
     for (system, size) in sizes {
-        if !is_running(topology.scaling(system)?, running) {
-            directory.write_size(system, *size)?;
+        let scaling = topology.scaling(system)?;
+        if is_running(scaling, running) {
+            continue;
+        }
+        directory.write_size(system, *size)?;
+        if let Some(marker) = scaling.marker.as_ref().filter(|_| !has_data(directory, scaling)) {
+            for (_, volume) in volumes(directory, scaling) {
+                let path = volume.join(marker);
+                fs::write(&path, "").with_context(|| format!("cannot write {}", path.display()))?;
+            }
         }
     }
     Ok(())

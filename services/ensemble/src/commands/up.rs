@@ -2,6 +2,7 @@
 
 pub(super) mod add;
 pub(super) mod detach;
+mod temporary;
 
 use std::fs::File;
 use std::io::Read as _;
@@ -11,6 +12,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 
+use self::temporary::Temporary;
 use super::{Context, certs, sizes, textbook};
 use crate::compose::plan::{Plan, Ports};
 use crate::compose::settings::Conflict;
@@ -41,6 +43,8 @@ const DOTENV_LIMIT: u64 = 1 << 20;
   ensemble up raft --nodes 3              with three nodes instead of five
   ensemble up raft --textbook             as in the paper, without pre-vote and other additions
   ensemble up raft --name second          in a second cluster
+  RAFT_1_PORT=2379 ensemble up raft --nodes 1 --name scratch --rm
+                                          a throw-away store on etcd's port
   ensemble up chord-2                     one service, and those that it depends on
   OVERLAY_A_PORT=40051 ensemble up        with another port
   GOSSIP_K=2 ensemble up gossip           with a setting of the role
@@ -57,6 +61,9 @@ pub(crate) struct Arguments {
     /// Run the paper's algorithm without the additions that make it robust
     #[arg(long)]
     pub(crate) textbook: bool,
+    /// With --name: start without data, and delete the cluster with its logs when it stops
+    #[arg(long = "rm", conflicts_with = "tls")]
+    pub(crate) is_temporary: bool,
     /// Run only the processes of this host, at its address (HOST_1, …)
     #[arg(long, value_name = "NUMBER")]
     pub(crate) host: Option<u32>,
@@ -90,17 +97,25 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     };
     let selection = Selection { names: arguments.names.clone(), host: arguments.host, certs };
     warn_about_dotenv(&topology, context);
-    if !arguments.background && directory.holder()?.is_some() {
+    if arguments.is_temporary {
+        temporary::check(&directory)?;
+    } else if !arguments.background && directory.holder()?.is_some() {
         return add::run(&arguments, context, topology, &directory, selection).await;
     }
     directory.create()?;
     let lock = directory.lock().await?;
+    let temporary = Temporary::mark(&directory, &lock, arguments.is_temporary)?;
     if let Some(number) = arguments.host {
         preflight::host(number, topology.host_address(number)?)?;
     }
     // A leftover state means that the last supervisor was killed.
     if let Ok(Some(last)) = directory.read() {
         preflight::wait_for_orphans(&last).await;
+    }
+    // In the background, the command that waits has done it, and reads the log.
+    if arguments.is_temporary && !arguments.background {
+        temporary::clear(&directory)?;
+        directory.create()?;
     }
     let sizes = sizes::choose(&topology, &directory, None, &selection.names, arguments.nodes)?;
     let mut claims = Claims::new(directory.path());
@@ -110,6 +125,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     textbook::explain(&mut plan.units, arguments.textbook)?;
     preflight::check(&plan, selection.certs.as_deref()).await?;
     if arguments.detach && !arguments.background {
+        temporary.keep();
         drop(claims);
         drop(lock);
         return detach::run(&arguments, context, &directory).await;

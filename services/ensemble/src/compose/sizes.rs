@@ -26,6 +26,7 @@ pub(crate) struct Scaling {
     pub(crate) join: Option<String>,
     pub(crate) leave: Option<Vec<String>>,
     id_bits: Option<String>,
+    pub(crate) marker: Option<String>,
 }
 
 /// The size of each system.

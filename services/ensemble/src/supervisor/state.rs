@@ -33,9 +33,9 @@ const CHOOSE_HOME: &str = "set ENSEMBLE_HOME to a directory of your own that you
 
 /// How long `ensemble ps` may hold the lock while it checks for a supervisor.
 const CHECK_TIME: Duration = Duration::from_millis(200);
-const LOCK_FILE: &str = "lock";
+pub(crate) const LOCK_FILE: &str = "lock";
 /// The process id of the supervisor. On Windows, other processes cannot read a locked file.
-const PID_FILE: &str = "pid";
+pub(crate) const PID_FILE: &str = "pid";
 const STATE_FILE: &str = "state.json";
 
 #[derive(Clone, Debug)]

@@ -50,6 +50,25 @@ fn second_cluster_has_its_own_ports_and_data() {
 }
 
 #[test]
+fn temporary_cluster_starts_empty_leaves_nothing_and_spares_other_data() {
+    let mut sandbox = Sandbox::empty();
+    let up = ["up", "raft", "--nodes", "1", "--rm", "--detach"];
+    assert!(sandbox.fail(&up, 1).contains("--rm would delete your default cluster"));
+    sandbox.variables.push(("ENSEMBLE_NAME".to_owned(), "scratch".to_owned()));
+    let directory = sandbox.home().join("clusters/scratch");
+    fs::create_dir_all(directory.join("volumes/raft-1")).expect("created");
+    fs::write(directory.join("volumes/raft-1/meta"), "damaged").expect("written");
+    assert!(sandbox.fail(&up, 1).contains("which was started without it"));
+    // A killed supervisor leaves this file, and the data.
+    fs::write(directory.join("temporary"), "").expect("written");
+    sandbox.succeed(&up);
+    sandbox.succeed(&["raft", "--timeout=60", "put", "key", "value"]);
+    assert!(sandbox.fail(&up, 1).contains("already running"));
+    sandbox.succeed(&["down"]);
+    eventually("it is deleted", || (!directory.exists()).then_some(()));
+}
+
+#[test]
 fn services_stop_when_the_directory_of_their_cluster_is_deleted() {
     let mut sandbox = Sandbox::empty();
     let supervisor = sandbox.up(&["text"]);

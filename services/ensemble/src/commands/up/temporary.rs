@@ -1,0 +1,88 @@
+//! `ensemble up --rm`: a cluster that starts without data, and leaves no file.
+//!
+//! A file marks its directory. So the next start can delete what a killed supervisor has left, and
+//! never deletes a cluster that was started without the option.
+
+use std::fs::{self, File};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::supervisor::state::{LOCK_FILE, PID_FILE, StateDirectory};
+
+const MARKER: &str = "temporary";
+
+/// Deletes the directory of a temporary cluster when it is dropped, and holds its lock until then.
+pub(super) struct Temporary(Option<(StateDirectory, File)>);
+
+impl Temporary {
+    /// Records in the locked directory whether its cluster is temporary.
+    pub(super) fn mark(
+        directory: &StateDirectory,
+        lock: &File,
+        is_temporary: bool,
+    ) -> Result<Self> {
+        let marker = directory.path().join(MARKER);
+        let failed = || format!("cannot write {}", marker.display());
+        if is_temporary {
+            fs::write(&marker, "").with_context(failed)?;
+            return Ok(Self(Some((directory.clone(), lock.try_clone()?))));
+        }
+        if marker.exists() {
+            fs::remove_file(&marker).with_context(failed)?;
+        }
+        Ok(Self(None))
+    }
+
+    /// Leaves the directory to the supervisor in the background.
+    pub(super) fn keep(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        let Some((directory, _)) = &self.0 else { return };
+        // Another supervisor may have the directory now.
+        if directory.has_lost_this_process() {
+            return;
+        }
+        // The lock goes last, because `ensemble down` returns when it is gone.
+        if let Err(error) =
+            clear(directory).and_then(|()| Ok(fs::remove_dir_all(directory.path())?))
+        {
+            eprintln!("ensemble: {} is left: {error:#}", directory.path().display());
+        }
+    }
+}
+
+/// Fails if the directory may have data that the user wants to keep.
+pub(super) fn check(directory: &StateDirectory) -> Result<()> {
+    let path = directory.path();
+    ensure!(
+        !directory.is_default(),
+        "--rm would delete your default cluster; name another one, as in `--name scratch`"
+    );
+    ensure!(
+        !path.exists() || path.join(MARKER).exists(),
+        "--rm would delete the cluster {}, which was started without it; choose another --name, \
+         or delete {}",
+        directory.name(),
+        path.display()
+    );
+    Ok(())
+}
+
+/// Deletes everything but the lock and the marker.
+pub(super) fn clear(directory: &StateDirectory) -> Result<()> {
+    for entry in fs::read_dir(directory.path())? {
+        let entry = entry?;
+        if [LOCK_FILE, PID_FILE, MARKER].iter().any(|name| entry.file_name() == *name) {
+            continue;
+        }
+        let path = entry.path();
+        let is_directory = entry.file_type()?.is_dir();
+        let deleted = if is_directory { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        deleted.with_context(|| format!("cannot delete {}", path.display()))?;
+    }
+    Ok(())
+}
