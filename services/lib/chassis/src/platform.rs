@@ -43,3 +43,13 @@ pub enum StopSignal {
 
 /// Whether `SO_REUSEADDR` is safe to set. On Windows it lets a socket take over a port in use.
 pub(crate) const CAN_REUSE_ADDRESS: bool = cfg!(unix);
+
+/// Adds the metrics `process_*` to a new registry. Only Linux has them, because they come from
+/// `/proc`.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "nothing is added"))]
+pub(crate) fn register_process_metrics(registry: &prometheus::Registry) {
+    #[cfg(target_os = "linux")]
+    registry
+        .register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))
+        .expect("a new registry has none of these names");
+}

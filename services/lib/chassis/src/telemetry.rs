@@ -111,8 +111,7 @@ impl Telemetry {
         let version = KeyValue::new("service.version", env!("CARGO_PKG_VERSION"));
         let resource = resource.with_attribute(version).build();
         let registry = prometheus::Registry::new();
-        #[cfg(target_os = "linux")]
-        registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
+        crate::platform::register_process_metrics(&registry);
         let exporter = opentelemetry_prometheus::exporter()
             .with_registry(registry.clone())
             .build()
