@@ -9,6 +9,7 @@ mod elections;
 mod gateway;
 mod guarantees;
 mod load;
+mod metrics;
 mod removal;
 mod rights;
 mod store;
