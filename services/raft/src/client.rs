@@ -7,6 +7,7 @@
 //! Calls are plain futures without background tasks.
 
 mod error;
+pub mod members;
 mod nodes;
 mod request;
 mod session;
@@ -40,8 +41,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// other as leader.
 const REDIRECTS_LIMIT: u32 = 2;
 
-/// The chunks of a backup.
-pub type BackupStream = tonic::Streaming<pb::BackupResponse>;
+/// The parts of the file of a backup.
+pub type BackupStream = tonic::Streaming<proto::etcdserverpb::SnapshotResponse>;
 
 /// Timeouts of a client.
 #[derive(Clone, Copy, Debug)]

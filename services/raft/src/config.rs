@@ -91,10 +91,12 @@ impl Members {
     }
 }
 
-/// Reads a node's id: a number below 2^63, or a name that ends with one, such as `raft-3`.
+/// Reads a node's id: a number below 2^63, or a name that ends with one, such as `raft-3`. After
+/// `0x` it is hexadecimal, as etcdctl prints it.
 pub(crate) fn parse_id(text: &str) -> anyhow::Result<NodeId> {
     let digits = text.trim_start_matches("raft-");
-    let id = digits.parse::<u64>().ok().filter(|id| *id < 1 << 63);
+    let (digits, radix) = digits.strip_prefix("0x").map_or((digits, 10), |digits| (digits, 16));
+    let id = u64::from_str_radix(digits, radix).ok().filter(|id| *id < 1 << 63);
     Ok(NodeId(id.with_context(|| format!("{text:?} is not an id; use a number, such as 1"))?))
 }
 

@@ -11,9 +11,11 @@
 //! | `service.rs` | etcd's API, our own services, and the links between the nodes |
 //! | `storage.rs` | the log, the term, the vote and the snapshots on disk |
 //! | `wire.rs` | the protocol's types as protobuf, for the disk |
+//! | `bolt.rs` | the file of a backup, in the format of etcd's snapshots |
 //! | `client.rs` | the typed client, which finds the leader and retries idempotent requests |
 //! | `../tools/` | its commands, checks, fault test and panel (crate `raft-tools`) |
 
+pub mod bolt;
 pub mod client;
 mod config;
 mod role;

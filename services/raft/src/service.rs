@@ -2,9 +2,9 @@
 //!
 //! | file | what it contains |
 //! |---|---|
-//! | `etcd.rs` | etcd's API: keys, watches, leases, and the JSON gateway |
+//! | `etcd.rs` | etcd's API: keys, watches, leases, members, and the JSON gateway |
 //! | `store.rs` | how a request reaches the store; sessions |
-//! | `cluster.rs`, `backup.rs` | members, leadership, snapshots, backup and restore |
+//! | `cluster.rs`, `backup.rs` | the state of a node, snapshots, backup and restore |
 //! | `peers.rs` | the links to the other members, and when a blank node may vote |
 //! | `slow_disk.rs` | keeps a leader when all disks are slow, and replaces one whose disk stalls |
 //! | `rights.rs` | what each certificate allows |
@@ -36,7 +36,6 @@ use chassis::peers::Peers;
 use chassis::{
     Chassis, EffectHandler, Events, Inbox, InjectedFaults, PendingRequests, Services, Shutdown,
 };
-use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::cluster_service_server::ClusterServiceServer;
 use proto::ensemble::raft::v1::peer_service_server::PeerServiceServer;
 use proto::ensemble::raft::v1::raft_service_server::RaftServiceServer;
@@ -323,8 +322,7 @@ impl Service {
             let must_join = (!is_member || started.elapsed() > LEADER_TIMEOUT)
                 && (!is_initial || self.0.membership.is_accepted_latecomer());
             if must_join && retry_at <= Instant::now() {
-                let request = pb::AddMemberRequest { id: id.0, address: address.clone(), learner };
-                match client.send(request).await {
+                match client.send(client::members::add(id.0, &address, learner)).await {
                     Ok(_) => {
                         return tracing::info!(%address, "the cluster lists this node as a member");
                     }

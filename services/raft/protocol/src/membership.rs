@@ -199,7 +199,8 @@ impl<S: StateMachine> Raft<S> {
                 }
                 member.role = MemberRole::Voter;
                 let lag = self.lag(id);
-                if lag > LAG_LIMIT {
+                // A learner without any entry may never have started, however short the log is.
+                if lag > LAG_LIMIT || lag == self.log.last().index.0 {
                     return Err(Error::Behind(id, lag));
                 }
             }
@@ -232,14 +233,10 @@ impl<S: StateMachine> Raft<S> {
     pub(crate) fn promote_when_caught_up(&mut self, node: NodeId, out: &mut Outbox<Self>) {
         let member = self.configuration().members.get(&node);
         let is_joining = member.is_some_and(|member| member.role == MemberRole::Joining);
-        let matched = self.progress(node).map_or(Index(0), |progress| progress.match_index);
         if is_joining {
             self.ensure_entry_of_term(out);
         }
-        if is_joining
-            && matched > Index(0)
-            && let Ok(next) = self.configuration_after(ConfChange::Promote(node))
-        {
+        if is_joining && let Ok(next) = self.configuration_after(ConfChange::Promote(node)) {
             self.reconfigure(next, None, out);
         }
     }

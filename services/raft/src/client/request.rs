@@ -131,23 +131,22 @@ requests! {
     LeaseClient.lease_revoke(etcd::LeaseRevokeRequest) -> etcd::LeaseRevokeResponse, |_| false;
     LeaseClient.lease_leases(etcd::LeaseLeasesRequest) -> etcd::LeaseLeasesResponse, |_| true;
     ClusterClient.member_list(etcd::MemberListRequest) -> etcd::MemberListResponse, |_| true;
+    ClusterClient.member_add(etcd::MemberAddRequest) -> etcd::MemberAddResponse, |_| false;
+    ClusterClient.member_promote(etcd::MemberPromoteRequest) -> etcd::MemberPromoteResponse,
+        |_| false;
+    ClusterClient.member_remove(etcd::MemberRemoveRequest) -> etcd::MemberRemoveResponse, |_| false;
+    MaintenanceClient.move_leader(etcd::MoveLeaderRequest) -> etcd::MoveLeaderResponse, |_| false;
+    MaintenanceClient.snapshot(etcd::SnapshotRequest) -> Streaming<etcd::SnapshotResponse>,
+        |_| true;
     MaintenanceClient.status(etcd::StatusRequest) -> etcd::StatusResponse, |_| true;
     MaintenanceClient.alarm(etcd::AlarmRequest) -> etcd::AlarmResponse,
         |it| it.action() == AlarmAction::Get;
     SessionServiceClient.open_session(pb::OpenSessionRequest) -> pb::OpenSessionResponse, |_| false;
     SessionServiceClient.close_session(pb::CloseSessionRequest) -> pb::CloseSessionResponse,
         |_| false;
-    ClusterServiceClient.add_member(pb::AddMemberRequest) -> pb::AddMemberResponse, |_| false;
-    ClusterServiceClient.promote_member(pb::PromoteMemberRequest) -> pb::PromoteMemberResponse,
-        |_| false;
-    ClusterServiceClient.remove_member(pb::RemoveMemberRequest) -> pb::RemoveMemberResponse,
-        |_| false;
-    ClusterServiceClient.transfer_leadership(pb::TransferLeadershipRequest)
-        -> pb::TransferLeadershipResponse, |_| false;
     ClusterServiceClient.get_status(pb::GetStatusRequest) -> pb::GetStatusResponse, |_| true;
     ClusterServiceClient.take_snapshot(pb::TakeSnapshotRequest) -> pb::TakeSnapshotResponse,
         |_| false;
-    ClusterServiceClient.backup(pb::BackupRequest) -> Streaming<pb::BackupResponse>, |_| true;
     ClusterServiceClient.restore(pb::RestoreRequest) -> pb::RestoreResponse, |_| false;
     RaftServiceClient.get_leader(pb::GetLeaderRequest) -> pb::GetLeaderResponse, |_| true;
     RaftServiceClient.suspend(pb::SuspendRequest) -> pb::SuspendResponse, |_| false;
@@ -222,6 +221,6 @@ leader_requests! {
     idempotent: etcd::LeaseKeepAliveRequest, etcd::AlarmRequest, pb::OpenSessionRequest,
         pb::CloseSessionRequest;
     others: etcd::RangeRequest, etcd::LeaseTimeToLiveRequest, etcd::LeaseLeasesRequest,
-        etcd::MemberListRequest, pb::BackupRequest, pb::AddMemberRequest, pb::PromoteMemberRequest,
-        pb::RemoveMemberRequest, pb::TransferLeadershipRequest;
+        etcd::MemberListRequest, etcd::MemberAddRequest, etcd::MemberPromoteRequest,
+        etcd::MemberRemoveRequest, etcd::MoveLeaderRequest, etcd::SnapshotRequest;
 }

@@ -6,13 +6,17 @@ use std::time::Duration;
 use chassis::server::status::invalid;
 use pb::restore_request::Step;
 use proto::ensemble::raft::v1 as pb;
+use proto::etcdserverpb::SnapshotResponse;
 use raft_protocol::StateMachine as _;
-use raft_store::{Action, LeaseId, Output, Query, RestoreStep, StoreChunk};
+use raft_store::{Action, LeaseId, Output, Query, RestoreStep, Store, StoreChunk};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::etcd::convert::{item, key_value};
 use super::store::{CallOptions, Routing, unpack};
 use super::{ResponseStream, Service, unexpected_response};
+use crate::bolt::Backup;
 
 /// Far above any real revision, and far below an overflow.
 const REVISION_LIMIT: i64 = 1 << 62;
@@ -20,35 +24,27 @@ const REVISION_LIMIT: i64 = 1 << 62;
 const CHUNK_LIMIT: usize = 32_768;
 
 impl Service {
-    /// Streams the leases and keys. There is at least one response, even for an empty store.
+    /// Streams the file of a backup.
     pub(super) async fn stream_backup(
         &self,
         routing: Option<Routing>,
-    ) -> Result<ResponseStream<pb::BackupResponse>, Status> {
-        let (revision, Output::Copy(store)) = unpack(self.query(Query::Copy, routing).await?)?
-        else {
-            return Err(unexpected_response());
-        };
-        let total_keys = store.summary().keys;
-        let chunks = store.chunks().map_while(|chunk| {
-            let mut backup = pb::BackupChunk::default();
-            match chunk {
-                StoreChunk::Head(_) => (),
-                StoreChunk::Leases(leases) => {
-                    backup.leases.extend(leases.into_iter().map(|(id, ttl, _)| {
-                        pb::backup_chunk::Lease { id: id.0, ttl_ms: ttl.as_millis() as u64 }
-                    }))
-                }
-                StoreChunk::Items(items) => {
-                    backup.keys.extend(items.iter().map(|(key, item)| key_value(key, item)));
-                }
-                StoreChunk::Sessions(_) | StoreChunk::History(_) => return None,
-            }
-            Some(backup)
+    ) -> Result<ResponseStream<SnapshotResponse>, Status> {
+        let store = self.copy(routing).await?;
+        let header = Some(self.header(store.revision()));
+        let (sender, receiver) = mpsc::channel(1);
+        tokio::task::spawn_blocking(move || {
+            backup_of(&store).write(|blob, remaining_bytes| {
+                let response = SnapshotResponse { header, remaining_bytes, blob: blob.into() };
+                sender.blocking_send(Ok(response)).ok()
+            })
         });
-        let respond =
-            move |chunk| Ok(pb::BackupResponse { revision, total_keys, chunk: Some(chunk) });
-        Ok(Box::pin(tokio_stream::iter(chunks.map(respond))))
+        Ok(Box::pin(ReceiverStream::new(receiver)))
+    }
+
+    /// A copy of the store, for work that would delay heartbeats.
+    pub(super) async fn copy(&self, routing: Option<Routing>) -> Result<Box<Store>, Status> {
+        let (_, output) = unpack(self.query(Query::Copy, routing).await?)?;
+        if let Output::Copy(store) = output { Ok(store) } else { Err(unexpected_response()) }
     }
 
     pub(super) async fn restore_step(
@@ -69,6 +65,25 @@ impl Service {
         let response = self.propose(Action::Restore(request.restore_id, step), options).await?;
         Ok(pb::RestoreResponse { revision: unpack(response)?.0 })
     }
+}
+
+fn backup_of(store: &Store) -> Backup {
+    let mut backup = Backup { revision: store.revision(), ..Backup::default() };
+    for chunk in store.chunks() {
+        match chunk {
+            StoreChunk::Head(_) => (),
+            StoreChunk::Leases(leases) => {
+                backup.leases.extend(leases.into_iter().map(|(id, ttl, _)| {
+                    pb::backup_chunk::Lease { id: id.0, ttl_ms: ttl.as_millis() as u64 }
+                }))
+            }
+            StoreChunk::Items(items) => {
+                backup.keys.extend(items.iter().map(|(key, item)| key_value(key, item)));
+            }
+            StoreChunk::Sessions(_) | StoreChunk::History(_) => break,
+        }
+    }
+    backup
 }
 
 fn decode_chunk(pb::BackupChunk { leases, keys }: &pb::BackupChunk) -> Result<RestoreStep, Status> {

@@ -73,20 +73,22 @@ impl Service {
                  finished"
                     .into(),
             ),
-            Error::NoMember(id) => {
-                let message = format!("member {} does not exist or cannot do this", id.0);
+            Error::NoMember(_) => {
+                let message = "etcdserver: member not found".into();
                 status_with_reason(Code::NotFound, "NO_MEMBER", message, [])
             }
-            Error::AlreadyVoter(id) => {
-                precondition("ALREADY_VOTER", format!("member {} is already a voter", id.0))
-            }
-            Error::Behind(id, lag) => precondition(
-                "BEHIND",
-                format!("member {} lacks {lag} entries; retry when it has caught up", id.0),
+            Error::AlreadyVoter(_) => precondition(
+                "ALREADY_VOTER",
+                "etcdserver: can only promote a learner member".into(),
             ),
-            Error::LastVoter => {
-                precondition("LAST_VOTER", "this is the last voter of the cluster".into())
-            }
+            Error::Behind(..) => precondition(
+                "BEHIND",
+                "etcdserver: can only promote a learner member which is in sync with leader".into(),
+            ),
+            Error::LastVoter => precondition(
+                "LAST_VOTER",
+                "etcdserver: re-configuration failed due to not enough started members".into(),
+            ),
             Error::NoTransferTarget => precondition(
                 "NO_TRANSFER_TARGET",
                 "no voter was ready to take over; the leader is unchanged".into(),

@@ -5,6 +5,7 @@ pub(super) mod convert;
 pub(super) mod gateway;
 mod lease;
 mod maintenance;
+mod members;
 pub(super) mod watch;
 
 use chassis::Services;
@@ -39,13 +40,18 @@ pub(super) fn add_services(service: &Service, services: Services) -> Services {
         .with_json_health()
 }
 
-/// The id of a member in etcd's API, where 0 means none. Our ids are below 2^63.
 fn member_id(node: NodeId) -> u64 {
-    if node.0 == 0 { 1 << 63 } else { node.0 }
+    crate::client::members::member_id(node.0)
+}
+
+/// The inverse of [`member_id`]. No node has the result for 0.
+fn node_id(member: u64) -> NodeId {
+    let other = member_id(NodeId(0));
+    NodeId(if member == 0 || member == other { member ^ other } else { member })
 }
 
 impl Service {
-    fn header(&self, revision: Revision) -> pb::ResponseHeader {
+    pub(super) fn header(&self, revision: Revision) -> pb::ResponseHeader {
         pb::ResponseHeader {
             cluster_id: 1 << 32 | u64::from(crc32c::crc32c(self.0.node.owner.cluster.as_bytes())),
             member_id: member_id(self.0.node.id),

@@ -112,7 +112,10 @@ impl Service {
             };
             let is_temporary = matches!(
                 error,
-                Error::NotLeader(_) | Error::Overwritten | Error::TransferInProgress
+                Error::NotLeader(_)
+                    | Error::Overwritten
+                    | Error::TransferInProgress
+                    | Error::ChangePending
             );
             let retry_at = Instant::now() + RETRY_INTERVAL;
             // The last attempt needs time for its response, or its outcome would be unknown.
@@ -140,13 +143,13 @@ impl Service {
     /// Replicates a command, and returns the store's response.
     pub(super) async fn propose(
         &self,
-        action: Action,
+        command: impl Into<Command>,
         CallOptions { routing, session_sequence }: CallOptions,
     ) -> Result<StoreResponse, Status> {
         self.check_running()?;
         let quota_bytes = self.0.node.quota_bytes;
         let trace = Span::current().trace();
-        let command = Command { session_sequence, quota_bytes, trace, ..action.into() };
+        let command = Command { session_sequence, quota_bytes, trace, ..command.into() };
         let request = |id, route| Request::Propose(id, command.clone(), route);
         self.submit(routing, request).await?.ok_or_else(unexpected_response)
     }
@@ -182,7 +185,7 @@ impl Service {
     ) -> Result<(T, Option<OwnedSemaphorePermit>), Status> {
         let finish = |response| unpack(response).map(|(revision, it)| convert(revision, it));
         if !operation.is_read_only() {
-            return Ok((finish(self.propose(operation.into(), options).await?)?, None));
+            return Ok((finish(self.propose(operation, options).await?)?, None));
         }
         let routing = (!is_stale).then_some(options.routing);
         let response = self.query(Query::Operation(operation.clone()), routing).await?;

@@ -2,6 +2,7 @@
 //!
 //! The store and its history share their values, and a snapshot has each value once too.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub enum StoreChunk {
 }
 
 /// The state of a store besides its collections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// The store's clock.
     pub time: Time,
@@ -44,6 +45,9 @@ pub struct Head {
     pub compacted: Revision,
     /// Whether the alarm NOSPACE is active.
     pub is_full: bool,
+    /// The members for which clients have raised it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub alarm_members: BTreeSet<u64>,
     /// The id of the restore that is in progress.
     pub restore: Option<u64>,
 }
@@ -51,7 +55,8 @@ pub struct Head {
 impl Default for Head {
     fn default() -> Self {
         let time = Time(0);
-        Self { time, revision: 1, compacted: 0, is_full: false, restore: None }
+        let alarm_members = BTreeSet::new();
+        Self { time, revision: 1, compacted: 0, is_full: false, alarm_members, restore: None }
     }
 }
 
@@ -149,7 +154,7 @@ impl Iterator for StoreChunks {
             let (chunk, next_kind) = match self.next.clone() {
                 Cursor::Head => {
                     self.next = Cursor::Leases(Bound::Unbounded);
-                    return Some(StoreChunk::Head(self.store.head));
+                    return Some(StoreChunk::Head(self.store.head.clone()));
                 }
                 Cursor::Leases(after) => {
                     (self.leases(after.as_ref()), Cursor::Items(Bound::Unbounded))

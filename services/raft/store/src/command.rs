@@ -31,13 +31,16 @@ pub struct Command {
     /// The trace it belongs to.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trace: Trace,
+    /// The member that [`Action::SetAlarm`] names, as in etcd's API; 0 for all.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub alarm_member: u64,
 }
 
 impl<A: Into<Action>> From<A> for Command {
     fn from(action: A) -> Self {
         let action = action.into();
         let trace = Trace::default();
-        Self { action, session_sequence: None, quota_bytes: 0, trace }
+        Self { action, session_sequence: None, quota_bytes: 0, trace, alarm_member: 0 }
     }
 }
 

@@ -264,10 +264,21 @@ impl Store {
                 ttl.map(|ttl| Output::Granted(*id, ttl)).ok_or(StoreError::NoLease(*id))
             }
             Action::Revoke(id) => self.remove_lease(*id, batch).map(|()| Output::Done),
-            Action::SetAlarm(is_full) => {
-                Ok(Output::Alarm(std::mem::replace(&mut self.head.is_full, *is_full)))
-            }
+            Action::SetAlarm(is_full) => Ok(self.set_alarm(*is_full, command.alarm_member)),
         }
+    }
+
+    /// The alarm lasts until it is cleared for each member for which it was raised, or for all.
+    fn set_alarm(&mut self, is_raised: bool, member: u64) -> Output {
+        let was_full = self.head.is_full;
+        let members = &mut self.head.alarm_members;
+        if !is_raised {
+            members.retain(|other| member != 0 && member != *other);
+        } else if members.len() <= raft_protocol::MEMBERS_LIMIT {
+            members.insert(member);
+        }
+        self.head.is_full = !members.is_empty();
+        Output::Alarm(was_full)
     }
 
     /// Raises the alarm if this many more bytes would exceed the quota. A quota of 0 is none.
@@ -356,7 +367,10 @@ impl StateMachine for Store {
     fn query(&self, query: &Query, time: Time) -> StoreResponse {
         self.respond(match query {
             Query::Revision => Ok(Output::Done),
-            Query::Alarm => Ok(Output::Alarm(self.head.is_full)),
+            Query::Alarm => {
+                let members = self.head.alarm_members.iter().copied().collect();
+                Ok(Output::Alarms(self.head.is_full.then_some(members)))
+            }
             _ if self.head.restore.is_some() => Err(StoreError::Restoring),
             Query::Operation(operation) if self.cost(operation) <= QUERY_COST_LIMIT => {
                 return self.read(operation);

@@ -42,6 +42,9 @@ pub enum Output {
     /// executes with [`Store::read`] on another thread.
     #[serde(skip)]
     Copy(Box<Store>),
+    /// If the alarm NOSPACE is active, the members for which clients have raised it.
+    #[serde(skip)]
+    Alarms(Option<Vec<u64>>),
 }
 
 impl Output {
@@ -58,6 +61,7 @@ impl Output {
             | Self::Leases(_)
             | Self::Opened(_)
             | Self::Alarm(_)
+            | Self::Alarms(_)
             | Self::Done
             | Self::Copy(_) => 0,
         }

@@ -17,7 +17,8 @@ impl Store {
                 if 0 < keys && !replace && self.head.restore.is_none() {
                     return Err(StoreError::NotEmpty(keys));
                 }
-                let head = Head { restore: Some(id), is_full: false, ..self.head };
+                let Head { time, revision, compacted, .. } = self.head;
+                let head = Head { time, revision, compacted, restore: Some(id), ..Head::default() };
                 *self = Self { head, sessions: self.sessions.clone(), ..Self::default() };
                 self.skip_to(0);
             }

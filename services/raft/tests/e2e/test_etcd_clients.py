@@ -185,6 +185,13 @@ def test_etcdctl_finds_all_members_healthy(etcdctl, store):
     assert etcdctl("alarm list") == []
 
 
+def test_etcdctl_saves_a_snapshot_that_it_can_read(etcdctl, tmp_path):
+    revision = etcdctl.revision("put saved yes")
+    etcdctl(f"snapshot save {tmp_path / 'file'}")
+    status = etcdctl(f"snapshot status {tmp_path / 'file'} --write-out=json")
+    assert json.loads(" ".join(status))["revision"] == revision
+
+
 class Kubernetes:
     """kube-apiserver, and a client for the objects of its default namespace."""
 

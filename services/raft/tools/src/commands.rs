@@ -18,6 +18,7 @@ use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::ResponseHeader;
+use raft::client::members::transfer;
 use raft::client::{Client, Command, Error, Options};
 use serde_json::json;
 
@@ -171,8 +172,11 @@ impl Run for Raft {
                 session.value(format!("{}\n", leader.id), text, &leader).await;
             }
             Self::Transfer { to } => {
-                let request = pb::TransferLeadershipRequest { to };
-                let leader = client.send(request).await.map_err(failure("transfer"))?.leader;
+                client.send(transfer(to)).await.map_err(failure("transfer"))?;
+                let leader = match to {
+                    Some(leader) => leader,
+                    None => client.leader().await.map_err(failure("leader"))?.id,
+                };
                 let text = format!("node {leader} is the leader");
                 session.respond(text, json!({ "leader": leader })).await;
             }

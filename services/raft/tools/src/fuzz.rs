@@ -1,6 +1,7 @@
-//! The fuzz targets: peers, the disk and the JSON gateway.
+//! The fuzz targets: peers, the disk, backups and the JSON gateway.
 
 use fuzzing::{FuzzTarget, Scenario, parts};
+use raft::bolt::Backup;
 use raft_model::RaftModel;
 
 static SCENARIO: Scenario = Scenario { setup: &["nodes=3"], tick_ms: 25 };
@@ -14,5 +15,6 @@ pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[
     },
     FuzzTarget::new("raft-log", |input| raft::fuzz::log(&parts(input))),
     FuzzTarget::new("raft-snapshot", |input| raft::fuzz::snapshot(&parts(input))),
+    FuzzTarget::new("raft-backup", |input| Backup::parse(&input.to_vec().into()).map(drop)),
     FuzzTarget::new("etcd-gateway", |input| raft::fuzz::gateway(&parts(input))),
 ];

@@ -165,6 +165,7 @@ pub(in crate::service) fn encode(output: Output, header: &pb::ResponseHeader) ->
         | Output::Leases(_)
         | Output::Opened(_)
         | Output::Alarm(_)
+        | Output::Alarms(_)
         | Output::Done
         | Output::Copy(_) => return None,
     })

@@ -28,8 +28,10 @@ use proto::etcdserverpb::cluster_server::Cluster;
 use proto::etcdserverpb::kv_server::Kv;
 use proto::etcdserverpb::lease_server::Lease;
 use proto::etcdserverpb::maintenance_server::Maintenance;
+use proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use serde_json::json;
 use serde_json::value::RawValue;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Status};
@@ -89,7 +91,15 @@ pub(in crate::service) fn routes(service: Service) -> Router {
         .route("/lease/keepalive", keep_alive)
         .route("/lease/timetolive", time_to_live)
         .route("/lease/leases", leases)
+        .route("/cluster/member/add", unary!("MemberAdd", Cluster::member_add))
+        .route("/cluster/member/remove", unary!("MemberRemove", Cluster::member_remove))
+        .route("/cluster/member/update", unary!("MemberUpdate", Cluster::member_update))
+        .route("/cluster/member/promote", unary!("MemberPromote", Cluster::member_promote))
         .route("/cluster/member/list", unary!("MemberList", Cluster::member_list))
+        .route("/maintenance/hash", unary!("Hash", Maintenance::hash))
+        .route("/maintenance/hashkv", unary!("HashKV", Maintenance::hash_kv))
+        .route("/maintenance/snapshot", streaming_route(&service, "Snapshot", snapshot))
+        .route("/maintenance/transfer-leadership", unary!("MoveLeader", Maintenance::move_leader))
         .route("/maintenance/alarm", unary!("Alarm", Maintenance::alarm))
         .route("/maintenance/status", unary!("Status", Maintenance::status))
         .route("/maintenance/defragment", unary!("Defragment", Maintenance::defragment))
@@ -97,6 +107,27 @@ pub(in crate::service) fn routes(service: Service) -> Router {
     let version = json!({ "etcdserver": VERSION, "etcdcluster": "3.5.0" }).to_string();
     let routes = Router::new().route("/version", get((JSON, version)));
     PREFIXES.into_iter().fold(routes, |routes, prefix| routes.nest(prefix, calls.clone()))
+}
+
+fn snapshot(
+    service: &Service,
+    metadata: &MetadataMap,
+    mut requests: Vec<SnapshotRequest>,
+) -> ReceiverStream<Result<SnapshotResponse, Status>> {
+    let service = service.clone();
+    let message = requests.pop().unwrap_or_default();
+    let request = tonic::Request::from_parts(metadata.clone(), Extensions::new(), message);
+    let (sender, receiver) = tokio::sync::mpsc::channel(1);
+    tokio::spawn(async move {
+        let mut parts = match service.snapshot(request).await {
+            Ok(response) => response.into_inner(),
+            Err(status) => Box::pin(tokio_stream::once(Err(status))),
+        };
+        while let Some(part) = parts.next().await
+            && sender.send(part).await.is_ok()
+        {}
+    });
+    ReceiverStream::new(receiver)
 }
 
 /// A browser adds `Origin` to every POST. An old one omits it for a form, which can contain JSON

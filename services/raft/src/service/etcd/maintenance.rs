@@ -1,76 +1,64 @@
-//! etcd's services `Cluster` and `Maintenance`, as far as its clients need them.
+//! etcd's service `Maintenance`, without Downgrade.
 
 use pb::alarm_request::AlarmAction;
+use prost::Message as _;
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::cluster_server::Cluster;
 use proto::etcdserverpb::maintenance_server::Maintenance;
-use raft_protocol::MemberRole;
-use raft_store::{Action, Output, Query};
-use tonic::{Request, Response, Status};
+use raft_protocol::{ConfChange, MemberRole, StateMachine as _};
+use raft_store::{Action, Command, KeyRange, Operation, Output, Query, Range, Revision, Store};
+use tonic::{Code, Request, Response, Status};
 
-use super::{VERSION, member_id};
+use super::convert::key_value;
+use super::{VERSION, member_id, node_id};
 use crate::service::store::{CallOptions, Routing, unpack};
-use crate::service::{Service, unexpected_response};
+use crate::service::{ResponseStream, Service, shutting_down, unexpected_response};
 
-#[tonic::async_trait]
-impl Cluster for Service {
-    async fn member_list(
-        &self,
-        request: Request<pb::MemberListRequest>,
-    ) -> Result<Response<pb::MemberListResponse>, Status> {
-        if request.get_ref().linearizable {
-            self.query(Query::Revision, Some(Routing::of(request.metadata())?)).await?;
-        }
-        let view = self.view().await?;
-        let scheme = if self.0.connector.is_secure() { "https" } else { "http" };
-        let members = view.members.into_iter().map(|member| {
-            let peer_url = format!("{scheme}://{}", member.address);
-            let client_url = match (&self.0.node.client_host, member.address.rsplit_once(':')) {
-                (Some(host), Some((_, port))) => format!("{scheme}://{host}:{port}"),
-                (None, _) | (_, None) => peer_url.clone(),
-            };
-            pb::Member {
-                id: member_id(member.id),
-                name: format!("raft-{}", member.id.0),
-                peer_ur_ls: vec![peer_url],
-                client_ur_ls: vec![client_url],
-                is_learner: member.role != MemberRole::Voter,
-            }
-        });
-        let header = Some(self.header(view.store.revision));
-        Ok(Response::new(pb::MemberListResponse { header, members: members.collect() }))
-    }
+/// The CRC-32C of all keys at a revision, with their values, revisions and leases. Unlike etcd's,
+/// it leaves out the history, so a compaction does not change it.
+fn hash_keys(store: &Store, revision: Revision) -> Result<u32, Status> {
+    let keys = KeyRange { start: [0][..].into(), end: [0][..].into() };
+    let range = Operation::Range(Box::new(Range { keys, revision, ..Range::default() }));
+    let (_, Output::Range(found)) = unpack(store.read(&range))? else {
+        return Err(unexpected_response());
+    };
+    let pairs = found.items.iter().map(|(key, item)| key_value(key, item).encode_to_vec());
+    // Clients take 0 for a missing hash, so that of an empty store is 1.
+    Ok(pairs.fold(1, |hash, pair| crc32c::crc32c_append(hash, &pair)))
 }
 
 #[tonic::async_trait]
 impl Maintenance for Service {
+    type SnapshotStream = ResponseStream<pb::SnapshotResponse>;
+
     async fn alarm(
         &self,
         request: Request<pb::AlarmRequest>,
     ) -> Result<Response<pb::AlarmResponse>, Status> {
         let options = CallOptions::of(request.metadata())?;
-        let action = request.get_ref().action();
-        let alarm = request.get_ref().alarm();
-        let response = match (action, alarm) {
-            (AlarmAction::Activate | AlarmAction::Deactivate, pb::AlarmType::Nospace) => {
-                self.propose(Action::SetAlarm(action == AlarmAction::Activate), options).await?
-            }
-            _ => self.query(Query::Alarm, Some(options.routing)).await?,
+        let request = request.into_inner();
+        let is_raised = request.action() == AlarmAction::Activate;
+        let is_listing = request.action() == AlarmAction::Get;
+        let response = if !is_listing && request.alarm() == pb::AlarmType::Nospace {
+            let command = Command::from(Action::SetAlarm(is_raised));
+            self.propose(Command { alarm_member: request.member_id, ..command }, options).await?
+        } else {
+            self.query(Query::Alarm, Some(options.routing)).await?
         };
-        let (revision, Output::Alarm(was_full)) = unpack(response)? else {
-            return Err(unexpected_response());
-        };
-        let is_listed = match (action, alarm) {
-            (AlarmAction::Activate, pb::AlarmType::Nospace) => true,
-            (_, pb::AlarmType::Nospace) | (AlarmAction::Get, pb::AlarmType::None) => was_full,
-            _ => false,
-        };
-        let member_id = match action {
-            AlarmAction::Get => member_id(self.0.node.id),
-            AlarmAction::Activate | AlarmAction::Deactivate => request.get_ref().member_id,
-        };
-        let alarm = pb::AlarmMember { member_id, alarm: pb::AlarmType::Nospace.into() };
-        let alarms = is_listed.then_some(alarm).into_iter().collect();
+        let (revision, output) = unpack(response)?;
+        let mut members = Vec::new();
+        if let Output::Alarm(was_full) = output {
+            members.extend((is_raised || was_full).then_some(request.member_id));
+        } else if let Output::Alarms(Some(raised_for)) = output
+            && is_listing
+            && request.alarm() != pb::AlarmType::Corrupt
+        {
+            // The quota raises the alarm on every member.
+            members.extend(raised_for.is_empty().then(|| member_id(self.0.node.id)));
+            members.extend(raised_for);
+        }
+        let alarm = pb::AlarmType::Nospace.into();
+        let alarms = members.into_iter().map(|member_id| pb::AlarmMember { member_id, alarm });
+        let alarms = alarms.collect();
         Ok(Response::new(pb::AlarmResponse { header: Some(self.header(revision)), alarms }))
     }
 
@@ -84,17 +72,19 @@ impl Maintenance for Service {
         errors.extend(view.store.is_full.then(|| "alarm:NOSPACE".to_owned()));
         errors.extend(view.store.is_restoring.then(|| "a restore is unfinished".to_owned()));
         let me = view.members.iter().find(|member| member.id == view.id);
+        // etcd's file is never empty, and clients divide by its size.
+        let db_size = view.store.bytes.max(1).cast_signed();
         Ok(Response::new(pb::StatusResponse {
             header: Some(self.header(view.store.revision)),
             version: VERSION.to_owned(),
-            db_size: view.store.bytes.cast_signed(),
-            db_size_in_use: view.store.bytes.cast_signed(),
+            db_size,
+            db_size_in_use: db_size,
             leader: view.leader.map_or(0, member_id),
             raft_index: view.commit.0,
             raft_term: view.term.0,
             raft_applied_index: view.applied.0,
             errors,
-            is_learner: me.is_some_and(|me| me.role != MemberRole::Voter),
+            is_learner: me.is_some_and(|me| me.role == MemberRole::Learner),
         }))
     }
 
@@ -102,7 +92,62 @@ impl Maintenance for Service {
         &self,
         _: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        let header = Some(self.header(self.view().await?.store.revision));
-        Ok(Response::new(pb::DefragmentResponse { header }))
+        Ok(Response::new(pb::DefragmentResponse { header: None }))
+    }
+
+    async fn hash(
+        &self,
+        request: Request<pb::HashRequest>,
+    ) -> Result<Response<pb::HashResponse>, Status> {
+        let response = self.hash_kv(request.map(|_| pb::HashKvRequest { revision: 0 })).await?;
+        Ok(response.map(|it| pb::HashResponse { header: it.header, hash: it.hash }))
+    }
+
+    async fn hash_kv(
+        &self,
+        request: Request<pb::HashKvRequest>,
+    ) -> Result<Response<pb::HashKvResponse>, Status> {
+        let revision = request.get_ref().revision;
+        let store = self.copy(None).await?;
+        let counts = store.summary();
+        let _permit = self.0.scans.acquire().await;
+        let hash = tokio::task::spawn_blocking(move || hash_keys(&store, revision));
+        Ok(Response::new(pb::HashKvResponse {
+            hash: hash.await.map_err(|_| shutting_down())??,
+            header: Some(self.header(counts.revision)),
+            compact_revision: if counts.compacted == 0 { -1 } else { counts.compacted },
+            hash_revision: if 0 < revision { revision } else { counts.revision },
+        }))
+    }
+
+    async fn snapshot(
+        &self,
+        request: Request<pb::SnapshotRequest>,
+    ) -> Result<Response<Self::SnapshotStream>, Status> {
+        let routing = request.get_ref().linearizable.then_some(Routing::of(request.metadata())?);
+        self.stream_backup(routing).await.map(Response::new)
+    }
+
+    async fn move_leader(
+        &self,
+        request: Request<pb::MoveLeaderRequest>,
+    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
+        let routing = Routing::of(request.metadata())?;
+        let view = self.view().await?;
+        let has_route = routing == Routing::Redirect || routing == Routing::WITHOUT_WAIT;
+        if !has_route && view.leader != Some(view.id) {
+            return Err(Status::failed_precondition("etcdserver: not leader"));
+        }
+        let request = request.into_inner();
+        let target = (!request.any_target).then(|| node_id(request.target_id));
+        match self.change_cluster(ConfChange::Transfer(target), routing).await {
+            Err(status) if status.code() == Code::NotFound => {
+                Err(Status::failed_precondition("etcdserver: bad leader transferee"))
+            }
+            result => result.map(|()| {
+                let header = (target != Some(view.id)).then(|| self.header(view.store.revision));
+                Response::new(pb::MoveLeaderResponse { header })
+            }),
+        }
     }
 }

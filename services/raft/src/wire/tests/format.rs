@@ -133,7 +133,7 @@ fn full_store() -> Store {
     store.add_chunk(StoreChunk::Sessions(vec![session])).unwrap();
     let time = Time(4);
     let restore = Some(6);
-    let head = Head { time, revision: 4, compacted: 2, is_full: true, restore };
+    let head = Head { time, revision: 4, compacted: 2, is_full: true, restore, ..Head::default() };
     store.add_chunk(StoreChunk::Head(head)).unwrap();
     store
 }

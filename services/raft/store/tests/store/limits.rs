@@ -53,9 +53,9 @@ fn full_store_only_shrinks_until_the_alarm_is_cleared() {
     let mut fixture = Fixture { quota_bytes: QUOTA_BYTES, ..Fixture::default() };
     fixture.run(grant(1, 1_000));
     fixture.run(put_bytes("a", 60_000));
-    assert_eq!(fixture.query(Query::Alarm), Ok(Output::Alarm(false)));
+    assert_eq!(fixture.query(Query::Alarm), Ok(Output::Alarms(None)));
     assert_eq!(fixture.apply(put_bytes("b", 60_000)).outcome, Err(StoreError::Full));
-    assert_eq!(fixture.query(Query::Alarm), Ok(Output::Alarm(true)));
+    assert_eq!(fixture.query(Query::Alarm), Ok(Output::Alarms(Some(Vec::new()))));
     fixture.store = assemble(fixture.store.chunks()).unwrap();
     let mixed = transaction([], [Operation::delete("a"), put_bytes("c", 1)]);
     for action in [put_bytes("c", 1).into(), mixed.into(), grant(2, 1_000)] {

@@ -69,7 +69,7 @@ fn keys_are_replaced_only_on_request() {
     }
     assert_eq!(fixture.read_at(0).unwrap(), ["b=old"]);
     assert_eq!(fixture.query(Query::Leases), Ok(Output::Leases(vec![LeaseId(7)])));
-    assert_eq!(fixture.query(Query::Alarm), Ok(Output::Alarm(false)));
+    assert_eq!(fixture.query(Query::Alarm), Ok(Output::Alarms(None)));
 }
 
 #[test]

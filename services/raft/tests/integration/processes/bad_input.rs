@@ -173,12 +173,12 @@ async fn member_is_added_only_if_its_node_responds() {
     let before = cluster.status(1).await.members;
     let nowhere = free_address();
     for (id, address, reason) in [
-        (8, "nonsense", "not a host and port"),
+        (8, "nonsense", "member URLs are invalid"),
         (8, &nowhere, "start node 8 there"),
         (1, cluster.nodes.address(2), "is the address of node 2, not 1"),
         (1, other_cluster.nodes.address(1), "belongs to cluster \"other\""),
     ] {
-        let add = pb::AddMemberRequest { id, address: address.into(), ..<_>::default() };
+        let add = raft::client::members::add(id, address, false);
         let error = cluster.client().send(add).await.unwrap_err();
         assert!(error.to_string().contains(reason), "{address}: {error}");
     }

@@ -9,7 +9,7 @@ use chassis::client::channel::{Channel, Connector};
 use chassis::client::health;
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb as etcd;
-use raft::client::{Client, Options};
+use raft::client::{Client, Options, members};
 use testing::cluster::{Cluster, Variables};
 use testing::wait;
 
@@ -130,14 +130,14 @@ impl RaftCluster {
         client.send_to(self.nodes.address(id), pb::GetStatusRequest {}).await.ok()
     }
 
-    /// Removes a member. Retries while the leader or the members change. "Does not exist" counts as
+    /// Removes a member. Retries while the leader or the members change. "Not found" counts as
     /// success if an earlier attempt may have been executed.
     pub(crate) async fn remove(&self, id: u64) {
         let client = self.client();
         let started = Instant::now();
         let mut may_be_executed = false;
-        while let Err(error) = client.send(pb::RemoveMemberRequest { id }).await {
-            if may_be_executed && error.to_string().contains("does not exist") {
+        while let Err(error) = client.send(members::remove(id)).await {
+            if may_be_executed && error.to_string().contains("member not found") {
                 return;
             }
             may_be_executed |= error.may_have_been_executed();

@@ -140,6 +140,22 @@ async fn status_shows_every_node_and_which_do_not_respond() {
 }
 
 #[tokio::test]
+async fn backup_is_restored_with_its_leases() {
+    let (cluster, shell) = start(1, &[]).await;
+    let grant = proto::etcdserverpb::LeaseGrantRequest { id: 7, ttl: 600 };
+    cluster.client().session().send(grant).await.unwrap();
+    let leased = proto::etcdserverpb::PutRequest { lease: 7, ..put("k", "1") };
+    cluster.client().session().send(leased).await.unwrap();
+    let before = cluster.client().send(get("k")).await.unwrap().kvs;
+    let file = cluster.nodes.directory().join("backup");
+    shell.succeed(&format!("backup '{}'", file.display())).await;
+    shell.succeed("put k 2").await;
+    let restored = shell.succeed(&format!("restore '{}' --replace", file.display())).await;
+    assert_eq!(restored.json[0]["leases"], 1);
+    assert_eq!(cluster.client().send(get("k")).await.unwrap().kvs, before);
+}
+
+#[tokio::test]
 async fn members_and_leadership_change() {
     let (cluster, shell) = start(3, &LONG_ELECTION_TIMEOUTS).await;
     let (_, next) = cluster.leader_and_follower().await;
@@ -161,7 +177,7 @@ async fn members_and_leadership_change() {
     eventually(&shell, &format!("member promote {other}")).await;
     assert_eq!(member_role().await, "voter");
     let error = shell.fail("member promote 9", 1).await;
-    assert!(error.starts_with("member 9: ") && error.contains("does not exist"), "{error}");
+    assert!(error.starts_with("member 9: ") && error.contains("not found"), "{error}");
 
     assert_eq!(shell.succeed("snapshot").await.json.len(), 3);
     assert_eq!(shell.succeed("snapshot 2").await.json[0]["address"], cluster.nodes.address(2));

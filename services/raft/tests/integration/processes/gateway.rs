@@ -83,7 +83,7 @@ async fn every_unary_call_is_served_as_json() {
     let url = format!("http://{}", cluster.nodes.address(1));
     assert_eq!(call("cluster/member/list", "{}")["members"][0]["clientURLs"], json!([url]));
     assert_eq!(call("maintenance/alarm", ""), json!({}));
-    assert_eq!(call("maintenance/defragment", ""), json!({}));
+    assert_eq!(request(&cluster, "POST", "/v3/maintenance/defragment", ""), (200, json!({})));
     for prefix in ["v3beta", "v3alpha"] {
         let (_, status) = request(&cluster, "POST", &format!("/{prefix}/maintenance/status"), "");
         assert_eq!(status["leader"], "1");
@@ -91,6 +91,58 @@ async fn every_unary_call_is_served_as_json() {
         assert_eq!(request(&cluster, "GET", "/version", ""), (200, version));
     }
     assert_eq!(request(&cluster, "GET", "/health", "").1["health"], "true");
+}
+
+#[tokio::test]
+async fn member_that_is_added_by_its_url_votes_only_after_it_has_started() {
+    let mut cluster = RaftCluster::start(1, &[]).await;
+    let path = |call| format!("/v3/cluster/member/{call}");
+    let urls = |id| json!({ "peerURLs": [format!("http://{}", cluster.nodes.address(id))] });
+    let id = call(&cluster, &path("add"), &urls(3).to_string())["member"]["ID"].clone();
+    let mut update = urls(2);
+    update["ID"] = id.clone();
+    let updated = call(&cluster, &path("update"), &update.to_string());
+    assert_eq!(updated["members"][1]["peerURLs"], update["peerURLs"]);
+    for (path, body, text) in [
+        (path("add"), urls(2), "Peer URLs already exists"),
+        (path("add"), json!({ "peerURLs": ["localhost:1"] }), "given member URLs are invalid"),
+        (path("promote"), json!({ "ID": id }), "which is in sync with leader"),
+        (path("remove"), json!({}), "member not found"),
+        ("/v3/maintenance/transfer-leadership".into(), json!({ "targetID": id }), "transferee"),
+    ] {
+        let (_, error) = request(&cluster, "POST", &path, &body.to_string());
+        assert!(error["message"].as_str().is_some_and(|it| it.ends_with(text)), "{path}: {error}");
+    }
+    call(&cluster, "/v3/kv/put", r#"{"key":"YQ=="}"#);
+    let id: u64 = id.as_str().unwrap().parse().unwrap();
+    cluster.nodes.configure(&[("RAFT_ID", &format!("{id:#x}"))]);
+    cluster.nodes.run(2);
+    cluster.wait_for_voter(id).await;
+}
+
+#[tokio::test]
+async fn hash_depends_on_the_keys_of_its_revision() {
+    let cluster = RaftCluster::start(1, &[]).await;
+    let hash = |body| call(&cluster, "/v3/maintenance/hashkv", body)["hash"].clone();
+    call(&cluster, "/v3/kv/put", r#"{"key":"YQ=="}"#);
+    let before = call(&cluster, "/v3/maintenance/hash", "")["hash"].clone();
+    call(&cluster, "/v3/kv/put", r#"{"key":"YQ==","value":"MQ=="}"#);
+    assert_ne!(hash(""), before);
+    assert_eq!(hash(r#"{"revision":2}"#), before);
+    assert_eq!(request(&cluster, "POST", "/v3/maintenance/hashkv", r#"{"revision":4}"#).0, 400);
+    let mut snapshot = Response::to(&cluster, "/v3/maintenance/snapshot", "accept: */*", "");
+    assert_eq!(snapshot.chunk().unwrap()["result"]["header"]["revision"], "3");
+}
+
+#[tokio::test]
+async fn alarm_lasts_until_it_is_cleared_for_each_member() {
+    let cluster = RaftCluster::start(1, &[]).await;
+    for (action, member, active) in [(1, 7, 1), (1, 8, 2), (2, 7, 1), (1, 9, 2), (2, 0, 0)] {
+        let body = json!({ "action": action, "memberID": member, "alarm": "NOSPACE" });
+        call(&cluster, "/v3/maintenance/alarm", &body.to_string());
+        let listed = call(&cluster, "/v3/maintenance/alarm", "");
+        assert_eq!(listed["alarms"].as_array().map_or(0, Vec::len), active, "{body}");
+    }
 }
 
 #[tokio::test]

@@ -9,8 +9,8 @@ use chassis::client::health;
 use chassis::client::inject::Injection;
 use proto::ensemble::peers::v1::peer_service_client::PeerServiceClient as LinkClient;
 use proto::ensemble::raft::v1 as pb;
-use proto::ensemble::raft::v1::cluster_service_client::ClusterServiceClient;
 use proto::ensemble::raft::v1::peer_service_client::PeerServiceClient;
+use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tonic::{Code, Status};
@@ -67,10 +67,10 @@ async fn certificate_has_only_the_rights_of_its_name() {
     ] {
         let connector = connector(directory);
         let channel = connector.connect(address, TEST_TIMEOUT).await.unwrap();
-        let mut members = ClusterServiceClient::new(channel.clone());
+        let mut members = ClusterClient::new(channel.clone());
         let allowed = [
             !is_denied(KvClient::new(channel.clone()).range(get_stale("k")).await),
-            !is_denied(members.remove_member(pb::RemoveMemberRequest { id: 9 }).await),
+            !is_denied(members.member_remove(raft::client::members::remove(9)).await),
             Injection::Heal.inject(&connector, address).await.is_ok(),
             !is_denied(LinkClient::new(channel).link(tokio_stream::empty()).await),
         ];

@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as etcd, AlarmType};
-use raft::client::{Error, prefix_end};
+use raft::client::{Error, members, prefix_end};
 
 use super::cluster::{RaftCluster, TEST_TIMEOUT, get, put};
 
@@ -42,7 +41,7 @@ async fn lease_expires_although_the_leader_changes_all_the_time() {
     let mut changes = 0;
     while client.send(get("k")).await.unwrap().count == 1 {
         assert!(started.elapsed() < TEST_TIMEOUT, "each new leader extends the lease");
-        changes += u32::from(client.send(pb::TransferLeadershipRequest { to: None }).await.is_ok());
+        changes += u32::from(client.send(members::transfer(None)).await.is_ok());
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     assert!(0 < changes && Duration::from_secs(3) <= started.elapsed(), "{:?}", started.elapsed());

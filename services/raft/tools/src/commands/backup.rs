@@ -9,21 +9,22 @@ use command::{Failure, INTERRUPTED, Session};
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::restore_request::{Begin, Finish, Step};
+use proto::etcdserverpb::SnapshotRequest;
+use raft::bolt::Backup;
 use raft::client::{self, Client, Error};
 use raft::storage::{self, Recovered};
 use serde_json::json;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
-use super::backup_file::{Reader, Summary, Writer};
+use super::backup_file::{self, Writer};
 use super::failure;
 
 /// How often a backup is started. Each attempt uses the next node.
 const ATTEMPTS_LIMIT: u32 = 5;
-/// The size up to which chunks are merged, because each step of a restore waits for the disks.
+/// The size from which a step is full, because each step of a restore waits for the disks.
 const STEP_BYTES: usize = 1 << 20;
-/// The most keys and leases in a merged chunk, because a node sends no heartbeat while it applies
-/// one.
+/// The most keys and leases in a step, because a node sends no heartbeat while it applies one.
 const STEP_ITEMS: usize = 2048;
 /// The least time for a step of a restore that has begun, so that it outlasts an election.
 const STEP_DEADLINE: Duration = Duration::from_secs(60);
@@ -34,7 +35,7 @@ pub(super) enum Backups {
     /// Write the keys and leases of one revision to a file, while the store goes on serving
     ///
     /// The file is replaced only by a complete backup, and only its owner can read it. It has
-    /// neither the history nor the members.
+    /// neither the history nor the members. Its format is that of `etcdctl snapshot save`.
     Backup {
         /// The file to write
         file: PathBuf,
@@ -48,7 +49,7 @@ pub(super) enum Backups {
     /// continues at a much higher revision without a history, so that every watcher notices the
     /// restore and fencing tokens still grow.
     Restore {
-        /// The file that `backup` has written
+        /// The file from `backup` or `etcdctl snapshot save`, which may be from etcd
         file: PathBuf,
         /// Discard the keys and leases that the store has
         #[arg(long)]
@@ -75,7 +76,7 @@ impl Backups {
     }
 }
 
-/// Shows how many keys are done, a few times per second.
+/// Shows how much is left, a few times per second.
 struct Progress<'a> {
     session: &'a Session,
     next: Instant,
@@ -86,13 +87,10 @@ impl<'a> Progress<'a> {
         Self { session, next: Instant::now() + STATUS_INTERVAL }
     }
 
-    async fn show(&mut self, activity: &str, keys: u64, total: Option<u64>) {
+    async fn show(&mut self, activity: &str, left: u64, unit: &str) {
         if Instant::now() >= self.next {
             self.next = Instant::now() + STATUS_INTERVAL;
-            let total = total.map(|total| format!(" of {total}")).unwrap_or_default();
-            self.session.status(format!("{activity}: {keys}{total} keys")).await;
-            // Reading a file never waits, and Ctrl-C must still work.
-            yield_now().await;
+            self.session.status(format!("{activity}: {left} {unit} left")).await;
         }
     }
 }
@@ -108,10 +106,11 @@ async fn backup(
     stale: bool,
 ) -> Result<(), Failure> {
     let path = session.local_path(path)?;
+    let request = SnapshotRequest { linearizable: !stale };
     let mut attempts = 0;
     let writer = loop {
         let mut writer = Writer::create(path).map_err(file_failure(path))?;
-        let chunks = client.send_to_any(pb::BackupRequest { stale }).await.map_err(|error| {
+        let chunks = client.send_to_any(request).await.map_err(|error| {
             let may_lack_majority = !stale && matches!(error, Error::Unavailable(_));
             let failure = failure("backup")(error);
             if may_lack_majority {
@@ -129,11 +128,13 @@ async fn backup(
         }
         session.progress(format!("backup: {problem}; starting again on the next node")).await;
     };
-    let summary = spawn_blocking(|| writer.finish()).await?.map_err(file_failure(path))?;
-    let Summary { revision, keys, leases } = summary;
+    let backup = spawn_blocking(|| writer.finish()).await?.map_err(file_failure(path))?;
+    let revision = backup.revision;
+    let keys = backup.keys.len();
+    let leases = backup.leases.len();
     let text =
         format!("{} has revision {revision}; keys: {keys}; leases: {leases}", path.display());
-    session.respond(text, summary).await;
+    session.respond(text, json!({ "revision": revision, "keys": keys, "leases": leases })).await;
     Ok(())
 }
 
@@ -144,28 +145,25 @@ enum Transfer {
     Interrupted(String),
 }
 
-/// Writes the chunks of one node. The outer error is the file's, and the inner one is the node's.
+/// Writes the parts from one node. An error is that of the file.
 async fn receive(
     session: &Session,
     mut chunks: client::BackupStream,
     writer: &mut Writer,
 ) -> anyhow::Result<Transfer> {
     let mut progress = Progress::new(session);
-    let mut total = None;
     loop {
         let response = match timeout(session.deadline(), chunks.message()).await {
             Ok(Ok(Some(response))) => response,
-            Ok(Ok(None)) if total == Some(writer.summary.keys) => return Ok(Transfer::Complete),
-            Ok(Ok(None)) => {
-                return Ok(Transfer::Interrupted("the node has not sent all keys".into()));
-            }
+            Ok(Ok(None)) => return Ok(Transfer::Interrupted("the file is incomplete".into())),
             Ok(Err(status)) => return Ok(Transfer::Interrupted(reason(&status))),
             Err(_) => return Ok(Transfer::Interrupted("the node has stopped sending".into())),
         };
-        total = Some(response.total_keys);
-        writer.summary.revision = response.revision;
-        writer.append(&response.chunk.unwrap_or_default())?;
-        progress.show("backup", writer.summary.keys, total).await;
+        writer.append(&response.blob)?;
+        if response.remaining_bytes == 0 {
+            return Ok(Transfer::Complete);
+        }
+        progress.show("backup", response.remaining_bytes >> 20, "MiB").await;
     }
 }
 
@@ -176,13 +174,12 @@ async fn restore(
     replace: bool,
 ) -> Result<(), Failure> {
     let path = session.local_path(path)?;
-    let mut reader = Reader::open(path).map_err(file_failure(path))?;
-    let mut progress = Progress::new(session);
-    while reader.next_chunk().map_err(file_failure(path))?.is_some() {
-        progress.show("verifying", reader.summary.keys, None).await;
-    }
-    let summary = reader.summary;
-    reader.rewind().map_err(file_failure(path))?;
+    let owned = path.to_owned();
+    let backup = spawn_blocking(move || backup_file::read(&owned)).await?;
+    let backup = backup.map_err(file_failure(path))?;
+    let backup_revision = backup.revision;
+    let keys = backup.keys.len();
+    let leases = backup.leases.len();
 
     let mut restore = Restore { commands: client.session(), id: chassis::seed() };
     if let Err(error) = restore.send(Step::Begin(Begin { replace })).await {
@@ -201,14 +198,13 @@ async fn restore(
     }
     restore.commands.set_deadline(session.deadline().max(STEP_DEADLINE));
     let revision = tokio::select! {
-        loaded = restore.load(&mut progress, path, &mut reader, summary) => loaded,
+        loaded = restore.load(session, backup) => loaded.map_err(failure("restore")),
         () = session.interrupted() => {
             Err(Failure::new("restore: it was interrupted").code(INTERRUPTED))
         }
     };
     let revision = revision.map_err(incomplete)?;
     let _ = restore.commands.close().await;
-    let Summary { revision: backup_revision, keys, leases } = summary;
     let text = format!(
         "revision {backup_revision} is restored as revision {revision}; \
          keys: {keys}; leases: {leases}"
@@ -237,36 +233,28 @@ impl Restore {
         Ok(self.commands.send(request).await?.revision)
     }
 
-    /// Sends all chunks and the last step, and returns the new revision.
-    async fn load(
-        &mut self,
-        progress: &mut Progress<'_>,
-        path: &Path,
-        reader: &mut Reader,
-        summary: Summary,
-    ) -> Result<i64, Failure> {
-        let items = |chunk: &pb::BackupChunk| chunk.keys.len() + chunk.leases.len();
-        let mut merged = pb::BackupChunk::default();
-        loop {
-            let chunk = reader.next_chunk().map_err(file_failure(path))?;
-            let fits = chunk.as_ref().is_some_and(|chunk| {
-                merged.encoded_len() + chunk.encoded_len() <= STEP_BYTES
-                    && items(&merged) + items(chunk) <= STEP_ITEMS
-            });
-            if !fits && items(&merged) > 0 {
-                let step = Step::Chunk(std::mem::take(&mut merged));
-                self.send(step).await.map_err(failure("restore"))?;
-                progress.show("restore", reader.summary.keys, Some(summary.keys)).await;
+    /// Sends the leases, the keys and the last step, and returns the new revision.
+    async fn load(&mut self, session: &Session, backup: Backup) -> Result<i64, Error> {
+        for leases in backup.leases.chunks(STEP_ITEMS) {
+            self.send(Step::Chunk(pb::BackupChunk { leases: leases.into(), keys: Vec::new() }))
+                .await?;
+        }
+        let mut progress = Progress::new(session);
+        let mut rest = backup.keys.into_iter();
+        while rest.len() > 0 {
+            let mut chunk = pb::BackupChunk::default();
+            let mut bytes = 0;
+            while bytes < STEP_BYTES
+                && chunk.keys.len() < STEP_ITEMS
+                && let Some(key) = rest.next()
+            {
+                bytes += key.encoded_len();
+                chunk.keys.push(key);
             }
-            let Some(chunk) = chunk else { break };
-            merged.leases.extend(chunk.leases);
-            merged.keys.extend(chunk.keys);
+            self.send(Step::Chunk(chunk)).await?;
+            progress.show("restore", rest.len() as u64, "keys").await;
         }
-        if reader.summary != summary {
-            return Err(Failure::new(format!("{}: the file has changed", path.display())));
-        }
-        let finish = Step::Finish(Finish { backup_revision: summary.revision });
-        self.send(finish).await.map_err(failure("restore"))
+        self.send(Step::Finish(Finish { backup_revision: backup.revision })).await
     }
 }
 

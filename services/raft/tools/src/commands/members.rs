@@ -1,9 +1,10 @@
 //! `ensemble raft member`, and how the other commands find a node.
 
+use chassis::client::channel::is_address;
 use clap::Subcommand;
 use command::{Failure, Session, Table};
 use proto::ensemble::raft::v1 as pb;
-use raft::client::{Client, Error};
+use raft::client::{Client, Error, members};
 use serde_json::json;
 
 use super::status::{Member, members_of};
@@ -50,17 +51,20 @@ impl Members {
     pub(super) async fn run(self, session: &Session, client: &Client) -> Result<(), Failure> {
         let (id, result, text) = match self {
             Self::List => return list(session, client).await,
+            Self::Add { address, .. } if !is_address(&address) => {
+                let failure = Failure::new(format!("{address}: not a host and port"));
+                return Err(failure.remedy("write it like 127.0.0.1:50076"));
+            }
             Self::Add { id, address, learner } => {
                 let text = format!("node {id} is a member at {address}");
-                let request = pb::AddMemberRequest { id, address, learner };
-                (id, client.send(request).await.map(drop), text)
+                (id, client.send(members::add(id, &address, learner)).await.map(drop), text)
             }
             Self::Promote { id } => {
-                let result = client.send(pb::PromoteMemberRequest { id }).await.map(drop);
+                let result = client.send(members::promote(id)).await.map(drop);
                 (id, result, format!("node {id} votes"))
             }
             Self::Remove { id, if_member } => {
-                let mut result = client.send(pb::RemoveMemberRequest { id }).await.map(drop);
+                let mut result = client.send(members::remove(id)).await.map(drop);
                 let is_rejected = matches!(result, Err(Error::Rejected(_)));
                 if if_member && is_rejected && is_absent(session, client, id).await {
                     result = Ok(());

@@ -13,7 +13,7 @@ use fault_test::{CheckResult, Client, Failure, History, Outcome};
 use pb::member::MemberRole;
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb as etcd;
-use raft::client::{self, Error};
+use raft::client::{self, Error, members};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -184,17 +184,17 @@ impl Operator {
         };
         let input = json!({ "id": id });
         if listing.member(id).is_some() {
-            let promote = self.store.send(pb::PromoteMemberRequest { id });
+            let promote = self.store.send(members::promote(id));
             record(client, "promote_member", input, promote, |_| json!({})).await;
         } else {
-            let add = pb::AddMemberRequest { id, address: address.clone(), learner: true };
+            let add = members::add(id, address, true);
             record(client, "add_member", input, self.store.send(add), |_| json!({})).await;
         }
         false
     }
 
     async fn transfer(&self, client: &Client, to: u64) {
-        let transfer = self.store.send(pb::TransferLeadershipRequest { to: Some(to) });
+        let transfer = self.store.send(members::transfer(Some(to)));
         record(client, "transfer", json!({ "to": to }), transfer, |_| json!({})).await;
     }
 
@@ -206,7 +206,7 @@ impl Operator {
         };
         self.removed.insert(id, member.address.clone());
         let input = json!({ "id": id, "address": member.address });
-        let remove = self.store.send(pb::RemoveMemberRequest { id });
+        let remove = self.store.send(members::remove(id));
         if record(client, "remove_member", input, remove, |_| json!({})).await.is_none() {
             return false;
         }
