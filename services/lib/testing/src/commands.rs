@@ -84,6 +84,10 @@ impl Frontend for Nodes {
         true
     }
 
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn setting(&self, _name: &str) -> Option<String> {
         None
     }
