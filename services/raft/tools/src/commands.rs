@@ -18,7 +18,6 @@ use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::ResponseHeader;
-use raft::client::members::transfer;
 use raft::client::{Client, Command, Error, Options};
 use serde_json::json;
 
@@ -171,15 +170,7 @@ impl Run for Raft {
                 let text = format!("{} {}", leader.id, leader.address);
                 session.value(format!("{}\n", leader.id), text, &leader).await;
             }
-            Self::Transfer { to } => {
-                client.send(transfer(to)).await.map_err(failure("transfer"))?;
-                let leader = match to {
-                    Some(leader) => leader,
-                    None => client.leader().await.map_err(failure("leader"))?.id,
-                };
-                let text = format!("node {leader} is the leader");
-                session.respond(text, json!({ "leader": leader })).await;
-            }
+            Self::Transfer { to } => members::transfer(session, client, to).await?,
             Self::Snapshot { node } => members::snapshot(session, client, node).await?,
             Self::Suspend { node, seconds } => {
                 let node = match node {

@@ -148,9 +148,9 @@ async fn backup_is_restored_with_its_leases() {
     cluster.client().session().send(leased).await.unwrap();
     let before = cluster.client().send(get("k")).await.unwrap().kvs;
     let file = cluster.nodes.directory().join("backup");
-    shell.succeed(&format!("backup '{}'", file.display())).await;
+    shell.succeed(&format!("backup {}", file.display())).await;
     shell.succeed("put k 2").await;
-    let restored = shell.succeed(&format!("restore '{}' --replace", file.display())).await;
+    let restored = shell.succeed(&format!("restore {} --replace", file.display())).await;
     assert_eq!(restored.json[0]["leases"], 1);
     assert_eq!(cluster.client().send(get("k")).await.unwrap().kvs, before);
 }

@@ -78,6 +78,21 @@ impl Members {
     }
 }
 
+/// Makes this voter the leader, or else the one with the longest log.
+pub(super) async fn transfer(
+    session: &Session,
+    client: &Client,
+    to: Option<u64>,
+) -> Result<(), Failure> {
+    client.send(members::transfer(to)).await.map_err(failure("transfer"))?;
+    let leader = match to {
+        Some(leader) => leader,
+        None => client.leader().await.map_err(failure("leader"))?.id,
+    };
+    session.respond(format!("node {leader} is the leader"), json!({ "leader": leader })).await;
+    Ok(())
+}
+
 /// Whether the latest configuration lacks this node.
 async fn is_absent(session: &Session, client: &Client, id: u64) -> bool {
     let rows = status::rows(session, client).await;
