@@ -170,12 +170,7 @@ impl Run for Raft {
                 let text = format!("{} {}", leader.id, leader.address);
                 session.value(format!("{}\n", leader.id), text, &leader).await;
             }
-            Self::Transfer { to } => {
-                let request = pb::TransferLeadershipRequest { to };
-                let leader = client.send(request).await.map_err(failure("transfer"))?.leader;
-                let text = format!("node {leader} is the leader");
-                session.respond(text, json!({ "leader": leader })).await;
-            }
+            Self::Transfer { to } => members::transfer(session, client, to).await?,
             Self::Snapshot { node } => members::snapshot(session, client, node).await?,
             Self::Suspend { node, seconds } => {
                 let node = match node {
