@@ -109,7 +109,8 @@ impl Delays {
         let Self { probes, slow_probes, .. } = *self;
         let is_slow = SLOW_PROBES <= slow_probes && probes <= SLOW_PROBES * slow_probes;
         let slowness = format!(
-            "in {slow_probes} of {probes} samples a process got at most 1/{SLOWDOWN_LIMIT} of a core"
+            "in {slow_probes} of {probes} samples a process got at most 1/{SLOWDOWN_LIMIT} of a \
+             core"
         );
         self.standstill.clone().or(is_slow.then_some(slowness))
     }

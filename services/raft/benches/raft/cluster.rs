@@ -85,6 +85,8 @@ pub(super) struct Cluster<'a> {
     /// Where nodes of etcd serve each other.
     peers: Vec<SocketAddr>,
     connections: Vec<Connection>,
+    /// How much longer each sync of a node takes, in milliseconds.
+    delays_ms: Vec<u64>,
     directory: TempDir,
 }
 
@@ -101,12 +103,23 @@ impl<'a> Cluster<'a> {
         kind: Kind,
         size: usize,
     ) -> anyhow::Result<(Self, Duration)> {
+        Self::start_with_disks(setup, kind, vec![0; size]).await
+    }
+
+    /// The same with one node for each delay of its syncs.
+    pub(super) async fn start_with_disks(
+        setup: &'a Setup,
+        kind: Kind,
+        delays_ms: Vec<u64>,
+    ) -> anyhow::Result<(Self, Duration)> {
+        let size = delays_ms.len();
         let addresses = free_address_list(size);
         let peers = free_address_list(size);
         let directory = tempfile::tempdir_in(setup.data.path()).context("creating a directory")?;
         let connections = addresses.iter().copied().map(Connection::lazy).collect();
         let processes = Vec::new();
-        let mut cluster = Self { kind, setup, processes, addresses, peers, connections, directory };
+        let mut cluster =
+            Self { kind, setup, processes, addresses, peers, connections, delays_ms, directory };
         if kind == Kind::Ours {
             (0..size).try_for_each(|index| cluster.mark_as_new(index))?;
         }
@@ -139,9 +152,13 @@ impl<'a> Cluster<'a> {
     }
 
     fn command(&self, index: usize) -> Command {
-        let mut command = match self.kind {
-            Kind::Ours => command(env!("CARGO_BIN_EXE_raft-node")),
-            Kind::Etcd | Kind::TunedEtcd => command(&self.setup.etcd),
+        let program = match self.kind {
+            Kind::Ours => Path::new(env!("CARGO_BIN_EXE_raft-node")),
+            Kind::Etcd | Kind::TunedEtcd => &self.setup.etcd,
+        };
+        let mut command = match self.delays_ms.get(index) {
+            None | Some(0) => command(program),
+            Some(delay_ms) => with_slow_syncs(program, *delay_ms),
         };
         let directory = self.directory.path().join(index.to_string());
         match self.kind {
@@ -247,6 +264,14 @@ impl<'a> Cluster<'a> {
         anyhow::bail!("{name}: the nodes do not agree in {AGREEMENT_DEADLINE:?}: {last_failure}")
     }
 
+    pub(super) async fn make_leader(&mut self, node: usize) -> anyhow::Result<()> {
+        let leader = self.agreed_leader().await?;
+        let id = self.connections[node].status().await?.id;
+        self.connections[leader].move_leader(id).await?;
+        ensure!(self.agreed_leader().await? == node, "the leadership has not moved");
+        Ok(())
+    }
+
     /// Waits until the nodes agree, and returns their term. Each election adds one.
     pub(super) async fn term(&mut self) -> anyhow::Result<u64> {
         let leader = self.agreed_leader().await?;
@@ -266,6 +291,14 @@ impl<'a> Cluster<'a> {
         self.processes[node] = self.start_node(node)?;
         Ok(())
     }
+}
+
+fn with_slow_syncs(program: &Path, delay_ms: u64) -> Command {
+    let mut command = command("strace");
+    // With -D the program stays our child, so that we can kill it.
+    command.args(["-Dfqq", "--seccomp-bpf", "-o/dev/null", "-etrace=fsync,fdatasync"]);
+    command.arg(format!("-einject=fsync,fdatasync:delay_enter={delay_ms}ms")).arg(program);
+    command
 }
 
 /// A list of all members, as both programs expect it.

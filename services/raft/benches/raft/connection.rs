@@ -74,6 +74,12 @@ impl Connection {
         }
     }
 
+    /// Asks this node, which leads, to hand over to the member with this id.
+    pub(super) async fn move_leader(&self, target_id: u64) -> Result<(), Status> {
+        let request = pb::MoveLeaderRequest { target_id, ..Default::default() };
+        MaintenanceClient::new(self.channel.clone()).move_leader(request).await.map(drop)
+    }
+
     pub(super) async fn status(&self) -> Result<NodeStatus, Status> {
         let mut client = MaintenanceClient::new(self.channel.clone());
         let status = client.status(pb::StatusRequest {}).await?.into_inner();

@@ -14,6 +14,7 @@ mod large;
 mod memory;
 mod range;
 mod scale;
+mod slow_disk;
 mod start;
 mod throughput;
 mod watchers;
@@ -49,6 +50,8 @@ struct Cli {
 enum Part {
     /// Puts and gets per second, their latency and their cost
     Throughput,
+    /// Puts, and gets beside writers, on disks with a slow sync. Needs strace
+    SlowDisk,
     /// Kubernetes' compare-and-put, with watchers
     Watchers,
     /// The cost of a put beside 10,000 watchers of other keys
@@ -123,6 +126,7 @@ fn main() -> ExitCode {
         let setup = Setup::new(&cli)?;
         let measure = async |part| match part {
             Part::Throughput => throughput::measure(&setup, schedule).await,
+            Part::SlowDisk => slow_disk::measure(&setup, schedule).await,
             Part::Watchers => watchers::measure(&setup, schedule).await,
             Part::IdleWatchers => idle_watchers::measure(&setup, schedule).await,
             Part::FailOver => failover::measure(&setup, schedule).await,

@@ -131,6 +131,21 @@ impl Failure {
     }
 }
 
+/// Classifies the errors that mean something else in etcd, which gives no reasons.
+fn classify_error_of_etcd(status: &Status) -> Option<Failure> {
+    let is = |code, text| status.code() == code && status.message().contains(text);
+    if matches!(status.code(), Code::Unavailable | Code::Aborted) {
+        // It also uses this code for a proposal that has timed out and may still be committed.
+        Some(Failure::OutcomeUnknown)
+    } else if is(Code::ResourceExhausted, "database space exceeded") {
+        // It applies the write that exceeds its quota, and then reports this error.
+        Some(Failure::Permanent(Error::Unknown(channel::reason(status))))
+    } else {
+        let is_missing = is(Code::OutOfRange, "mvcc: required revision");
+        is_missing.then(|| Failure::Permanent(Error::Rejected(channel::reason(status))))
+    }
+}
+
 pub(crate) fn classify(status: &Status) -> Failure {
     match transport_error(status) {
         Some(TransportError::NotSent) => return Failure::NotConnected,
@@ -139,6 +154,9 @@ pub(crate) fn classify(status: &Status) -> Failure {
     }
     let info = status.get_details_error_info();
     let (reason, metadata) = info.map(|info| (info.reason, info.metadata)).unwrap_or_default();
+    if let Some(failure) = classify_error_of_etcd(status).filter(|_| reason.is_empty()) {
+        return failure;
+    }
     let field = |name: &str| metadata.get(name).map(String::as_str);
     let text = || channel::reason(status);
     match (status.code(), reason.as_str()) {
@@ -147,16 +165,7 @@ pub(crate) fn classify(status: &Status) -> Failure {
             let members = members.filter(|address| is_address(address)).map(String::from);
             Failure::Removed(members.collect())
         }
-        // Only our own reasons promise that nothing was done. etcd gives no reason, and also uses
-        // this code for a proposal that has timed out and may still be committed.
-        (Code::Unavailable | Code::Aborted, "UNKNOWN" | "") => Failure::OutcomeUnknown,
-        // etcd applies the write that exceeds its quota, and then reports this error.
-        (Code::ResourceExhausted, "") if status.message().contains("database space exceeded") => {
-            Failure::Permanent(Error::Unknown(text()))
-        }
-        (Code::OutOfRange, "") if status.message().contains("mvcc: required revision") => {
-            Failure::Permanent(Error::Rejected(text()))
-        }
+        (Code::Unavailable, "UNKNOWN") => Failure::OutcomeUnknown,
         (Code::Unavailable | Code::Aborted, _) => Failure::NotExecuted,
         (Code::ResourceExhausted, _) => {
             match status.get_details_retry_info().and_then(|info| info.retry_delay) {

@@ -153,7 +153,8 @@ fn has_one_leader(views: &[Value]) -> bool {
 async fn run_all_kinds(mut client: Client) -> Result<(), Failure> {
     let sessions = sessions::run(client.fork());
     let members = members::run(client.fork());
-    let common = run_common_kinds(client.fork(), Api::Own);
+    // On the stack, the futures of all kinds would overflow it in an unoptimised build.
+    let common = Box::pin(run_common_kinds(client.fork(), Api::Own));
     let until_stopped = async { client.wait_for(sessions).await.transpose() };
     tokio::try_join!(members, common, until_stopped).map(drop)
 }
@@ -164,7 +165,7 @@ async fn run_common_kinds(mut client: Client, api: Api) -> Result<(), Failure> {
         // It ends during `finish`.
         tokio::spawn(watch::run(client.fork()));
     }
-    let leases = leases::run(client.fork());
+    let leases = Box::pin(leases::run(client.fork()));
     let registers = read_and_write(client.fork(), api);
     let replays = watch::replay_repeatedly(client.fork());
     // Two clients, so that their transactions conflict.

@@ -15,8 +15,8 @@ use crate::commands::Context;
 
 /// The maximum size of a file, in MiB.
 const SIZE_LIMIT_MIB: u64 = 512;
-const FORMAT: &str = r#"The file has Jepsen's events in the order of time, as EDN or JSON, with or without
-a list around them:
+const FORMAT: &str = r#"The file has Jepsen's events in the order of time, as EDN or JSON,
+with or without a list around them:
   {:process 2, :type :invoke, :f :cas, :value [2 4]}
   {"process":2,"type":"ok","f":"cas","value":[2,4]}
 

@@ -80,21 +80,7 @@ pub(crate) fn summary(
     test_run: &TestRun,
     report: &Path,
 ) -> String {
-    let verdict = test_run.verdict();
-    let verb = if verdict == Verdict::Inconclusive { "is " } else { "" };
-    let mut text = paint(colour(verdict), format!("{tested} {verb}{verdict}"));
-    let count = test_run.history.operations.len();
-    text = format!("{text}: {count} operation{}", if count == 1 { "" } else { "s" });
-    if let Some(seed) = seed {
-        let faults = match test_run.faults().count() {
-            0 if test_run.is_external => "without injected faults".to_owned(),
-            0 => "without faults".to_owned(),
-            1 => "with one fault".to_owned(),
-            faults => format!("with {faults} faults"),
-        };
-        let time = short(Duration::from_micros(test_run.ended_us));
-        text = format!("{text} in {time} {faults}, seed {seed}");
-    }
+    let mut text = headline(tested, seed, test_run);
     let mut guarantees = Table::new(["RESULT", "CHECKED", "GUARANTEE"]);
     for result in &test_run.results {
         let verdict = TableCell::painted(result.verdict().to_string(), colour(result.verdict()));
@@ -146,6 +132,26 @@ pub(crate) fn summary(
         text = format!("{text}\n\n{outages}");
     }
     format!("{text}\n\nReport: {}", report.display())
+}
+
+/// Such as `raft passed: 900 operations in 30 s with 8 faults, seed 7`.
+fn headline(tested: &str, seed: Option<u64>, test_run: &TestRun) -> String {
+    let verdict = test_run.verdict();
+    let verb = if verdict == Verdict::Inconclusive { "is " } else { "" };
+    let mut text = paint(colour(verdict), format!("{tested} {verb}{verdict}"));
+    let count = test_run.history.operations.len();
+    text = format!("{text}: {count} operation{}", if count == 1 { "" } else { "s" });
+    if let Some(seed) = seed {
+        let faults = match test_run.faults().count() {
+            0 if test_run.is_external => "without injected faults".to_owned(),
+            0 => "without faults".to_owned(),
+            1 => "with one fault".to_owned(),
+            faults => format!("with {faults} faults"),
+        };
+        let time = short(Duration::from_micros(test_run.ended_us));
+        text = format!("{text} in {time} {faults}, seed {seed}");
+    }
+    text
 }
 
 fn colour(verdict: Verdict) -> Colour {
