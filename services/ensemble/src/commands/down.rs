@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use chassis::platform::{Signal, send_signal};
 use tokio::time::{Instant, sleep};
 
+use super::up::temporary;
 use super::{Context, containers, services, sizes};
 use crate::compose::roles::{system_of, systems};
 use crate::supervisor::control::{self, Request};
@@ -67,6 +68,7 @@ async fn stop(
     // Only a running process holds the lock.
     let Some(pid) = directory.holder()? else {
         containers::reject(context, verb, &targets).await?;
+        temporary::remove_leftovers(directory).await?;
         let others = context.other_clusters().map(|others| format!("; {others}"));
         writeln!(out, "the cluster is not running{}", others.unwrap_or_default())?;
         return Ok(Vec::new());

@@ -2,7 +2,7 @@
 
 pub(super) mod add;
 pub(super) mod detach;
-mod temporary;
+pub(super) mod temporary;
 
 use std::fs::File;
 use std::io::Read as _;

@@ -66,6 +66,10 @@ fn temporary_cluster_starts_empty_leaves_nothing_and_spares_other_data() {
     assert!(sandbox.fail(&up, 1).contains("already running"));
     sandbox.succeed(&["down"]);
     eventually("it is deleted", || (!directory.exists()).then_some(()));
+    fs::create_dir_all(directory.join("volumes")).expect("created");
+    fs::write(directory.join("temporary"), "").expect("written");
+    sandbox.succeed(&["down"]);
+    assert!(!directory.exists());
 }
 
 #[test]

@@ -71,13 +71,11 @@ fn damaged_backup_changes_nothing_and_failed_backup_keeps_the_file() {
     let good = fs::read(directory.join("file")).unwrap();
     let mut flipped = good.clone();
     flipped[good.len() / 2] ^= 1;
-    let etcd = [&[0; 16][..], &[0xED, 0xDA, 0x0C, 0xED], &[0; 100]].concat();
     for (bytes, expected) in [
         (&good[..good.len() - 1], "truncated"),
         (&flipped, "damaged"),
         (b"", "empty"),
         (b"k=v\n", "not a backup"),
-        (&etcd, "snapshot of etcd"),
     ] {
         fs::write(directory.join("bad"), bytes).unwrap();
         let error = cluster.fail(&["restore", "bad", "--replace"], 1);

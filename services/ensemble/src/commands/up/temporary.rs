@@ -7,6 +7,7 @@ use std::fs::{self, File};
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::supervisor::preflight;
 use crate::supervisor::state::{LOCK_FILE, PID_FILE, StateDirectory};
 
 const MARKER: &str = "temporary";
@@ -53,6 +54,18 @@ impl Drop for Temporary {
             eprintln!("ensemble: {} is left: {error:#}", directory.path().display());
         }
     }
+}
+
+/// Deletes the directory if the killed supervisor of a temporary cluster has left it.
+pub(in crate::commands) async fn remove_leftovers(directory: &StateDirectory) -> Result<()> {
+    if directory.path().join(MARKER).exists() {
+        let lock = directory.lock().await?;
+        if let Ok(Some(last)) = directory.read() {
+            preflight::wait_for_orphans(&last).await;
+        }
+        drop(Temporary::mark(directory, &lock, true)?);
+    }
+    Ok(())
 }
 
 /// Fails if the directory may have data that the user wants to keep.

@@ -57,11 +57,13 @@ impl Service {
             (Some(host), Some((_, port))) => format!("{scheme}://{host}:{port}"),
             (None, _) | (_, None) => peer_url.clone(),
         };
+        // etcd's clients take a member without a name and a client URL for unstarted.
+        let has_started = role != MemberRole::Joining;
         pb::Member {
             id: member_id(id),
-            name: format!("raft-{}", id.0),
+            name: if has_started { format!("raft-{}", id.0) } else { String::new() },
             peer_ur_ls: vec![peer_url],
-            client_ur_ls: vec![client_url],
+            client_ur_ls: has_started.then_some(client_url).into_iter().collect(),
             is_learner: role == MemberRole::Learner,
         }
     }

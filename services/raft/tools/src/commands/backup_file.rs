@@ -64,6 +64,7 @@ pub(super) fn read(path: &Path) -> Result<Backup> {
     // A named pipe would block, and a device may never end.
     ensure!(fs::metadata(path)?.is_file(), "it is not a regular file; copy the backup into one");
     let file = Bytes::from(fs::read(path)?);
+    ensure!(!file.is_empty(), "the file is empty; use another backup");
     let backup = if file.starts_with(FORMAT_1) {
         read_frames(file.slice(FORMAT_1.len()..)).context("the file is truncated or damaged")
     } else {
