@@ -11,6 +11,7 @@ use anyhow::{Context, Result, anyhow};
 use jiff::SignedDuration;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::compose::interpolate::{Interpolation, VariableUse};
 use crate::compose::sizes::Scaling;
@@ -154,6 +155,21 @@ impl Compose {
     /// Parses YAML, including merge keys (`<<`). Variables are not interpolated yet.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         serde_saphyr::from_str(text).map_err(|error| anyhow!("{}", error.without_snippet()))
+    }
+
+    /// Converts a file that is parsed already, because parsing takes most of the time of a start.
+    pub(crate) fn of_document(document: &Value) -> Result<Self> {
+        let mut converted = document.clone();
+        for service in converted["services"].as_object_mut().into_iter().flat_map(Map::values_mut) {
+            let variables = service.get_mut("environment").and_then(Value::as_object_mut);
+            for value in variables.into_iter().flat_map(Map::values_mut) {
+                if value.is_number() || value.is_boolean() {
+                    *value = value.to_string().into();
+                }
+            }
+        }
+        // JSON is YAML, whose parser also takes other numbers as text.
+        serde_json::from_value(converted).or_else(|_| Self::parse(&document.to_string()))
     }
 
     pub(crate) fn interpolate(&mut self, lookup: &dyn Fn(&str) -> Option<String>) -> Result<()> {
@@ -472,6 +488,15 @@ mod tests {
 
     fn environment(service: &Service) -> Vec<(&str, Option<&str>)> {
         service.environment.0.iter().map(|(k, v)| (k.as_str(), v.as_deref())).collect()
+    }
+
+    #[test]
+    fn built_in_file_is_the_same_as_text_and_as_document() {
+        let text = crate::compose::embedded::COMPOSE;
+        let converted = Compose::of_document(&crate::compose::sizes::document(text).unwrap());
+        assert!(
+            format!("{:?}", converted.unwrap()) == format!("{:?}", Compose::parse(text).unwrap())
+        );
     }
 
     #[test]

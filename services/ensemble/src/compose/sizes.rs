@@ -126,9 +126,20 @@ fn number_of(service: &str, prefix: &str) -> Option<u32> {
     }
 }
 
-/// Returns a compose file with these sizes. Anchors are resolved, and variables are not.
+/// Parses a compose file. Anchors are resolved, and variables are not.
+pub(super) fn document(compose: &str) -> Result<Value> {
+    // Otherwise the value `on` would become `true`.
+    let options = serde_saphyr::options! { strict_booleans: true };
+    let mut document: Map<String, Value> = serde_saphyr::from_str_with_options(compose, options)
+        .map_err(|error| anyhow!("{}", error.without_snippet()))?;
+    document.retain(|key, _| !key.starts_with("x-") || key == "x-sizes");
+    Ok(document.into())
+}
+
+/// Returns the [`document`] of a compose file with these sizes. `parsed` saves parsing it again.
 pub(super) fn derive(
     compose: &str,
+    parsed: Option<&Value>,
     scalings: &BTreeMap<String, Scaling>,
     sizes: &Sizes,
 ) -> Result<Value> {
@@ -141,11 +152,10 @@ pub(super) fn derive(
             text = text.replace(&expression(default), &expression(bits));
         }
     }
-    // Otherwise the value `on` would become `true`.
-    let options = serde_saphyr::options! { strict_booleans: true };
-    let mut document: Map<String, Value> = serde_saphyr::from_str_with_options(&text, options)
-        .map_err(|error| anyhow!("{}", error.without_snippet()))?;
-    document.retain(|key, _| !key.starts_with("x-") || key == "x-sizes");
+    let mut document = match parsed.filter(|_| text == compose) {
+        Some(parsed) => parsed.clone(),
+        None => document(&text)?,
+    };
     let services = document.get_mut("services").and_then(Value::as_object_mut);
     let services = services.context("there are no services")?;
     for (system, size) in sizes {
@@ -154,7 +164,7 @@ pub(super) fn derive(
             Nodes::find(services, prefix, *base_port)?.resize(services, scaling, *size);
         }
     }
-    Ok(document.into())
+    Ok(document)
 }
 
 /// The numbered nodes of one role, as the file has them.

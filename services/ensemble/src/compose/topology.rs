@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::path::{Path, PathBuf, absolute};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use chassis::Environment;
 use chassis::client::channel::is_loopback;
 use chassis::platform::DirBuilderExt as _;
+use serde_json::Value;
 
 use crate::compose::dotenv;
 use crate::compose::embedded;
@@ -51,6 +53,8 @@ pub(crate) struct Topology {
     text: String,
     /// The same, parsed.
     compose: Compose,
+    /// The same as JSON, if it was parsed that way.
+    document: Option<Arc<Value>>,
     /// The base of relative paths in the file.
     directory: PathBuf,
     /// Whether the file comes from the binary. The files that it mounts are then written to
@@ -88,10 +92,14 @@ impl Topology {
     }
 
     fn parse(file: &str, text: &str, cluster: &Path, caller: &Environment) -> Result<Self> {
+        // A user's file is parsed as text, so that an error names its line.
+        let document = (file == EMBEDDED_NAME).then(|| sizes::document(text)).transpose()?;
+        let compose = document.as_ref().map_or_else(|| Compose::parse(text), Compose::of_document);
         let topology = Self {
             file: file.to_owned(),
             text: text.to_owned(),
-            compose: Compose::parse(text).with_context(|| file.to_owned())?,
+            compose: compose.with_context(|| file.to_owned())?,
+            document: document.map(Arc::new),
             directory: cluster.join("topology"),
             embedded: false,
             volumes: cluster.join("volumes"),
@@ -115,10 +123,11 @@ impl Topology {
         if sizes.is_empty() {
             return Ok(self.clone());
         }
+        let document = self.document(&sizes)?;
+        let compose = Compose::of_document(&document).with_context(|| self.file.clone())?;
         // JSON is YAML.
-        let text = self.document(&sizes)?.to_string();
-        let compose = Compose::parse(&text).with_context(|| self.file.clone())?;
-        Self { text, compose, ..self.clone() }.interpolated()
+        let text = document.to_string();
+        Self { text, compose, document: Some(Arc::new(document)), ..self.clone() }.interpolated()
     }
 
     /// Returns the topology with these ports.
@@ -137,8 +146,10 @@ impl Topology {
     }
 
     /// Returns the whole file with these numbers of nodes, and with the variables still in it.
-    pub(crate) fn document(&self, sizes: &Sizes) -> Result<serde_json::Value> {
-        sizes::derive(&self.text, &self.compose.sizes, sizes).with_context(|| self.file.clone())
+    pub(crate) fn document(&self, sizes: &Sizes) -> Result<Value> {
+        let derived =
+            sizes::derive(&self.text, self.document.as_deref(), &self.compose.sizes, sizes);
+        derived.with_context(|| self.file.clone())
     }
 
     pub(crate) fn settings(&self) -> UserSettings {
