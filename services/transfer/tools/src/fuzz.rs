@@ -95,7 +95,6 @@ fn drive(mut transfer: Transfer, datagrams: &[&[u8]]) {
                     }
                     Effect::Notify(Notification::Failed(_) | Notification::Closed) => return,
                     Effect::Notify(_) | Effect::Write(_) | Effect::Persist(Record::Progress(_)) => {
-                        ()
                     }
                 }
             }
