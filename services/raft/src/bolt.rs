@@ -6,7 +6,7 @@
 //! | bucket | key | value |
 //! |---|---|---|
 //! | `key` | the revision of a change; a deletion ends with `t` | a `KeyValue` |
-//! | `lease` | its id | a [`Lease`] |
+//! | `lease` | its id | a `Lease` |
 //! | `meta` | `finishedCompactRev` | the revision of the last compaction |
 //!
 //! A node of a tree fills whole pages. It has a header, an element for each entry, and then the
