@@ -164,7 +164,8 @@ impl Nemesis {
     /// Notes that a node is about to send a message to another one.
     pub(crate) fn on_message(&mut self, now_us: u64, from: usize, to: usize) {
         self.sent[from] += 1;
-        let (Some(trigger), Some(groups)) = (self.trigger(now_us), &self.groups) else { return };
+        let Some(trigger) = self.trigger(now_us) else { return };
+        let Some(groups) = &self.groups else { return };
         *self.sent_by_link.entry((from, to)).or_default() += 1;
         let has_sent_to_bridge = |node: &usize| {
             groups.bridge.is_some_and(|bridge| self.sent_by_link.contains_key(&(*node, bridge)))

@@ -159,6 +159,7 @@ pub(super) fn two_candidates(short: Duration, settling: Duration, kills: bool) -
         steps.push(without_requests(RESTART_DELAY, Action::HealNewest));
     }
     steps.push(without_requests(Duration::ZERO, Action::Release));
+    // Nothing is held any more. This step keeps the clients waiting until the votes are counted.
     steps.push(without_requests(short / 10, Action::Release));
     steps.push(Step::after(short, Action::Heal));
     steps

@@ -7,6 +7,8 @@ use serde_json::Value;
 use crate::check_result::{CheckResult, Violation};
 use crate::operations::{History, Operation, Outcome};
 
+/// The [`error`] with which a node of Maelstrom denies a key.
+pub(crate) const KEY_DOES_NOT_EXIST: &str = "error 20";
 /// The maximum number of characters of a node's value in a sentence.
 const QUOTE_LIMIT: usize = 80;
 
@@ -129,7 +131,7 @@ pub(crate) fn error(operation: &Operation) -> Option<&str> {
 
 /// Whether the response was Maelstrom's error 20, which says that a key does not exist.
 pub fn found_no_key(operation: &Operation) -> bool {
-    error(operation) == Some("error 20")
+    error(operation) == Some(KEY_DOES_NOT_EXIST)
 }
 
 /// Names an operation of this kind, such as "the poll at n1 (2.500 s)".

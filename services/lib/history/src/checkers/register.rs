@@ -8,14 +8,13 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::operations::{error, node, quote, seconds};
+use super::operations::{KEY_DOES_NOT_EXIST, error, node, quote, seconds};
 use super::search::{check_keys, responses, result, with_times};
 use crate::check_result::CheckResult;
 use crate::linearizability;
 use crate::linearizability::register::{self, Input};
 use crate::operations::{History, Operation};
 
-const KEY_DOES_NOT_EXIST: &str = "error 20";
 const PRECONDITION_FAILED: &str = "error 22";
 
 type Translated = linearizability::Operation<Input, Option<u64>>;
