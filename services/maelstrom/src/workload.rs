@@ -11,7 +11,6 @@ pub(crate) mod operations;
 mod set;
 mod transactions;
 mod unique_ids;
-mod visibility;
 
 use std::time::Duration;
 

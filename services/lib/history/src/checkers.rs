@@ -14,3 +14,4 @@ pub mod set;
 pub mod store;
 pub mod transactions;
 pub mod unique_ids;
+pub mod visibility;

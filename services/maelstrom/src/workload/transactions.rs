@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use fault_test::History;
 use history::checkers::transactions::{self as check, Datatype, read_values};
+use history::checkers::visibility::Writes;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 pub(super) use self::keys::Keys;
-use super::visibility::Writes;
 use super::{Findings, Malformed, Request, Workload};
 use crate::{ConsistencyModel, Options, WorkloadName};
 

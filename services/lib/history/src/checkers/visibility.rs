@@ -6,14 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use fault_test::{CheckResult, History, Operation, Outcome, Violation};
 use serde_json::Value;
 
 use super::operations::{found_no_key, is_final, name, node};
-use crate::ConsistencyModel;
+use super::transactions::ConsistencyModel;
+use crate::check_result::{CheckResult, Violation};
+use crate::operations::{History, Operation, Outcome};
 
 /// The writes of all transactions of a history.
-pub(super) struct Writes<'a> {
+#[derive(Debug)]
+pub struct Writes<'a> {
     history: &'a History,
     /// The index of the transaction that wrote each key and value.
     writers: BTreeMap<(i64, i64), usize>,
@@ -28,7 +30,8 @@ struct Observation {
 }
 
 impl<'a> Writes<'a> {
-    pub(super) fn new(history: &'a History) -> Self {
+    /// Finds the writes.
+    pub fn new(history: &'a History) -> Self {
         let writers = history.of("txn").flat_map(|(index, transaction)| {
             let steps = elements(&transaction.input["txn"]).iter();
             steps.filter_map(move |step| Some(((step[1].as_i64()?, step[2].as_i64()?), index)))
@@ -37,12 +40,13 @@ impl<'a> Writes<'a> {
     }
 
     /// Whether a write was read by another transaction, on another node if there is one.
-    pub(super) fn are_shared(&self, node_count: usize) -> bool {
+    pub fn are_shared(&self, node_count: usize) -> bool {
         let node = |index: usize| node(&self.history.operations[index]);
         self.observations().any(|it| node_count == 1 || node(it.reader) != node(it.writer))
     }
 
-    pub(super) fn check(&self, model: ConsistencyModel, node_count: usize) -> CheckResult {
+    /// Checks the writes of a test with this many nodes.
+    pub fn check(&self, model: ConsistencyModel, node_count: usize) -> CheckResult {
         let violation = match model {
             // The stronger models forbid any read of a failed transaction.
             ConsistencyModel::ReadUncommitted => self.missing_rollback(),
