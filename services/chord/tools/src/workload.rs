@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use chord::client::{self, Error};
 use fault_test::{
-    Client, Failure, FaultKind, InKubernetes, NemesisConfig, PendingOperation, Timing, Workload,
+    Client, Failure, FaultKind, InKubernetes, MinimumSize, NemesisConfig, PendingOperation, Timing,
+    Workload,
 };
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -64,6 +65,17 @@ const DEFAULT: Workload = Workload {
     nemesis: NemesisConfig {
         role: "chord-node",
         kinds: FaultKind::IN_MEMORY,
+        minimum_sizes: &[
+            MinimumSize::LINKS,
+            MinimumSize::BRIDGE,
+            MinimumSize::SURVIVOR,
+            MinimumSize {
+                nodes: 5,
+                faults: &[],
+                guarantees: &["test/failover"],
+                reason: "a write needs three copies while two nodes are down",
+            },
+        ],
         // A write is acknowledged with three copies.
         max_faulty: |nodes| nodes.saturating_sub(1).min(2),
         is_target: |_| false,

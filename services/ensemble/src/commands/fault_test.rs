@@ -16,12 +16,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use chassis::platform::StopSignals;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use fault_test::{Cluster, FaultKind, TestRun, Workload};
 use jiff::SignedDuration;
+use tokio::sync::watch;
 
 use self::cluster::{Processes, Volumes};
 use self::output::Output;
@@ -60,7 +61,7 @@ pub(crate) struct Options {
     /// Give the nodes shorter timeouts, so that shorter faults exceed them
     #[arg(long, conflicts_with = "running")]
     quick: bool,
-    /// The kinds of faults to inject [default: all that the system tolerates]
+    /// The kinds of faults to inject [default: all that the system tolerates at its size]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Vec<FaultKind>,
     /// Inject no faults, to compare
@@ -181,7 +182,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
             format!("only our own {system} can be tested; replace --endpoints with --running")
         })?;
         let output = Output::new(system, options.output.as_deref(), context)?;
-        output.check_history_is_replaceable()?;
+        output.remove_previous_run()?;
         let options = Options { length: options.length.or(Some(endpoints::LENGTH)), ..options };
         let plan = plan(workload, &options)?;
         let test_run = endpoints::test(test, &options, &plan).await?;
@@ -192,20 +193,20 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     let workload = textbook.map_or(workload, |textbook| textbook.workload);
     let context = &textbook::select(context, options.textbook);
     let output = Output::new(workload.system, options.output.as_deref(), context)?;
-    output.check_history_is_replaceable()?;
+    output.remove_previous_run()?;
     if let Some(name) = &options.bug {
         return bug::run(workload, name, options.seed, &output, context.palette);
     }
     let plan = plan(workload, &options)?;
     let mut test_run = if options.kubernetes {
         let pods = Pods::connect(workload, &options, &plan.kinds).await?;
-        test(workload, &plan, Arc::new(pods), stop_signals()?).await?
+        test(workload, &options, &plan, Arc::new(pods), stop_signals()?).await?
     } else if options.running {
-        test_processes(workload, &plan, context, Volumes::new(), stop_signals()?).await?
+        test_processes(workload, &options, &plan, context, Volumes::new(), stop_signals()?).await?
     } else {
         let signals = stop_signals()?;
         let work = async |context: &Context, volumes| {
-            test_processes(workload, &plan, context, volumes, signals).await
+            test_processes(workload, &options, &plan, context, volumes, signals).await
         };
         let context = cluster::prepare(&output.cluster(), plan.timing.settings, context)?;
         cluster::with_topology(workload.system, options.nodes, &context, work).await?
@@ -281,6 +282,7 @@ fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
 
 async fn test_processes(
     workload: &Workload,
+    options: &Options,
     plan: &fault_test::Options,
     context: &Context,
     volumes: Volumes,
@@ -288,42 +290,66 @@ async fn test_processes(
 ) -> Result<TestRun> {
     let processes = Processes::new(workload.system, context, volumes).await?;
     processes.check_faults_are_enabled(&plan.kinds, workload.nemesis.role).await?;
-    test(workload, plan, Arc::new(processes), signals).await
+    test(workload, options, plan, Arc::new(processes), signals).await
 }
 
 async fn test(
     workload: &Workload,
+    options: &Options,
     plan: &fault_test::Options,
     cluster: Arc<dyn Cluster>,
     signals: StopSignals,
 ) -> Result<TestRun> {
+    let nodes = cluster.frontend().nodes(workload.nemesis.role).len();
+    for kind in &options.faults {
+        if let Some(minimum) = workload.nemesis.excludes_fault(*kind, nodes) {
+            let name = kind.name();
+            bail!("the fault {name} {minimum}; remove it from --faults, or test a larger cluster");
+        }
+    }
     let panel = catalog::PANELS.iter().find(|panel| panel.system == workload.system);
     let panel = panel.context("the system has no panel")?;
     let display = ProgressDisplay::new(plan.seed, plan.length, plan.clients);
-    let interrupted = interrupted(signals, "healing all faults", String::new());
+    let interruption = Interruption::listen(signals, "healing all faults", String::new());
+    let interrupted = interruption.wait();
     let on_progress = |progress| display.show(progress);
     let test_run = fault_test::run(workload, panel, cluster, plan, on_progress, interrupted).await;
     display.clear();
-    test_run.map_err(|failure| anyhow!("{failure}"))
+    let mut test_run = test_run.map_err(|failure| anyhow!("{failure}"))?;
+    test_run.problems.extend(interruption.problem());
+    Ok(test_run)
 }
 
-/// Completes at the first signal, and exits at the second. `step` is what the test does in between,
-/// and `remedy` is what the user has to do without it.
-fn interrupted(
-    mut signals: StopSignals,
-    step: &'static str,
-    remedy: String,
-) -> impl Future<Output = ()> {
-    // A task, so that signals also work when the test no longer waits for the first one.
-    let first = tokio::spawn(async move {
-        signals.next().await;
-        eprintln!("\nensemble: {step} and checking the history; Ctrl-C exits at once{remedy}");
+/// Tells whether a signal has asked the test to end early.
+struct Interruption(watch::Receiver<bool>);
+
+impl Interruption {
+    /// Notes the first signal, and exits at the second. `step` is what the test does in between,
+    /// and `remedy` is what the user has to do without it.
+    fn listen(mut signals: StopSignals, step: &'static str, remedy: String) -> Self {
+        let (sender, is_interrupted) = watch::channel(false);
+        // This is a task so that signals also work when the test no longer waits for the first one.
         tokio::spawn(async move {
+            signals.next().await;
+            sender.send_replace(true);
+            show::print_progress(&format!(
+                "\nensemble: {step} and checking the history; Ctrl-C exits at once{remedy}\n"
+            ));
             signals.next().await;
             std::process::exit(command::INTERRUPTED.into());
         });
-    });
-    async { drop(first.await) }
+        Self(is_interrupted)
+    }
+
+    async fn wait(&self) {
+        // The sender lives as long as the process.
+        let _ = self.0.clone().wait_for(|is_interrupted| *is_interrupted).await;
+    }
+
+    /// An interrupted test cannot pass, because the rest of it might have found a violation.
+    fn problem(&self) -> Option<String> {
+        self.0.borrow().then(|| "the test was interrupted".to_owned())
+    }
 }
 
 /// The command that repeats a run.
@@ -356,6 +382,8 @@ fn command_line(workload: &Workload, options: &Options, seed: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use fault_test::Schedule;
+
     use super::*;
 
     #[test]
@@ -365,6 +393,29 @@ mod tests {
         }
         for text in ["", "s", "0s", "500ms", "-1s", "25h", "3d"] {
             assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn small_clusters_get_only_faults_that_they_can_have() {
+        let mut schedule = Schedule::new(1, SHORT_FAULT, SHORT_FAULT);
+        // Only peers can have a bridge, and the overlay always has six of them.
+        let has_peers = |it: &&&Workload| it.nemesis.kinds.contains(&FaultKind::Bridge);
+        let workloads = catalog::WORKLOADS.iter().filter(has_peers);
+        for Workload { system, nemesis, .. } in workloads.filter(|it| it.system != "overlay") {
+            for nodes in 1..=5 {
+                for &kind in nemesis.kinds {
+                    let groups = schedule.split(kind, vec![(); nodes], (nemesis.max_faulty)(nodes));
+                    let loses_data = kind == FaultKind::Wipe
+                        || kind.ends_process() && !nemesis.kinds.contains(&FaultKind::KillAll);
+                    let is_impossible = groups.hit.is_empty()
+                        || kind.is_network_fault() && nodes == 1
+                        || loses_data && groups.others.is_empty();
+                    let is_excluded = nemesis.excludes_fault(kind, nodes).is_some();
+                    assert!(is_excluded || !is_impossible, "{system} of {nodes} gets {kind:?}");
+                    assert!(!is_excluded || nodes < 5, "{system} never gets {kind:?}");
+                }
+            }
         }
     }
 }

@@ -114,7 +114,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
 impl Test {
     async fn run(&self, context: &Context) -> Result<ExitCode> {
         let output = Output::new(NAME, self.output.as_deref(), context)?;
-        output.check_history_is_replaceable()?;
+        output.remove_previous_run()?;
         let _lock = claim(&output)?;
         let mut signals = stop_signals()?;
         let first = self.options.seed.unwrap_or_else(short_seed);

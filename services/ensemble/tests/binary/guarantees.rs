@@ -133,10 +133,42 @@ fn interrupted_test_is_checked() {
     lines.next();
     send(child.id(), Signal::INT);
     let rest = lines.collect::<Vec<_>>().join("\n");
-    // It is inconclusive, because the other kinds of faults are missing.
     assert_eq!(child.wait().expect("it ends").code(), Some(4), "{rest}");
     assert!(rest.contains("all faults are healed"), "{rest}");
     assert!(sandbox.path().join(".ensemble/test/raft/report.html").exists());
+}
+
+#[test]
+fn single_node_passes_and_says_what_it_does_not_promise() {
+    let sandbox = Sandbox::new();
+    let test = |fault| ["test", "raft", "--nodes", "1", "--quick", "--faults", fault];
+    let text = sandbox.succeed(&test("pause"));
+    assert!(text.contains("even the leader\" is not promised at this size"), "{text}");
+    let error = sandbox.fail(&test("bridge"), 1);
+    assert!(error.contains("bridge needs at least 3 nodes"), "{error}");
+}
+
+#[test]
+fn signal_leaves_an_inconclusive_result_or_none() {
+    let sandbox = Sandbox::new();
+    let directory = sandbox.path().join(".ensemble/test/text");
+    let end_with = |signal| {
+        let mut command = sandbox.command(&["test", "text", "--for", "1h", "--without-faults"]);
+        command.stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut child = command.spawn().expect("started");
+        let lines = BufReader::new(child.stderr.take().expect("piped")).lines();
+        // This closes the pipe, so that later writes fail as they do in a closed terminal.
+        assert!(lines.map_while(Result::ok).any(|line| line.contains("clients run")));
+        send(child.id(), signal);
+        child.wait().expect("it ends").code()
+    };
+    assert_eq!(end_with(Signal::TERM), Some(4));
+    let results = fs::read_to_string(directory.join("results.json")).expect("results");
+    assert!(results.contains("the test was interrupted"), "{results}");
+    end_with(Signal::KILL);
+    for file in ["history.jsonl", "results.json", "report.html"] {
+        assert!(!directory.join(file).exists(), "{file} is left from the previous run");
+    }
 }
 
 #[test]

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use chassis::client::AnyNode;
 use fault_test::{
-    CheckResult, Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload,
+    CheckResult, Client, Failure, FaultKind, InKubernetes, MinimumSize, NemesisConfig, Timing,
+    Workload,
 };
 use gossip::client::{self, Rumor, Spread};
 use rand::Rng as _;
@@ -87,6 +88,24 @@ const DEFAULT: Workload = Workload {
     ],
     nemesis: NemesisConfig {
         kinds: FaultKind::IN_MEMORY,
+        minimum_sizes: &[
+            MinimumSize::LINKS,
+            MinimumSize::BRIDGE,
+            MinimumSize::SURVIVOR,
+            MinimumSize {
+                nodes: 2,
+                faults: &[],
+                guarantees: &[
+                    "gossip/convergence",
+                    "gossip/no-false-deaths",
+                    "gossip/deaths-noticed",
+                    "gossip/same-members",
+                    "gossip/same-rumors",
+                    "gossip/symmetric-peers",
+                ],
+                reason: "a single member has no peers",
+            },
+        ],
         max_faulty: |nodes| nodes / 3,
         is_recovered: |views| views.iter().all(|view| count_alive(view) >= views.len()),
         timing: Timing::with_long_fault(Duration::from_secs(12)),

@@ -92,7 +92,7 @@ impl Client {
     /// Records the invocation of an operation.
     pub fn begin(&self, name: &'static str, input: impl Serialize) -> PendingOperation {
         let index = self.recorder.begin(self.number, name, json(input));
-        PendingOperation { recorder: self.recorder.clone(), index }
+        PendingOperation { recorder: self.recorder.clone(), index: Some(index) }
     }
 
     /// An id that all clients of this run share, and no other run has. Use it in the names of keys

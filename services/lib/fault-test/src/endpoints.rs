@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::load::Load;
 use crate::recorder::Recorder;
-use crate::run::{Options, Progress, report_progress};
+use crate::run::{HISTORY_IS_FULL, Options, Progress, report_progress};
 use crate::test_run::{Figure, TestRun};
 use crate::{Work, Workload};
 
@@ -78,7 +78,7 @@ pub async fn run_at_endpoints(
     tokio::select! {
         () = interrupted => (),
         () = sleep(length.unwrap_or(Duration::MAX)) => on_progress(Progress::Finishing),
-        () = report_progress(&recorder, &on_progress) => (),
+        () = report_progress(&recorder, &on_progress) => problems.push(HISTORY_IS_FULL.to_owned()),
         failure = load.failure() => problems.push(format!("a client failed: {failure}")),
     }
     let (history, failure) = load.end_anyway(workload).await;
@@ -92,6 +92,7 @@ pub async fn run_at_endpoints(
     results.iter_mut().for_each(|result| result.limit = workload.limit(result.id));
     let figures = figures(&history);
     let test_run = TestRun { history, results, problems, ended_us, figures, ..TestRun::default() };
+    let not_checked = not_checked.iter().map(ToString::to_string).collect();
     TestRun { is_external: true, not_checked, ..test_run }
 }
 

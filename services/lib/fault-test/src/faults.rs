@@ -5,6 +5,8 @@ use std::time::Duration;
 use history::FaultKind;
 use serde_json::Value;
 
+use crate::sizes::MinimumSize;
+
 /// The faults that a system tolerates, and how the nemesis injects them.
 #[derive(Clone, Copy, Debug)]
 pub struct NemesisConfig {
@@ -12,8 +14,10 @@ pub struct NemesisConfig {
     pub role: &'static str,
     /// The faults of a default run.
     pub kinds: &'static [FaultKind],
+    /// The faults and guarantees that do not apply to a small cluster.
+    pub minimum_sizes: &'static [MinimumSize],
     /// Returns how many nodes a kill, a wipe or a pause may hit at once, given the number of
-    /// nodes.
+    /// nodes. Such a fault always hits at least one node.
     pub max_faulty: fn(usize) -> usize,
     /// Whether a node with this view is a preferred target, such as a leader. Half of the faults
     /// hit such a node.
@@ -57,6 +61,7 @@ impl NemesisConfig {
         Self {
             role,
             kinds: FaultKind::WITHOUT_PEERS,
+            minimum_sizes: &[],
             max_faulty: |_| 1,
             is_target: |_| false,
             is_recovered: |_| true,

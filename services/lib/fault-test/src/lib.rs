@@ -19,6 +19,7 @@ mod recorder;
 mod report;
 mod run;
 mod schedule;
+mod sizes;
 mod test_run;
 
 use std::fmt::{self, Debug};
@@ -39,6 +40,7 @@ pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::report::{html, is_report};
 pub use self::run::{Options, Progress, run};
 pub use self::schedule::{Episode, Groups, Schedule};
+pub use self::sizes::MinimumSize;
 pub use self::test_run::{Figure, Message, NodeLog, Outage, TestRun};
 
 /// The work of one client, which ends when [`Client::next`] returns false.

@@ -102,8 +102,9 @@ impl Load {
                 failure = failure.take().or(result.unwrap_or_else(panicked).err());
             }
         };
-        // The outcome of operations that take longer is unknown.
-        let _ = timeout(self.frontend.deadline() + STOP_TIMEOUT, all).await;
+        if timeout(self.frontend.deadline() + STOP_TIMEOUT, all).await.is_err() {
+            failure.get_or_insert(Failure::new("a client was still waiting after a minute"));
+        }
         self.clients.shutdown().await;
         if let Some(finish) = workload.finish {
             self.stop.send_replace(false);

@@ -169,11 +169,12 @@ impl Observer {
         targets.map(|node| node.timeline.node.clone()).collect()
     }
 
-    /// The title of a guarantee that has not been checked yet.
-    pub(crate) fn unchecked_guarantee(&self) -> Option<String> {
+    /// The title of a promised guarantee that has not been checked yet.
+    pub(crate) fn unchecked_guarantee(&self, is_promised: impl Fn(&str) -> bool) -> Option<String> {
         let checker = &mut lock(&self.state).checker;
         checker.tick(now());
-        checker.all().into_iter().find(|it| it.passed.is_none()).map(|it| it.title)
+        let mut guarantees = checker.all().into_iter();
+        guarantees.find(|it| it.passed.is_none() && is_promised(it.id)).map(|it| it.title)
     }
 
     /// Returns the results of the checks, the timelines of the nodes, and their events.

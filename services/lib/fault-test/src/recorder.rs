@@ -40,17 +40,15 @@ impl Recorder {
         self.faults.get().cloned().unwrap_or_default()
     }
 
-    /// Returns the index of the operation, or `None` if the history is full.
-    pub(crate) fn begin(&self, client: u64, name: &'static str, input: Value) -> Option<usize> {
+    /// Returns the index of the operation. It is recorded even if the history [is
+    /// full](Self::is_full), because a checker would take a missing write for a violation.
+    pub(crate) fn begin(&self, client: u64, name: &'static str, input: Value) -> usize {
         let mut operations = self.operations();
-        if operations.len() >= OPERATIONS_LIMIT {
-            return None;
-        }
         // The clock is read under the lock, so that the operations are in the order of their times.
         let began_us = self.elapsed_us();
         let outcome = Outcome::Unknown("no response before the end of the test".to_owned());
         operations.push(Operation { client, name, input, began_us, ended_us: u64::MAX, outcome });
-        Some(operations.len() - 1)
+        operations.len() - 1
     }
 
     pub(crate) fn end(&self, index: usize, outcome: Outcome) {
@@ -62,6 +60,7 @@ impl Recorder {
         }
     }
 
+    /// Whether the test has to end, so that the history fits into memory.
     pub(crate) fn is_full(&self) -> bool {
         self.operations().len() >= OPERATIONS_LIMIT
     }

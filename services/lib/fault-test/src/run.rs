@@ -21,6 +21,10 @@ use crate::test_run::TestRun;
 /// The longest wait for a healed system to recover.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const RECOVERY_LIMIT: &str = "Within 60 s after the fault is healed";
+/// Why a test that [`report_progress`] has ended is inconclusive.
+pub(crate) const HISTORY_IS_FULL: &str =
+    "the history reached its size limit before the end of the test; lower --rate or --for";
+const FAILOVER_ID: &str = "test/failover";
 /// How many operations in a row must succeed during a fault that the system tolerates.
 const FAILOVER_OPERATIONS: usize = 30;
 /// The longest wait for the checks that need a stable system.
@@ -43,7 +47,7 @@ pub struct Options {
     pub clients: u64,
     /// The time between two operations of a client.
     pub period: Duration,
-    /// The faults to inject.
+    /// The faults to inject, as far as the cluster is large enough for them.
     pub kinds: Vec<FaultKind>,
     /// The mean duration of a short fault, and of the pause before a fault.
     pub short_fault: Duration,
@@ -81,6 +85,15 @@ pub async fn run(
     interrupted: impl Future<Output = ()>,
 ) -> Result<TestRun, Failure> {
     let frontend = cluster.frontend();
+    let size = frontend.nodes(workload.nemesis.role).len();
+    let mut not_checked = Vec::new();
+    let mut options = options.clone();
+    options.kinds.retain(|kind| {
+        let Some(minimum) = workload.nemesis.excludes_fault(*kind, size) else { return true };
+        not_checked.push(format!("the fault {} {minimum}", kind.name()));
+        false
+    });
+    let options = &options;
     let Options { seed, clients, period, short_fault, timing, .. } = *options;
     let mut load = Load::start(workload, frontend.clone(), seed, clients, period);
     let recorder = load.recorder.clone();
@@ -95,22 +108,22 @@ pub async fn run(
         faults: Vec::new(),
         active: Vec::new(),
     };
-    let mut test =
-        Test { options, nemesis, recoveries: 0, stuck: None, failovers: 0, outage: None };
+    let mut test = Test { options, size, nemesis, stuck: None, failovers: 0, outage: None };
     let mut interrupted = std::pin::pin!(interrupted);
     let end = tokio::select! {
         () = &mut interrupted => Ok(true),
         () = test.inject_faults() => Ok(false),
-        () = report_progress(&recorder, &on_progress) => Ok(false),
+        () = report_progress(&recorder, &on_progress) => Ok(true),
         failure = load.failure() => Err(failure),
     };
+    let is_full = recorder.is_full();
     test.nemesis.heal().await;
-    let is_interrupted = end?;
+    let is_cut_short = end?;
     on_progress(Progress::Healed);
-    if test.stuck.is_none() && test.recover().await && !is_interrupted {
+    if test.stuck.is_none() && test.recover().await && !is_cut_short {
         tokio::select! {
             () = interrupted => (),
-            () = settle(&observer, &on_progress) => (),
+            () = test.settle(&on_progress) => (),
         }
     }
     sleep(FINAL_LOAD_TIME).await;
@@ -123,10 +136,17 @@ pub async fn run(
     let mut results = (workload.check)(&history);
     results.extend(failover.into_iter().chain(observed));
     results.iter_mut().for_each(|result| result.limit = workload.limit(result.id));
-    results.push(recovery);
+    results.extend(recovery);
+    results.retain(|CheckResult { id, title, .. }| {
+        let Some(minimum) = workload.nemesis.excludes_guarantee(id, size) else { return true };
+        not_checked.push(format!("\"{title}\" is not promised at this size. It {minimum}"));
+        false
+    });
     let mut problems = kinds_without_effect(&options.kinds, &history.faults);
     problems.extend(problem.map(|failure| format!("the final operations failed: {failure}")));
-    Ok(TestRun { history, results, problems, nodes, events, ended_us, ..TestRun::default() })
+    problems.extend(is_full.then(|| HISTORY_IS_FULL.to_owned()));
+    let test_run = TestRun { history, results, problems, not_checked, ..TestRun::default() };
+    Ok(TestRun { nodes, events, ended_us, ..test_run })
 }
 
 /// Reports the number of operations until the history is full.
@@ -135,20 +155,6 @@ pub(crate) async fn report_progress(recorder: &Recorder, on_progress: &impl Fn(P
         on_progress(Progress::Operations(recorder.count(u64::MAX).0));
         sleep(STATUS_INTERVAL).await;
     }
-}
-
-/// Waits until each guarantee on the views of the nodes has been checked.
-async fn settle(observer: &Observer, on_progress: &impl Fn(Progress)) {
-    let waiting = async {
-        while let Some(title) = observer.unchecked_guarantee() {
-            on_progress(Progress::Waiting(title.clone()));
-            while observer.unchecked_guarantee().as_ref() == Some(&title) {
-                sleep(STATUS_INTERVAL).await;
-            }
-        }
-    };
-    // The result of a guarantee that takes longer is inconclusive.
-    let _ = timeout(SETTLE_TIMEOUT, waiting).await;
 }
 
 fn has_taken_effect(kind: FaultKind, faults: &[Fault]) -> bool {
@@ -175,8 +181,9 @@ fn kinds_without_effect(kinds: &[FaultKind], faults: &[Fault]) -> Vec<String> {
 /// The faults of a test, and the recoveries between them.
 struct Test<'a> {
     options: &'a Options,
+    /// The number of nodes.
+    size: usize,
     nemesis: Nemesis<'a>,
-    recoveries: usize,
     /// Why the system has not recovered, which ends the test.
     stuck: Option<String>,
     /// The number of faults during which the other nodes had to take over.
@@ -186,6 +193,10 @@ struct Test<'a> {
 }
 
 impl Test<'_> {
+    fn is_promised(&self, guarantee: &str) -> bool {
+        self.nemesis.config.excludes_guarantee(guarantee, self.size).is_none()
+    }
+
     /// Injects faults for the length of the test, or until the system does not recover.
     async fn inject_faults(&mut self) {
         if !self.recover().await {
@@ -231,7 +242,8 @@ impl Test<'_> {
     /// Prolongs a fault that the system tolerates until the other nodes serve all requests. The
     /// start of the fault does not count, because no timeout of the system has expired by then.
     async fn wait_for_failover(&mut self) {
-        let fault = self.nemesis.tolerated_fault().filter(|_| self.outage.is_none());
+        let fault = self.nemesis.tolerated_fault();
+        let fault = fault.filter(|_| self.outage.is_none() && self.is_promised(FAILOVER_ID));
         let Some(Fault { kind, nodes, description, began_us, .. }) = fault else { return };
         let since_us = began_us + microseconds(self.options.timing.long_fault / 2);
         let failover = async {
@@ -259,7 +271,7 @@ impl Test<'_> {
             self.outage.clone().map(|reason| Violation { reason, operations: Vec::new() });
         let title = "While some nodes are down or partitioned, the others serve all requests";
         (applies && self.nemesis.config.fails_over)
-            .then(|| CheckResult::new("test/failover", title, self.failovers, violation))
+            .then(|| CheckResult::new(FAILOVER_ID, title, self.failovers, violation))
     }
 
     /// Waits until all processes run, their views show that they have recovered, and as many new
@@ -296,14 +308,31 @@ impl Test<'_> {
         }
         let now_us = recorder.elapsed_us();
         faults.iter_mut().for_each(|fault| fault.recovered_us = fault.recovered_us.min(now_us));
-        self.recoveries += 1;
         true
     }
 
-    fn finish(self) -> (CheckResult, Vec<Fault>) {
+    /// Waits until each promised guarantee on the views of the nodes has been checked.
+    async fn settle(&self, on_progress: &impl Fn(Progress)) {
+        let unchecked = || self.nemesis.observer.unchecked_guarantee(|id| self.is_promised(id));
+        let waiting = async {
+            while let Some(title) = unchecked() {
+                on_progress(Progress::Waiting(title.clone()));
+                while unchecked().as_ref() == Some(&title) {
+                    sleep(STATUS_INTERVAL).await;
+                }
+            }
+        };
+        // The result of a guarantee that takes longer is inconclusive.
+        let _ = timeout(SETTLE_TIMEOUT, waiting).await;
+    }
+
+    /// Returns the result for the recoveries, which a test without faults lacks, and the faults.
+    fn finish(self) -> (Option<CheckResult>, Vec<Fault>) {
+        let applies = self.stuck.is_some() || !self.options.kinds.is_empty();
+        let checked = self.nemesis.faults.iter().filter(|fault| fault.problem.is_none()).count();
         let violation = self.stuck.map(|reason| Violation { reason, operations: Vec::new() });
         let title = "The system recovers from every fault";
-        let result = CheckResult::new("test/recovery", title, self.recoveries, violation);
-        (CheckResult { limit: RECOVERY_LIMIT, ..result }, self.nemesis.faults)
+        let result = CheckResult::new("test/recovery", title, checked, violation);
+        (applies.then_some(CheckResult { limit: RECOVERY_LIMIT, ..result }), self.nemesis.faults)
     }
 }

@@ -32,8 +32,8 @@ pub struct TestRun {
     pub logs: Vec<NodeLog>,
     /// Whether the system was not ours, so that it may have had faults that the history lacks.
     pub is_external: bool,
-    /// The guarantees that the test has left out.
-    pub not_checked: &'static [&'static str],
+    /// The guarantees and faults that the test has left out, with the reasons.
+    pub not_checked: Vec<String>,
 }
 
 /// A measurement of a run.

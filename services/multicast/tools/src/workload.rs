@@ -6,7 +6,9 @@ mod checkers;
 use std::time::Duration;
 
 use chassis::client::AnyNode;
-use fault_test::{Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload};
+use fault_test::{
+    Client, Failure, FaultKind, InKubernetes, MinimumSize, NemesisConfig, Timing, Workload,
+};
 use multicast::client::{self, Watch};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -63,6 +65,22 @@ const DEFAULT: Workload = Workload {
     ],
     nemesis: NemesisConfig {
         kinds: FaultKind::IN_MEMORY,
+        minimum_sizes: &[
+            MinimumSize::LINKS,
+            MinimumSize::BRIDGE,
+            MinimumSize {
+                nodes: 3,
+                faults: &[FaultKind::Kill, FaultKind::Restart],
+                guarantees: &[],
+                reason: "the messages survive only in the memory of a majority",
+            },
+            MinimumSize {
+                nodes: 3,
+                faults: &[],
+                guarantees: &["multicast/availability"],
+                reason: "the other nodes must form a majority",
+            },
+        ],
         // A majority keeps its state.
         max_faulty: |nodes| nodes.saturating_sub(1) / 2,
         is_recovered: |views| {

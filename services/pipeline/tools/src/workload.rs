@@ -73,6 +73,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::Delay,
             FaultKind::Loss,
         ],
+        minimum_sizes: &[],
         max_faulty: |nodes| nodes / 2,
         is_target: |view| view["role"] == "active",
         is_recovered,

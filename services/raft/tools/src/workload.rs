@@ -35,7 +35,8 @@ use std::time::Duration;
 use etcd::request_op::Request;
 use etcd::response_op::Response;
 use fault_test::{
-    CheckResult, Client, Failure, FaultKind, History, InKubernetes, NemesisConfig, Timing, Workload,
+    CheckResult, Client, Failure, FaultKind, History, InKubernetes, MinimumSize, NemesisConfig,
+    Timing, Workload,
 };
 use proto::etcdserverpb as etcd;
 use proto::mvccpb::KeyValue;
@@ -98,6 +99,28 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::Delay,
             FaultKind::Loss,
             FaultKind::Bandwidth,
+        ],
+        minimum_sizes: &[
+            MinimumSize::LINKS,
+            MinimumSize::BRIDGE,
+            MinimumSize {
+                nodes: 2,
+                faults: &[],
+                guarantees: &["raft/membership", "raft/rejoin"],
+                reason: "the last member cannot be removed",
+            },
+            MinimumSize {
+                nodes: 2,
+                faults: &[],
+                guarantees: &["raft/match-index"],
+                reason: "a single node has no followers",
+            },
+            MinimumSize {
+                nodes: 3,
+                faults: &[],
+                guarantees: &["raft/progress"],
+                reason: "the other nodes must form a majority",
+            },
         ],
         // A majority keeps running.
         max_faulty: |nodes| nodes.saturating_sub(1) / 2,
@@ -180,7 +203,9 @@ async fn run_common_kinds(mut client: Client, api: Api) -> Result<(), Failure> {
 
 /// Restores the members, completes what a short run has left unchecked, and reads every node.
 async fn finish(mut client: Client) -> Result<(), Failure> {
-    let needs_snapshot = !copies::has_forced_snapshot(&client.history());
+    // A snapshot is forced by removing a follower, which a single node does not have.
+    let has_followers = client.nodes("raft").len() > 1;
+    let needs_snapshot = has_followers && !copies::has_forced_snapshot(&client.history());
     // The checkers report a cluster that stays incomplete, so the other steps still run.
     let restored = members::restore(&client, needs_snapshot).await;
     transactions::finish(&mut client, Api::Own).await?;

@@ -6,11 +6,14 @@ mod wrapper;
 
 use std::time::Duration;
 
-use fault_test::{Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload};
+use fault_test::{
+    Client, Failure, FaultKind, InKubernetes, MinimumSize, NemesisConfig, Timing, Workload,
+};
 use rand::Rng as _;
 use serde_json::json;
 use tokenring::client::{self, Guard, LockError, LockOptions};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const ROLE: &str = "tokenring-node";
 const SHORT_HOLD_TIME: Duration = Duration::from_millis(20);
@@ -21,6 +24,8 @@ const WAIT: Duration = Duration::from_secs(3);
 const DEFAULT_TOKEN_TIMEOUT_MS: u64 = 4_500;
 /// The share of the requests that do not wait for the lock.
 const TRY_SHARE: f64 = 0.2;
+/// The time between two locks of a client that never leaves its node.
+const RESIDENT_PAUSE: Duration = Duration::from_millis(500);
 const START_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The fault test of the distributed lock.
@@ -80,6 +85,28 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::Loss,
             FaultKind::Bandwidth,
         ],
+        minimum_sizes: &[
+            MinimumSize::LINKS,
+            MinimumSize::BRIDGE,
+            MinimumSize {
+                nodes: 2,
+                faults: &[],
+                guarantees: &["tokenring/minority", "tokenring/unique"],
+                reason: "a single node has no peers",
+            },
+            MinimumSize {
+                nodes: 3,
+                faults: &[FaultKind::Wipe],
+                guarantees: &[],
+                reason: "a majority must keep its disks",
+            },
+            MinimumSize {
+                nodes: 3,
+                faults: &[],
+                guarantees: &["tokenring/progress"],
+                reason: "the other nodes must form a majority",
+            },
+        ],
         max_faulty: |nodes| nodes.saturating_sub(1) / 2,
         is_target: |view| view["has_token"] == true,
         is_recovered: |views| {
@@ -90,7 +117,8 @@ pub(crate) static WORKLOAD: Workload = Workload {
         timing: Timing::with_long_fault(Duration::from_secs(11)),
         quick_timing: Timing {
             settings: &[("TOKENRING_HEARTBEAT_MS", "150"), ("TOKENRING_TOKEN_TIMEOUT_MS", "1500")],
-            ..Timing::with_long_fault(Duration::from_millis(2_500))
+            // A partition must outlast the token timeout and the margins of its checker.
+            ..Timing::with_long_fault(Duration::from_secs(5))
         },
     },
     at_endpoints: None,
@@ -153,14 +181,18 @@ type Connection = (client::Client, Option<String>);
 
 /// Clients with an even number fail over between all nodes. The others use one node at a time.
 fn connect(client: &Client) -> anyhow::Result<Vec<Connection>> {
-    let connect = |addresses: &[String]| {
-        client::Client::new(client.connector(), addresses, client.deadline())
-    };
     if client.number.is_multiple_of(2) {
-        return Ok(vec![(connect(&client.addresses(ROLE))?, None)]);
+        let addresses = client.addresses(ROLE);
+        let ring = client::Client::new(client.connector(), &addresses, client.deadline())?;
+        return Ok(vec![(ring, None)]);
     }
+    connect_to_each(client)
+}
+
+fn connect_to_each(client: &Client) -> anyhow::Result<Vec<Connection>> {
+    let connect = |address| client::Client::new(client.connector(), &[address], client.deadline());
     let nodes = client.nodes(ROLE).into_iter();
-    nodes.map(|node| Ok((connect(&[node.address])?, Some(node.service)))).collect()
+    nodes.map(|node| Ok((connect(node.address)?, Some(node.service)))).collect()
 }
 
 fn token_timeout(client: &Client) -> Duration {
@@ -169,11 +201,19 @@ fn token_timeout(client: &Client) -> Duration {
 }
 
 async fn work(mut client: Client) -> Result<(), Failure> {
+    let connections = connect(&client)?;
     if client.number > 0 {
-        return compete(client, TRY_SHARE).await;
+        return compete(client, connections, TRY_SHARE, Duration::ZERO).await;
     }
     let commands = wrapper::run_commands(client.fork());
-    tokio::try_join!(compete(client, TRY_SHARE), commands).map(drop)
+    // Each node has a resident client, so that every minority is asked for the lock.
+    let mut clients = JoinSet::new();
+    for connection in connect_to_each(&client)? {
+        clients.spawn(compete(client.fork(), vec![connection], 0.0, RESIDENT_PAUSE));
+    }
+    clients.spawn(compete(client, connections, TRY_SHARE, Duration::ZERO));
+    commands.await?;
+    clients.join_all().await.into_iter().collect()
 }
 
 /// No client is killed, because its lock would never end, and none only tries.
@@ -183,11 +223,18 @@ async fn work_in_textbook(client: Client) -> Result<(), Failure> {
         // A retry at another node could create a second token.
         client::Client::new(client.connector(), &addresses[..1], START_DEADLINE)?.start().await?;
     }
-    compete(client, 0.0).await
+    let connections = connect(&client)?;
+    compete(client, connections, 0.0, Duration::ZERO).await
 }
 
-async fn compete(mut client: Client, try_share: f64) -> Result<(), Failure> {
-    let connections = connect(&client)?;
+/// Takes the lock again and again, and waits for `rest` after releasing it.
+async fn compete(
+    mut client: Client,
+    connections: Vec<Connection>,
+    try_share: f64,
+    rest: Duration,
+) -> Result<(), Failure> {
+    let nodes = client.nodes(ROLE).len();
     let token_timeout = token_timeout(&client);
     let timeout_ms = token_timeout.as_millis() as u64;
     let mut long_hold_at = Instant::now() + token_timeout;
@@ -198,7 +245,8 @@ async fn compete(mut client: Client, try_share: f64) -> Result<(), Failure> {
         let (ring, node) = &connections[current % connections.len()];
         let is_try = has_locked && client.random.random_bool(try_share);
         let options = LockOptions { lease: LEASE, wait: WAIT, is_try, ..LockOptions::default() };
-        let input = json!({ "try": is_try, "node": node, "token_timeout_ms": timeout_ms });
+        let input =
+            json!({ "try": is_try, "node": node, "nodes": nodes, "token_timeout_ms": timeout_ms });
         let began = Instant::now();
         let operation = client.begin("lock", input);
         let locked = ring.lock(&options).await;
@@ -229,6 +277,7 @@ async fn compete(mut client: Client, try_share: f64) -> Result<(), Failure> {
             long_hold_at = Instant::now() + time + pause;
         }
         hold(&mut client, guard, began, time).await;
+        client.wait_for(sleep(rest)).await;
     }
     Ok(())
 }

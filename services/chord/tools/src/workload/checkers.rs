@@ -86,7 +86,12 @@ fn progress(history: &History) -> CheckResult {
         operations: vec![*index],
     });
     let title = "After the faults, every node accepts a write and finds every key";
-    CheckResult::new("chord/progress", title, last.len(), violation)
+    let result = CheckResult::new("chord/progress", title, last.len(), violation);
+    if last.iter().all(|(_, operation)| operation.response().is_some()) {
+        result
+    } else {
+        result.inconclusive("the test ended before a node had responded")
+    }
 }
 
 fn found(operation: &Operation) -> Option<&str> {

@@ -10,7 +10,7 @@ use fault_test::{AtEndpoints, Endpoints, TestRun};
 
 use super::cluster::OPERATION_TIMEOUT;
 use super::show::ProgressDisplay;
-use super::{Options, interrupted};
+use super::{Interruption, Options};
 use crate::supervisor::stop_signals;
 
 /// The default of `--for`.
@@ -32,13 +32,16 @@ pub(super) async fn test(
     }
     let command = (test.clean_up_command)(&endpoints);
     let remedy = format!(", but then you must run `{command}`");
-    let interrupted = interrupted(stop_signals()?, "removing the data of the test", remedy);
+    let interruption =
+        Interruption::listen(stop_signals()?, "removing the data of the test", remedy);
+    let interrupted = interruption.wait();
     eprintln!("ensemble: writing only below {}/, which is removed in the end", endpoints.run);
     eprintln!("ensemble: this test injects no fault, so inject yours now");
     let display = ProgressDisplay::new(plan.seed, plan.length, plan.clients);
     let on_progress = |progress| display.show(progress);
     let test_run = fault_test::run_at_endpoints(test, endpoints, plan, on_progress, interrupted);
-    let test_run = test_run.await;
+    let mut test_run = test_run.await;
+    test_run.problems.extend(interruption.problem());
     display.clear();
     Ok(test_run)
 }

@@ -1,7 +1,7 @@
 //! The directory in which a fault test writes its report, its history and its results.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context as _, Result, ensure};
@@ -58,12 +58,32 @@ impl Output {
         Ok(Self { directory, own })
     }
 
-    /// Fails if [`Self::write_history`] would replace a file that is not from an earlier run.
-    pub(crate) fn check_history_is_replaceable(&self) -> Result<()> {
-        if self.directory == self.own {
-            return Ok(());
+    /// Removes the files of the previous run, so that nobody takes them for those of a run that
+    /// dies before it has written its own.
+    ///
+    /// # Errors
+    ///
+    /// The history would replace a file that is not from an earlier run.
+    pub(crate) fn remove_previous_run(&self) -> Result<()> {
+        if self.directory != self.own {
+            check_replaceable(&self.directory.join(HISTORY), fault_test::is_history)?;
         }
-        check_replaceable(&self.directory.join(HISTORY), fault_test::is_history)
+        self.remove_report()?;
+        self.remove_file(HISTORY)
+    }
+
+    /// Removes what [`Self::write_report`] has written in the previous run.
+    pub(crate) fn remove_report(&self) -> Result<()> {
+        self.remove_file(RESULTS)?;
+        self.remove_file(REPORT)
+    }
+
+    fn remove_file(&self, name: &str) -> Result<()> {
+        let path = self.directory.join(name);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            result => result.with_context(|| format!("cannot remove {}", path.display())),
+        }
     }
 
     /// The file of the report.

@@ -1,7 +1,7 @@
 //! The output of a fault test: its progress and its results.
 
 use std::cell::Cell;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -41,7 +41,7 @@ impl ProgressDisplay {
                     let total = self.length.map(|length| format!(" of {}", length.as_secs()));
                     let now = now.as_secs();
                     let total = total.unwrap_or_default();
-                    eprint!("\r\x1b[K{now}{total} s, {operations} operations");
+                    print_progress(&format!("\r\x1b[K{now}{total} s, {operations} operations"));
                     self.has_status.set(true);
                 }
                 return;
@@ -62,15 +62,21 @@ impl ProgressDisplay {
     /// Prints a line with the time.
     pub(crate) fn print(&self, text: &str) {
         self.clear();
-        eprintln!("{:7.1} s  {text}", self.started.elapsed().as_secs_f64());
+        print_progress(&format!("{:7.1} s  {text}\n", self.started.elapsed().as_secs_f64()));
     }
 
     /// Erases the status line with the number of operations.
     pub(crate) fn clear(&self) {
         if self.has_status.replace(false) {
-            eprint!("\r\x1b[K");
+            print_progress("\r\x1b[K");
         }
     }
+}
+
+/// Writes to standard error. Unlike `eprint!`, it does not panic after the terminal has closed,
+/// when the test still has to heal its faults and write its results.
+pub(super) fn print_progress(text: &str) {
+    let _ = io::stderr().write_all(text.as_bytes());
 }
 
 /// The overall result, the result of each check, and the longest outage after each kind of fault.
@@ -92,7 +98,7 @@ pub(crate) fn summary(
         }
     }
     text = format!("{text}\n\n{guarantees}");
-    if test_run.is_external {
+    if !test_run.caveats().is_empty() {
         text = format!("{text}\n\n{}", test_run.caveats().join("\n"));
     }
     for reason in test_run.inconclusive_reasons() {

@@ -183,8 +183,11 @@ fn check_results(history: &History, reports: &Reports) -> CheckResult {
 
 /// Checks the pauses between results. A fault that stops the whole pipeline begins a new pause.
 fn check_progress(history: &History, reports: &Reports) -> CheckResult {
+    let workers = history.of("assign").map(|(_, request)| request.input["worker"].as_str());
+    // The limit of a pause allows for the timeouts of only two workers.
+    let workers = workers.collect::<BTreeSet<_>>().len().clamp(1, 3);
     let stops_pipeline = |fault: &&Fault| {
-        let limits = [("registry", 1), ("source", 1), ("master", 2), ("worker", 3)];
+        let limits = [("registry", 1), ("source", 1), ("master", 2), ("worker", workers)];
         limits.iter().any(|(role, all)| *all <= hits(fault, &format!("pipeline-{role}")))
     };
     let mut pairs = reports.values().zip(reports.values().skip(1));
@@ -293,5 +296,17 @@ mod tests {
         let lost = || assign(Outcome::Failed("no response in time".into()));
         assert_eq!(failures(lost(), kill("pipeline-worker-1", 1, 3)), "");
         assert_eq!(failures(lost(), kill("pipeline-worker-2", 1, 3)), "pipeline/workers");
+    }
+
+    #[test]
+    fn results_may_pause_while_the_only_worker_is_down() {
+        for (workers, expected) in [(1, ""), (2, "pipeline/progress")] {
+            let assign = |worker| {
+                let input = json!({ "number": "2", "worker": format!("pipeline-worker-{worker}") });
+                operation("assign", 0, input, Outcome::Succeeded(json!({ "square": "4" })))
+            };
+            let operations = (1..=workers).map(assign).chain([result(1, 1, 1), result(2, 20, 1)]);
+            assert_eq!(failures(operations, kill("pipeline-worker-1", 2, 19)), expected);
+        }
     }
 }

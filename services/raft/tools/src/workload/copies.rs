@@ -149,7 +149,10 @@ pub(super) fn check(history: &History) -> CheckResult {
     let title =
         "Every node has every acknowledged write in the end, after crashes and snapshots too";
     let result = CheckResult::new("raft/durability", title, checked, found);
-    if has_forced_snapshot(history) {
+    if history.of("read_copy").any(|(_, call)| call.response().is_none()) {
+        result.inconclusive("a node's copy could not be read")
+    } else if has_forced_snapshot(history) || history.of("read_copy").count() == 1 {
+        // A single node has no leader that could send it a snapshot.
         result
     } else {
         result.inconclusive("no node had to install a snapshot")
@@ -226,9 +229,19 @@ mod tests {
     }
 
     #[test]
-    fn run_without_a_snapshot_is_inconclusive() {
+    fn run_without_a_snapshot_is_inconclusive_with_several_nodes() {
         let mut history = with_copy(true, &[("once", "a", 2), ("k1", "new", 4)]);
         history.operations.retain(|operation| operation.name != "compact");
+        assert_result(&check(&history), "passed");
+        let second_copy = history.of("read_copy").next().map(|(_, copy)| copy.clone());
+        history.operations.extend(second_copy);
+        assert_result(&check(&history), "inconclusive");
+    }
+
+    #[test]
+    fn copy_that_was_not_read_is_inconclusive() {
+        let mut history = with_copy(true, &[("once", "a", 2), ("k1", "new", 4)]);
+        history.operations.push(unknown(9, "read_copy", json!({})));
         assert_result(&check(&history), "inconclusive");
     }
 }

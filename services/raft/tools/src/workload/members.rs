@@ -317,6 +317,9 @@ pub(super) fn check_complete(history: &History) -> CheckResult {
     });
     let title = "A removed node can be added again, and then catches up and votes";
     let result = CheckResult::new("raft/rejoin", title, last().count(), found);
+    if last().any(|(_, call)| call.response().is_none()) {
+        return result.inconclusive("a node did not list its members in the end");
+    }
     match history.succeeded("remove_member").next() {
         Some(_) => result,
         None => result.inconclusive("no member was removed"),

@@ -6,6 +6,7 @@
 //! as long as it was seen to run.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use fault_test::{CheckResult, Fault, FaultKind, History, Operation, Violation};
 use serde_json::Value;
@@ -72,11 +73,6 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
             find_wrong_order(&locks),
         ),
         result(
-            "tokenring/minority",
-            "A minority grants no lock",
-            find_minority_lock(&locks, &history.faults),
-        ),
-        result(
             "tokenring/progress",
             "A majority grants the lock while the other nodes are down or partitioned",
             find_outage(&locks, &history.faults),
@@ -87,6 +83,10 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
             find_starvation(history),
         ),
     ];
+    // Without a partition, there is no minority.
+    if history.faults.iter().any(|fault| fault.kind == FaultKind::Partition) {
+        results.insert(2, check_minority(&locks, history));
+    }
     // The simulator runs no commands.
     if history.of("lock").any(|(_, operation)| operation.input["command"] == true) {
         let commands = locks.iter().filter(|lock| lock.is_for_command()).count();
@@ -208,35 +208,59 @@ fn overlaps_another(fault: &Fault, faults: &[Fault]) -> bool {
     faults.iter().filter(overlaps).count() > 1
 }
 
-fn find_minority_lock(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation> {
+/// Checks the requests that were waiting at a node after it had been cut off for a token timeout.
+fn check_minority(locks: &[Lock<'_>], history: &History) -> CheckResult {
     // A process that is restarted during a partition is no longer partitioned.
     let is_partition = |fault: &&Fault| {
         fault.kind == FaultKind::Partition
             && fault.problem.is_none()
-            && !overlaps_another(fault, faults)
+            && !overlaps_another(fault, &history.faults)
     };
-    faults.iter().filter(is_partition).find_map(|fault| {
-        locks.iter().find_map(|lock| {
-            let node = lock.request.input["node"].as_str()?;
-            let from_us = fault.began_us + NEMESIS_MARGIN_US + lock.token_timeout_us()?;
-            let is_cut_off = fault.nodes.iter().any(|other| other == node)
-                && from_us < lock.request.began_us
-                && lock.from_us + NEMESIS_MARGIN_US < fault.ended_us;
-            is_cut_off.then(|| {
-                let after = seconds(lock.from_us - fault.began_us);
-                let groups = &fault.description;
-                let reason = format!("{node} granted a lock {after} into the partition {groups}");
-                Violation { reason, operations: lock.operations.clone() }
-            })
+    let mut checked = 0;
+    let mut violation = None;
+    for fault in history.faults.iter().filter(is_partition) {
+        let is_due = |(_, request): &(usize, &Operation)| {
+            cut_off_period(request, fault)
+                .is_some_and(|it| it.start < request.ended_us && request.began_us < it.end)
+        };
+        checked += history.of("lock").filter(is_due).count();
+        violation = violation.or_else(|| find_minority_lock(locks, fault));
+    }
+    CheckResult::new("tokenring/minority", "A minority grants no lock", checked, violation)
+}
+
+/// Returns the part of a partition in which the node of this request must not grant a lock.
+fn cut_off_period(request: &Operation, partition: &Fault) -> Option<Range<u64>> {
+    let timeout_us = request.input["token_timeout_ms"].as_u64()? * 1_000;
+    let from_us = partition.began_us + NEMESIS_MARGIN_US + timeout_us;
+    let until_us = partition.ended_us.saturating_sub(NEMESIS_MARGIN_US);
+    let is_cut_off = partition.nodes.iter().any(|node| request.input["node"] == *node);
+    (is_cut_off && from_us < until_us).then_some(from_us..until_us)
+}
+
+fn find_minority_lock(locks: &[Lock<'_>], partition: &Fault) -> Option<Violation> {
+    locks.iter().find_map(|lock| {
+        let node = lock.request.input["node"].as_str()?;
+        let period = cut_off_period(lock.request, partition)?;
+        // A lock that had expired on arrival may have been granted before the period.
+        let is_recent = lock.was_held() || period.contains(&lock.request.began_us);
+        (is_recent && period.contains(&lock.from_us)).then(|| {
+            let after = seconds(lock.from_us - partition.began_us);
+            let groups = &partition.description;
+            let reason = format!("{node} granted a lock {after} into the partition {groups}");
+            Violation { reason, operations: lock.operations.clone() }
         })
     })
 }
 
 /// Finds a long time in which no client held the lock, although a majority could communicate.
 fn find_outage(locks: &[Lock<'_>], faults: &[Fault]) -> Option<Violation> {
+    let nodes = locks.iter().find_map(|lock| lock.request.input["nodes"].as_u64())?;
     let spares_majority = |fault: &Fault| {
         let kinds = [FaultKind::Kill, FaultKind::Wipe, FaultKind::Pause, FaultKind::Partition];
-        kinds.contains(&fault.kind) && !overlaps_another(fault, faults)
+        // A partition into two halves leaves no majority.
+        let hits_minority = 2 * (fault.nodes.len() as u64) < nodes;
+        kinds.contains(&fault.kind) && hits_minority && !overlaps_another(fault, faults)
     };
     locks.iter().zip(locks.iter().skip(1)).find_map(|(lock, next)| {
         let from_us = lock.free_at_us();
@@ -279,7 +303,7 @@ fn find_starvation(history: &History) -> Option<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use fault_test::Outcome;
+    use fault_test::{Outcome, Verdict};
     use serde_json::json;
 
     use super::*;
@@ -289,7 +313,7 @@ mod tests {
         Operation {
             client,
             name: "lock",
-            input: json!({ "node": "n1", "token_timeout_ms": 1_000 }),
+            input: json!({ "node": "n1", "nodes": 4, "token_timeout_ms": 1_000 }),
             began_us: at_ms * 1_000,
             ended_us: (at_ms + 1) * 1_000,
             outcome: Outcome::Succeeded(
@@ -369,6 +393,9 @@ mod tests {
         let operations = [lock(0, 0, 1), lock(0, 20_000, 2)];
         assert_eq!(failed(&operations, fault(FaultKind::Pause, "n2")), ["tokenring/progress"]);
         assert_eq!(failed(&operations, fault(FaultKind::MajorityLoss, "n2")), [""; 0]);
+        let mut halves = fault(FaultKind::Partition, "n2");
+        halves[0].nodes.push("n3".to_owned());
+        assert_eq!(failed(&operations, halves), [""; 0]);
     }
 
     #[test]
@@ -377,5 +404,14 @@ mod tests {
         assert_eq!(failed(&[lock(0, 0, 1), timed_out(1, 5)], Vec::new()), expected);
         let operations = [lock(0, 0, 1), timed_out(0, 2_000), timed_out(0, 63_000)];
         assert_eq!(failed(&operations, Vec::new()), expected);
+    }
+
+    #[test]
+    fn minority_that_was_never_asked_is_inconclusive() {
+        for (node, expected) in [("n1", Verdict::Passed), ("n2", Verdict::Inconclusive)] {
+            let operations = vec![lock(0, 0, 1), timed_out(0, 5_000)];
+            let history = History { operations, faults: fault(FaultKind::Partition, node) };
+            assert_eq!(check_minority(&locks(&history), &history).verdict(), expected);
+        }
     }
 }

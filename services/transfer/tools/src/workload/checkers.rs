@@ -169,8 +169,8 @@ fn stop_and_wait(history: &History) -> CheckResult {
     let mut checked = 0;
     let mut violation = None;
     for (index, put) in fault_free {
-        checked += 1;
         let Some(error) = error(put) else {
+            checked += 1;
             failures.remove(&put.client);
             continue;
         };

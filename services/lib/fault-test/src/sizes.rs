@@ -1,0 +1,73 @@
+//! Fits a fault test to the number of nodes.
+//!
+//! A small cluster promises less than a large one: two Raft nodes have no majority once one of them
+//! fails. Each system lists what depends on its size, and the test leaves that out and says so.
+
+use std::fmt;
+
+use history::FaultKind;
+
+use crate::faults::NemesisConfig;
+
+/// Faults and guarantees that apply only to a cluster with enough nodes.
+#[derive(Clone, Copy, Debug)]
+pub struct MinimumSize {
+    /// The smallest number of nodes to which they apply.
+    pub nodes: usize,
+    /// The faults that a smaller cluster cannot have, or does not promise to survive.
+    pub faults: &'static [FaultKind],
+    /// The ids of the guarantees that a smaller cluster does not give.
+    pub guarantees: &'static [&'static str],
+    /// The words that follow "needs at least 3 nodes, because".
+    pub reason: &'static str,
+}
+
+impl MinimumSize {
+    /// The size that the network faults need in a system of peers.
+    pub const LINKS: Self = Self {
+        nodes: 2,
+        faults: &[
+            FaultKind::Partition,
+            FaultKind::OneWayPartition,
+            FaultKind::Delay,
+            FaultKind::Loss,
+            FaultKind::Bandwidth,
+        ],
+        guarantees: &[],
+        reason: "it affects the messages between nodes",
+    };
+
+    /// The size that a bridge needs.
+    pub const BRIDGE: Self = Self {
+        nodes: 3,
+        faults: &[FaultKind::Bridge],
+        guarantees: &[],
+        reason: "one node connects two groups",
+    };
+
+    /// The size at which a system without disks keeps its data when a process ends.
+    pub const SURVIVOR: Self = Self {
+        nodes: 2,
+        faults: &[FaultKind::Kill, FaultKind::Restart],
+        guarantees: &[],
+        reason: "the data is only in memory",
+    };
+}
+
+impl fmt::Display for MinimumSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "needs at least {} nodes, because {}", self.nodes, self.reason)
+    }
+}
+
+impl NemesisConfig {
+    /// Returns the size that a fault needs, if the cluster is smaller than that.
+    pub fn excludes_fault(&self, kind: FaultKind, nodes: usize) -> Option<&MinimumSize> {
+        self.minimum_sizes.iter().find(|size| nodes < size.nodes && size.faults.contains(&kind))
+    }
+
+    /// Returns the size that a guarantee needs, if the cluster is smaller than that.
+    pub fn excludes_guarantee(&self, id: &str, nodes: usize) -> Option<&MinimumSize> {
+        self.minimum_sizes.iter().find(|size| nodes < size.nodes && size.guarantees.contains(&id))
+    }
+}
