@@ -189,7 +189,10 @@ async fn commands_use_any_node_or_the_one_that_is_named() {
     assert_eq!(shell.fail("delete none", 3).await, "none: there is no such key");
     assert!(shell.fail("check --node 1", 2).await.starts_with("--node: "));
     prints("members", &format!("2     {}  alive", addresses[1])).await;
-    let passed = async || shell.succeed("check --during 0.3").await.json[0][0]["passed"].as_bool();
+    let passed = async || {
+        let checked = shell.run("check --during 0.3").await;
+        checked.json.first()?[0]["passed"].as_bool().filter(|_| checked.failure.is_none())
+    };
     assert!(until(&group[1], passed).await);
 }
 

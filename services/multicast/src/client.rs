@@ -78,22 +78,31 @@ impl Author {
             });
             let (chunk, later) = rest.split_at(fits.count().max(1));
             rest = later;
-            self.sequence += 1;
-            let message = pb::SendRequest {
-                author: self.id,
-                sequence: self.sequence,
-                name: self.name.clone(),
-                texts: chunk.to_vec(),
-            };
-            let sent = self.client.0.call(|channel, time_left| {
-                let message = request(message.clone(), time_left);
-                async move {
-                    within(RESPONSE_TIMEOUT, MulticastServiceClient::new(channel).send(message))
-                        .await
-                }
-            });
-            sent.await?;
+            self.post(chunk).await?;
         }
+        Ok(())
+    }
+
+    /// Sends one request, even if it has no texts, and waits until it is delivered.
+    ///
+    /// # Errors
+    ///
+    /// The texts are too long, or no node delivers them in time. They may be delivered later.
+    pub async fn post(&mut self, texts: &[String]) -> Result<(), CallError> {
+        self.sequence += 1;
+        let message = pb::SendRequest {
+            author: self.id,
+            sequence: self.sequence,
+            name: self.name.clone(),
+            texts: texts.to_vec(),
+        };
+        let sent = self.client.0.call(|channel, time_left| {
+            let message = request(message.clone(), time_left);
+            async move {
+                within(RESPONSE_TIMEOUT, MulticastServiceClient::new(channel).send(message)).await
+            }
+        });
+        sent.await?;
         Ok(())
     }
 }

@@ -233,8 +233,8 @@ impl MulticastService for Service {
             return Err(invalid("name", format!("{} bytes; at most {MAX_NAME_BYTES}", name.len())));
         }
         let post = Post { author, sequence, name, texts };
-        if post.texts.is_empty() || post.size() > MAX_POST_BYTES {
-            let problem = format!("{} bytes with headers; 1 to {MAX_POST_BYTES}", post.size());
+        if post.size() > MAX_POST_BYTES {
+            let problem = format!("{} bytes with headers; at most {MAX_POST_BYTES}", post.size());
             return Err(invalid("texts", problem));
         }
         self.check_phase()?;

@@ -193,7 +193,7 @@ async fn legacy_programs_and_commands_are_served() {
     until_logged(&duplicate, "set another PIPELINE_ID").await;
     assert_eq!(pipeline.shell(&["registry"]).succeed("members").await.json[0][1]["epoch"], 1);
     assert!(pipeline.shell(&["registry"]).succeed("results").await.text.starts_with("1: "));
-    let checked = pipeline.shell(&["master"]).succeed("check --during 0.5").await;
+    let checked = pipeline.shell(&["registry", "master"]).run("check --during 0.5").await;
     assert_eq!(checked.json[0][0]["passed"], true, "{checked:?}");
 }
 

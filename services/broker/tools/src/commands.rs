@@ -71,7 +71,7 @@ impl Run for Broker {
             Self::Gcd { a, b } => vec![request_line(&GCD, &format!("{a} {b}"))?],
             Self::Request { request } => vec![request.join(" ").into()],
             Self::Load(load) => return run_load(load, session).await,
-            Self::Check(check) => return check.run(session, &PANEL).await,
+            Self::Check(check) => return check.run(session, &PANEL, probe(session)).await,
         };
         let mut client = connect(session, &addresses(session).await?).await?;
         for line in lines {
@@ -98,6 +98,17 @@ impl Run for Broker {
 fn request_line(handler: &Handler, numbers: &str) -> Result<Bytes, Failure> {
     let request = CompatRequest::from_request(&[format!("{} {numbers}", handler.service).into()]);
     Ok(request.ok_or_else(|| Failure::new(handler.remedy()))?.frames().remove(0))
+}
+
+/// The request of `check`, once for each kind of worker.
+async fn probe(session: &Session) -> Result<(), Failure> {
+    let address = session.reported_address("broker", "service_port").await?;
+    let mut client = connect(session, &[address]).await?;
+    for line in ["isprime 7", "gcd 12 18"] {
+        let reply = timeout(session.deadline(), client.request(line.into())).await;
+        reply.map_err(|_| Failure::new(format!("no worker replied to `{line}` in time")))??;
+    }
+    Ok(())
 }
 
 async fn run_load(load: Load, session: &Session) -> Result<(), Failure> {

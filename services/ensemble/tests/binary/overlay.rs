@@ -79,6 +79,16 @@ fn suspended_process_is_reported_as_missing() {
 }
 
 #[test]
+fn check_is_inconclusive_while_the_leader_is_cut_off() {
+    let sandbox = start();
+    let check = ["overlay", "check", "--during", "0.1"];
+    eventually("the check passes", || sandbox.run(&check).status.success().then_some(()));
+    sandbox.succeed(&["fault", "partition", "overlay-a"]);
+    let error = sandbox.fail(&check, 4);
+    assert!(error.contains("a test request failed"), "{error}");
+}
+
+#[test]
 fn invalid_requests_name_the_remedy() {
     let sandbox = Sandbox::new();
     for (arguments, expected) in [

@@ -155,10 +155,24 @@ impl Run for Gossip {
                 let all = entries.iter().map(rumor_json).collect::<Vec<_>>();
                 session.respond(table, all).await;
             }
-            Action::Check(check) => check.run(session, &PANEL).await?,
+            Action::Check(check) => check.run(session, &PANEL, probe(&client, session)).await?,
         }
         Ok(())
     }
+}
+
+/// The request of `check`. A member serves reads even when it is cut off, so this asks whether it
+/// reaches the others. Members that have left the cluster stay on its list, and do not count.
+async fn probe(client: &Client, session: &Session) -> Result<(), Failure> {
+    let mut lost = client.members().await?;
+    lost.retain(|member| member.state() != MemberState::Alive);
+    for node in session.nodes("gossip-node") {
+        if lost.iter().any(|it| it.id.to_string() == node.id || it.address == node.address) {
+            let failure = Failure::new(format!("a member cannot reach {}", node.service));
+            return Err(failure.remedy("see `ensemble gossip members`"));
+        }
+    }
+    Ok(())
 }
 
 async fn members(client: &Client, session: &Session) -> Result<(), Failure> {

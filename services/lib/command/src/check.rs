@@ -1,9 +1,9 @@
 //! `ensemble SYSTEM check`: observes the nodes for a while and checks the guarantees.
 //!
 //! It has the three results of `ensemble test`. It has *failed* if a guarantee is violated. It is
-//! *inconclusive* if a node does not report or waits, because a system that does nothing violates
-//! nothing. Otherwise it has *passed*. It sends no requests and injects no faults, so a guarantee
-//! about elections, for example, may have no event to check.
+//! *inconclusive* if a node does not report or waits, or if one harmless request fails, because a
+//! system that does nothing violates nothing. Otherwise it has *passed*. It injects no faults, so a
+//! guarantee about elections, for example, may have no event to check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -13,9 +13,9 @@ use chassis::client::channel::describe;
 use chassis::client::health::{self, READINESS, Status};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::checks::{Checker, Guarantee, Observation};
+use crate::checks::{Checker, Guarantee, Observation, Verdict};
 use crate::watch::{Report, Update, now, watch};
 use crate::{Cell, Colour, Failure, Node, Panel, Session, Table, paint};
 
@@ -28,7 +28,10 @@ const QUEUE_LIMIT: usize = 256;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Observe the nodes and check the guarantees; exit with 3 if one fails, with 4 if a node waits
+/// A request that changes none of the user's data, and that only a working system can serve.
+type Probe<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send + 'a>>;
+
+/// Check the guarantees and send a harmless request; exit with 3 on a violation, 4 if inconclusive
 #[derive(Debug, clap::Args)]
 pub struct Check {
     /// How many seconds to observe
@@ -37,7 +40,8 @@ pub struct Check {
 }
 
 impl Check {
-    /// Observes the nodes of a system and responds with one row for each guarantee.
+    /// Observes the nodes of a system, sends `request` as a [`probe`], and responds with one row
+    /// for each guarantee.
     ///
     /// # Errors
     ///
@@ -46,19 +50,25 @@ impl Check {
         &'a self,
         session: &'a Session,
         panel: &'static Panel,
+        request: impl Future<Output = Result<(), Failure>> + Send + 'a,
     ) -> Pin<Box<dyn Future<Output = Result<(), Failure>> + Send + 'a>> {
         // Boxed, because an `async fn` would be compiled again in each system's crate.
-        Box::pin(self.observe(session, panel))
+        Box::pin(self.observe(session, panel, Box::pin(request)))
     }
 
-    async fn observe(&self, session: &Session, panel: &'static Panel) -> Result<(), Failure> {
+    async fn observe(
+        &self,
+        session: &Session,
+        panel: &'static Panel,
+        request: Probe<'_>,
+    ) -> Result<(), Failure> {
         if !(0.1..=86_400.0).contains(&self.during) {
             return Err(
                 Failure::new(format!("--during {}: use 0.1 to 86,400", self.during)).code(2)
             );
         }
         let nodes = session.required_nodes(panel.system)?;
-        let (guarantees, mut unobserved) = self.watch_nodes(session, panel, &nodes).await;
+        let (mut guarantees, mut unobserved) = self.watch_nodes(session, panel, &nodes).await;
         let mut doubts = Vec::new();
         let mut is_silent = unobserved.len() == nodes.len();
         for (Node { service, address, .. }, waiting) in waits(session, &nodes).await {
@@ -75,6 +85,7 @@ impl Check {
             let failure = Failure::new(format!("no node reports its state: {problem}"));
             return Err(failure.remedy(remedy).unreachable());
         }
+        probe(session, request, &mut guarantees, &mut doubts).await;
         report(session, &guarantees, &doubts).await
     }
 
@@ -126,6 +137,29 @@ impl Check {
             }
         }
         (checker.all(), unobserved)
+    }
+}
+
+/// Sends a request that changes none of the user's data. The nodes' views alone cannot show an
+/// outage, because nodes that are cut off from each other may all be in a valid state.
+///
+/// A success is added to `guarantees`. A failure is added to `doubts`, because a fault that the
+/// system does not promise to survive may have caused it.
+pub async fn probe(
+    session: &Session,
+    request: Probe<'_>,
+    guarantees: &mut Vec<Guarantee>,
+    doubts: &mut Vec<String>,
+) {
+    // The client's own deadline should expire first, because its error says more.
+    let result = timeout(2 * session.deadline(), request).await;
+    match result.unwrap_or_else(|_| Err(Failure::new("there was no response in time"))) {
+        Ok(()) => {
+            let mut verdict = Verdict::new("check/request", "The system serves a test request");
+            verdict.check(now(), None);
+            guarantees.push(verdict.guarantee());
+        }
+        Err(failure) => doubts.push(format!("a test request failed: {failure}")),
     }
 }
 
@@ -181,18 +215,16 @@ pub async fn report(
     doubts: &[String],
 ) -> Result<(), Failure> {
     session.respond(table(guarantees), guarantees).await;
-    let has = |passed| guarantees.iter().any(|guarantee| guarantee.passed == Some(passed));
-    if has(false) {
+    if guarantees.iter().any(|guarantee| guarantee.passed == Some(false)) {
         for doubt in doubts {
             session.progress(doubt.clone()).await;
         }
         return Err(Failure::silent(VIOLATED));
     }
-    let reason = match doubts {
-        [] if has(true) => return Ok(()),
-        [] => "no guarantee had an event to check; use the system meanwhile".to_owned(),
-        doubts => doubts.join("\n"),
-    };
+    if doubts.is_empty() {
+        return Ok(());
+    }
+    let reason = doubts.join("\n");
     Err(Failure::new(format!("inconclusive:\n{reason}")).code(INCONCLUSIVE))
 }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use clap::{Arg, ArgMatches, Command, Parser};
 
-pub use self::check::{Check, INCONCLUSIVE, VIOLATED, report, waiting, waits};
+pub use self::check::{Check, INCONCLUSIVE, VIOLATED, probe, report, waiting, waits};
 pub use self::execution::Execution;
 pub use self::leader::Leader;
 pub use self::load::{Load, LoadClient};

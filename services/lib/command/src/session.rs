@@ -302,6 +302,11 @@ impl Session {
         if let Some(address) = self.endpoint()? {
             return Ok(address);
         }
+        self.reported_address(role, field).await
+    }
+
+    /// Like [`Self::other_address`], for a command whose `--endpoints` are side ports.
+    pub async fn reported_address(&self, role: &str, field: &str) -> Result<String, Failure> {
         let mut problem = String::new();
         for node in self.required_nodes(role)? {
             let host = node.address.rsplit_once(':').map_or("", |(host, _)| host);

@@ -122,9 +122,14 @@ impl Run for Multicast {
                 Ok(())
             }
             Self::Members => members(session).await,
-            Self::Check(check) => check.run(session, &PANEL).await,
+            Self::Check(check) => check.run(session, &PANEL, probe(&client)).await,
         }
     }
+}
+
+/// The request of `check`. The group has to order a post without texts, but no chat shows it.
+async fn probe(client: &Client) -> Result<(), Failure> {
+    Ok(client.author("check").post(&[]).await?)
 }
 
 async fn send_from_all(session: &Session, name: &str, text: &str) -> Result<(), Failure> {

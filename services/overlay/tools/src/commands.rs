@@ -7,7 +7,7 @@ mod system_test;
 
 use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
-use overlay::client::Client;
+use overlay::client::{Client, Operation, Team};
 
 use crate::PANEL;
 
@@ -53,12 +53,27 @@ impl Run for Overlay {
         match self {
             Self::Forward(forward) => forward.run(session).await,
             Self::Status(status) => status.run(session).await,
-            Self::Check(check) => check.run(session, &PANEL).await,
+            Self::Check(check) => check.run(session, &PANEL, probe(session)).await,
             Self::Test(test) => test.run(session).await,
             Self::Lint(lint) => lint.run(session).await,
             Self::Graph(graph) => graph.run(session).await,
         }
     }
+}
+
+/// The request of `check`, which every process has to take part in.
+async fn probe(session: &Session) -> Result<(), Failure> {
+    let client = connect(session, None).await?;
+    let payload = b"check".to_vec();
+    let response =
+        client.forward(payload, Operation::Process, Team::Unspecified, session.deadline()).await?;
+    if response.complete {
+        return Ok(());
+    }
+    let missing = response.missing.iter().map(|it| format!("{} ({})", it.process, it.reason));
+    let missing = missing.collect::<Vec<_>>().join(", ");
+    Err(Failure::new(format!("the response is missing {missing}"))
+        .remedy("see `ensemble overlay status`"))
 }
 
 /// Connects to the process with this name or address, or to the first reachable leader.

@@ -115,10 +115,28 @@ impl Run for Pipeline {
                 }
             }
             Self::Results { follow: true } => follow(&registry, session).await?,
-            Self::Check(check) => check.run(session, &PANEL).await?,
+            Self::Check(check) => check.run(session, &PANEL, probe(session, &registry)).await?,
         }
         Ok(())
     }
+}
+
+/// The request of `check`. It asks the registry whether every stage is alive, and a worker for a
+/// square. Only a master reports results, so the square is not stored.
+async fn probe(session: &Session, registry: &Client) -> Result<(), Failure> {
+    let members = registry.members().await?;
+    for role in ["source", "master", "worker"] {
+        if !members.iter().any(|member| member.role == role && member.state == State::Alive) {
+            let failure = Failure::new(format!("no {role} is alive"));
+            return Err(failure.remedy("see `ensemble pipeline members`"));
+        }
+    }
+    // `--endpoints` does not say which addresses belong to workers.
+    if !has_endpoints(session) {
+        let address = session.reported_address("pipeline-worker", "port").await?;
+        master::assign(&address, &BigInt::from(2), session.deadline()).await.context(address)?;
+    }
+    Ok(())
 }
 
 /// Whether the user passed `--endpoints`. Each node then has its address as its id.

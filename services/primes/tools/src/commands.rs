@@ -61,7 +61,7 @@ impl Run for Primes {
             None => ("", self.numbers),
             Some(Command::Explain { number }) => ("explain ", vec![number]),
             Some(Command::Load(load)) => return crate::load::run(load, session).await,
-            Some(Command::Check(check)) => return check.run(session, &PANEL).await,
+            Some(Command::Check(check)) => return check.run(session, &PANEL, probe(session)).await,
         };
         // Validates all numbers first, because a student's server may crash on a malformed one.
         for number in &numbers {
@@ -95,4 +95,12 @@ impl Run for Primes {
         }
         Ok(())
     }
+}
+
+/// The request of `check`. It asks for an explanation, because that needs a worker.
+async fn probe(session: &Session) -> Result<(), Failure> {
+    let address = session.reported_address("primes", "port").await?;
+    let mut client = Client::connect(&address, session.deadline()).await?;
+    let response = client.request("explain 7").await?;
+    response.strip_prefix("error: ").map_or(Ok(()), |reason| Err(Failure::new(reason)))
 }

@@ -17,7 +17,7 @@ use chassis::client::channel::is_address;
 use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use proto::ensemble::raft::v1 as pb;
-use proto::etcdserverpb::ResponseHeader;
+use proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use raft::client::{Client, Command, Error, Options};
 use serde_json::json;
 
@@ -191,7 +191,7 @@ impl Run for Raft {
             Self::Member(command) => command.run(session, client).await?,
             Self::Maintenance(command) => command.run(session, client).await?,
             Self::Backups(command) => command.run(session, client).await?,
-            Self::Check(check) => check.run(session, &PANEL).await?,
+            Self::Check(check) => check.run(session, &PANEL, probe(client)).await?,
             Self::Getleader => {
                 let leader = client.leader_of(&connected_address(session, client).await?).await?;
                 let text =
@@ -214,6 +214,12 @@ impl Run for Raft {
         }
         Ok(())
     }
+}
+
+/// The request of `check`. It is a linearizable read, which needs a leader with a majority.
+async fn probe(client: &Client) -> Result<(), Failure> {
+    let read = RangeRequest { key: "check".into(), count_only: true, ..RangeRequest::default() };
+    client.send(read).await.map(drop).map_err(failure("get"))
 }
 
 /// Reads a key as the legacy client does.

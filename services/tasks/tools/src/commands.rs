@@ -151,8 +151,17 @@ impl Run for Tasks {
                 let json = json!({ "worker": worker, "draining": !resume });
                 session.respond(format!("{worker} {what}"), json).await;
             }
-            Self::Check(check) => check.run(session, &PANEL).await?,
+            Self::Check(check) => check.run(session, &PANEL, probe(&client)).await?,
         }
         Ok(())
     }
+}
+
+/// The request of `check`. It lists the workers, because a task would stay in the user's list.
+async fn probe(client: &Client) -> Result<(), Failure> {
+    if client.workers().await?.iter().all(|worker| worker.silent) {
+        let failure = Failure::new("the master hears from no worker");
+        return Err(failure.remedy("see `ensemble tasks workers`"));
+    }
+    Ok(())
 }

@@ -76,8 +76,14 @@ impl Run for Text {
                     session.respond(text, json!({ "number": number, "is_prime": is_prime })).await;
                 }
             }
-            Self::Check(check) => check.run(session, &PANEL).await?,
+            Self::Check(check) => check.run(session, &PANEL, probe(&client)).await?,
         }
         Ok(())
     }
+}
+
+/// The request of `check`.
+async fn probe(client: &Client) -> Result<(), Failure> {
+    client.reverse("check").await?;
+    Ok(())
 }

@@ -108,7 +108,7 @@ impl Run for TokenRing {
                 session.respond(text, json!({ "fencing_token": fencing_token })).await;
             }
             Self::Status => status(session).await?,
-            Self::Check(check) => check.run(session, &PANEL).await?,
+            Self::Check(check) => check.run(session, &PANEL, probe(session, &client)).await?,
         }
         Ok(())
     }
@@ -165,6 +165,23 @@ impl Lock {
                 Err(lost(&reason))
             }
         }
+    }
+}
+
+/// The request of `check`. It takes the lock if that is free, and releases it at once.
+async fn probe(session: &Session, client: &Client) -> Result<(), Failure> {
+    let views = session.views("tokenring").await?;
+    if waits_for_start(&views) {
+        return Err(Failure::new(NOT_STARTED));
+    }
+    // A node of Le Lann's ring cannot ask whether the lock is taken, so it has to wait.
+    let is_try = views.iter().flat_map(|(_, view)| view).all(|view| view["is_textbook"] != true);
+    let label = "check".to_owned();
+    let options = LockOptions { label, is_try, wait: session.deadline(), ..LockOptions::default() };
+    match client.lock(&options).await {
+        Ok(guard) => Ok(guard.unlock().await?),
+        Err(LockError::Taken) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 

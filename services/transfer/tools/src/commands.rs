@@ -138,9 +138,18 @@ impl Run for Transfer {
                 run_with_progress(session, "sent", GENERATED_NAME, work).await.map(drop)
             }
             Self::List { location, key } => list(session, &location.unwrap_or_default(), key).await,
-            Self::Check(check) => check.run(session, &PANEL).await,
+            Self::Check(check) => check.run(session, &PANEL, probe(session)).await,
         }
     }
+}
+
+/// The request of `check`. It lists the files, which is a transfer like any other.
+async fn probe(session: &Session) -> Result<(), Failure> {
+    let server = session.reported_address("transfer", "port").await?;
+    let options = Options { resume: false, limit: None, key: None };
+    let client = options.connect(session, Some(server)).await?;
+    tokio::task::spawn_blocking(move || client.list("")).await??;
+    Ok(())
 }
 
 async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ use super::snapshot::RingSnapshot;
 /// The time between two snapshots.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Check that all nodes form one ring; exit with 3 if they do not, and with 4 if a node waits
+/// Check that the nodes form one ring and serve a read; exit with 3 if broken, 4 if inconclusive
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble chord check
@@ -39,10 +39,10 @@ impl Arguments {
         let deadline = Instant::now() + Duration::from_secs_f64(within);
         loop {
             let checked = self.check(context).await;
-            let has_passed = checked.as_ref().is_ok_and(|(_, guarantees, doubts)| {
-                doubts.is_empty() && guarantees.iter().all(|it| it.passed == Some(true))
-            });
-            if has_passed || deadline <= Instant::now() + POLL_INTERVAL {
+            let is_done = checked
+                .as_ref()
+                .is_ok_and(|(_, guarantees, doubts)| has_passed(guarantees, doubts));
+            if is_done || deadline <= Instant::now() + POLL_INTERVAL {
                 let (snapshot, guarantees, doubts) = checked?;
                 report_losses(&snapshot, context).await;
                 return command::report(context.session, &guarantees, &doubts).await;
@@ -51,7 +51,7 @@ impl Arguments {
         }
     }
 
-    /// Returns the state of the ring, its guarantees, and the members that serve no keys.
+    /// Returns the state of the ring, its guarantees, and the signs that it does not serve keys.
     async fn check(
         &self,
         context: &Context<'_>,
@@ -72,7 +72,12 @@ impl Arguments {
         for (node, waiting) in command::waits(context.session, &others).await {
             doubts.extend(waiting.map(|waiting| format!("{} {waiting}", node.service)));
         }
-        let guarantees = self.guarantees(&snapshot);
+        let mut guarantees = self.guarantees(&snapshot);
+        // A request to a ring that is known to be broken would only delay the next attempt.
+        if has_passed(&guarantees, &doubts) {
+            let find = async { Ok(context.client.find(b"check", None).await.map(drop)?) };
+            command::probe(context.session, Box::pin(find), &mut guarantees, &mut doubts).await;
+        }
         Ok((snapshot, guarantees, doubts))
     }
 
@@ -126,6 +131,10 @@ impl Arguments {
         }
         all
     }
+}
+
+fn has_passed(guarantees: &[Guarantee], doubts: &[String]) -> bool {
+    doubts.is_empty() && guarantees.iter().all(|guarantee| guarantee.passed == Some(true))
 }
 
 /// Names the intervals that the ring has continued with after too many crashes.
