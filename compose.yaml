@@ -14,16 +14,10 @@ name: ensemble
 #   nodes    the name of the nodes without their number, and a base for the ports of further nodes
 #   max      the largest size
 #   join     the setting with the address of a node that is not an initial member
-#   leave    the system's command that removes a member; without one, initial members always count
 #   id_bits  the variable with the number of bits of an id, which limits the size too
 #   marker   the file in a volume that tells its node that no node has data yet
 x-sizes:
-  raft:
-    nodes: { raft: 20000 }
-    max: 9
-    join: RAFT_ADDRESS
-    leave: [member, remove, --if-member]
-    marker: new-cluster
+  raft: { nodes: { raft: 20000 }, max: 9, join: RAFT_ADDRESS, marker: new-cluster }
   chord: { nodes: { chord: 20100 }, max: 64, id_bits: CHORD_BITS }
   gossip: { nodes: { gossip: 20200 }, max: 100 }
   multicast: { nodes: { multicast: 20400 }, max: 15, join: MULTICAST_ADDRESS }

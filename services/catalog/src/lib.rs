@@ -10,6 +10,7 @@ use command::{Commands, Leader, Panel};
 use fault_test::Workload;
 use fuzzing::FuzzTarget;
 use simulator::Simulation;
+use system::membership::Membership;
 use system::{ClientVariables, Textbook, Warnings};
 
 /// Returns the simulations of the systems that have one.
@@ -25,6 +26,12 @@ pub fn textbooks() -> impl Iterator<Item = &'static Textbook> {
 /// Returns the textbook version of a system.
 pub fn textbook(system: &str) -> Option<&'static Textbook> {
     textbooks().find(|textbook| textbook.workload.system == system)
+}
+
+/// Returns how a system's nodes join and leave.
+pub fn membership(system: &str) -> &'static Membership {
+    let found = MEMBERSHIPS.iter().find(|(name, _)| *name == system);
+    found.map_or(&Membership::AUTOMATIC, |(_, membership)| membership)
 }
 
 /// Returns the leaders of the systems that have one.
@@ -70,6 +77,8 @@ macro_rules! systems {
 
         static SIMULATIONS: &[Option<&Simulation>] = enabled![$($feature => $system.simulation,)*];
         static TEXTBOOKS: &[Option<&Textbook>] = enabled![$($feature => $system.textbook,)*];
+        static MEMBERSHIPS: &[(&str, &Membership)] =
+            enabled![$($feature => ($feature, $system.membership),)*];
         static LEADERS: &[Option<Leader>] = enabled![$($feature => $system.leader,)*];
         static FILES: &[&[(&str, &str)]] = enabled![$($feature => $system.files,)*];
         static WARNINGS: &[Option<Warnings>] = enabled![$($feature => $system.warnings,)*];

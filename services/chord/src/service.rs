@@ -165,14 +165,20 @@ impl Service {
         })
     }
 
-    /// Waits for a signal or a Quit request. Then leaves the ring, deregisters, and stops the
-    /// process.
+    /// Waits for a signal, or for the handover that a Quit request has begun. Then leaves the ring,
+    /// deregisters, and stops the process.
+    ///
+    /// Only a signal limits the time for the handover, because its sender is about to kill the
+    /// process anyway.
     pub(crate) async fn leave_on_shutdown(self, mut stop: Shutdown) {
+        let quit = async {
+            wait_until_true(&self.0.quitting).await;
+            self.hand_over().await;
+        };
         tokio::select! {
-            () = stop.requested() => (),
-            () = wait_until_true(&self.0.quitting) => (),
+            () = stop.requested() => self.leave().await,
+            () = quit => (),
         }
-        self.leave().await;
         if let Some(registry) = &self.0.node.registry {
             registry.deregister(self.0.node.me.id).await;
         }
@@ -180,14 +186,19 @@ impl Service {
         self.0.shutdown.request();
     }
 
-    /// Leaves the ring. Warns if the other nodes do not take over its keys in time.
-    async fn leave(&self) {
+    /// Leaves the ring, and waits until the other nodes have taken over its keys.
+    async fn hand_over(&self) {
         if !self.0.leaving.send_replace(true) {
             info!("leaving the ring");
         }
         self.0.ready.send_replace(false);
         self.0.inbox.put(Input::Request(Request::Leave)).await;
-        if tokio::time::timeout(LEAVE_TIMEOUT, wait_until_true(&self.0.left)).await.is_err() {
+        wait_until_true(&self.0.left).await;
+    }
+
+    /// Leaves the ring. Warns if the other nodes do not take over its keys in time.
+    async fn leave(&self) {
+        if tokio::time::timeout(LEAVE_TIMEOUT, self.hand_over()).await.is_err() {
             warn!(
                 timeout = ?LEAVE_TIMEOUT,
                 "the other nodes have not taken over all keys; they treat this stop as a crash"

@@ -169,7 +169,14 @@ impl Client {
 
     /// Stops or resumes assigning tasks to a worker.
     pub async fn drain(&self, name: &str, resume: bool) -> Result<(), CallError> {
-        let message = pb::DrainWorkerRequest { name: name.to_owned(), resume };
+        let message = pb::DrainWorkerRequest { name: name.to_owned(), resume, temporary: false };
+        call!(self.drain_worker(message)).map(|_| ())
+    }
+
+    /// Like [`Self::drain`], but the drain ends when the worker restarts. Resuming leaves an
+    /// ordinary drain in force.
+    pub async fn drain_temporarily(&self, name: &str, resume: bool) -> Result<(), CallError> {
+        let message = pb::DrainWorkerRequest { name: name.to_owned(), resume, temporary: true };
         call!(self.drain_worker(message)).map(|_| ())
     }
 

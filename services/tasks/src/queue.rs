@@ -387,6 +387,22 @@ impl<'c> Transaction<'c> {
         self.effects.extend([Effect::Drain(worker.to_owned(), is_draining), Effect::Ready]);
         Ok(())
     }
+
+    /// Stops or resumes assigning tasks to a worker's current sessions, unless [`Self::drain`] has
+    /// drained it.
+    pub(crate) async fn drain_temporarily(
+        &mut self,
+        worker: &str,
+        is_draining: bool,
+    ) -> Result<()> {
+        check_name("name", worker)?;
+        let drain = "UPDATE workers SET is_draining = $2
+                     WHERE name = $1 AND name NOT IN (SELECT worker FROM drains)";
+        if self.execute(sql!(drain, worker, i64::from(is_draining))).await? > 0 {
+            self.effects.extend([Effect::Drain(worker.to_owned(), is_draining), Effect::Ready]);
+        }
+        Ok(())
+    }
 }
 
 /// Converts all rows.

@@ -290,9 +290,14 @@ impl TaskService for Service {
         &self,
         request: Request<pb::DrainWorkerRequest>,
     ) -> RpcResult<pb::DrainWorkerResponse> {
-        let pb::DrainWorkerRequest { name, resume } = change(request)?;
-        let drain = (name, !resume);
-        self.master.change(drain, |txn, (name, drain)| Box::pin(txn.drain(name, *drain))).await?;
+        let draining = self.master.change(change(request)?, |txn, request| {
+            if request.temporary {
+                Box::pin(txn.drain_temporarily(&request.name, !request.resume))
+            } else {
+                Box::pin(txn.drain(&request.name, !request.resume))
+            }
+        });
+        draining.await?;
         Ok(Response::new(pb::DrainWorkerResponse {}))
     }
 

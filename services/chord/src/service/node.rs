@@ -225,7 +225,7 @@ impl NodeService for Service {
     ) -> Result<Response<pb::QuitResponse>, Status> {
         self.0.quitting.send_replace(true);
         if tokio::time::timeout(LEAVE_TIMEOUT, wait_until_true(&self.0.left)).await.is_err() {
-            let message = "the node stops, but the other nodes have not taken over all its keys";
+            let message = "the node keeps running until the others have taken over all its keys";
             return Err(Status::deadline_exceeded(message));
         }
         let successor = self.view().await?.successors.first().map(wire::encode_peer);

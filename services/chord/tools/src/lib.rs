@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `commands.rs` | `ensemble chord …`, in the terminal, the shell and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `scale.rs` | `ensemble scale chord`: how nodes join and leave |
 //! | `workload.rs` | `ensemble test chord`: its clients and its checkers |
 //! | `fuzz.rs` | the fuzz targets |
 //! | `../panel/` | the drawing and the actions in the console |
@@ -11,6 +12,7 @@
 mod checks;
 mod commands;
 mod fuzz;
+mod scale;
 mod workload;
 
 use command::Panel;
@@ -32,6 +34,7 @@ pub const SYSTEM: System = System {
         workload: &TEXTBOOK_WORKLOAD,
         repairs: REPAIRS,
     }),
+    membership: &scale::MEMBERSHIP,
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(chord::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

@@ -1,35 +1,55 @@
 //! `ensemble scale`: changes the number of nodes of a running system.
 //!
-//! The system's own membership change does the work. A new node joins when it starts. The last node
-//! leaves when it stops, after the `leave` command of its system if there is one. Each step is
-//! stored, so the command can be repeated after an interruption.
+//! The command compares the actual processes and members with the desired size, and does whatever
+//! is missing. It can therefore be killed at any point and run again, with the same size or another
+//! one. Two rules make that safe:
+//!
+//! - The stored size covers every node that the system may depend on. It grows before a node
+//!   starts, and shrinks only after the remaining nodes have been seen to work without it.
+//! - A node's data is deleted last, when its removal is committed and its process has stopped.
+//!
+//! The steps that differ between systems are in their [`Membership`].
 
-use std::fs;
 use std::io::{self, Write as _};
-use std::process::{ExitCode, Stdio};
+use std::ops::RangeBounds;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use tokio::process::Command;
+use command::{Failure, Frontend, Node};
+use system::membership::{Departure, Membership, Progress};
 use tokio::time::{Instant, sleep};
 
 use super::health::check_all;
+use super::system::frontend::Terminal;
 use super::up::add::{AddedServices, assign_ports};
-use super::up::{detach, plan_on_ports};
+use super::up::detach::DEFAULT_TIMEOUT_S;
+use super::up::plan_on_ports;
 use super::{Context, containers, services, sizes, textbook};
 use crate::compose::plan::Unit;
 use crate::compose::sizes::{Scaling, Size};
 use crate::compose::topology::{Selection, Topology};
+use crate::supervisor::control::{self, Request};
 use crate::supervisor::preflight;
-use crate::supervisor::state::{ServiceState, State, StateDirectory};
+use crate::supervisor::state::{Phase, ServiceState, State, StateDirectory};
 use crate::terminal::time::short;
 
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The deadline of one request to the system, in seconds.
+const REQUEST_TIMEOUT: f64 = 5.0;
+/// The shortest time between two lines of progress, and before the first one.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the remaining nodes may take to work without a node, before it is started again.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Change the number of nodes or workers of a running system
 ///
-/// New nodes get the settings of the running ones, and join. The nodes with the highest numbers
-/// leave one at a time, each while all others are ready. Clients can go on meanwhile.
+/// New nodes get the settings of the running ones, and stopped nodes are started. The nodes with
+/// the highest numbers leave one at a time, after finishing their tasks or handing over their data.
+/// Clients can keep working meanwhile.
+///
+/// You can interrupt this command at any point. Run it again to finish the change, or run it with
+/// the old number to undo it.
 ///
 /// raft has 1 to 9 nodes, gossip up to 100, multicast and tokenring up to 15, and tasks, broker and
 /// pipeline up to 16 workers. chord has up to 32, or 64 if it was started with more than 32.
@@ -45,9 +65,14 @@ pub(crate) struct Arguments {
     /// The new number, or a difference such as +1 or -2
     #[arg(value_name = "NUMBER", allow_negative_numbers = true, value_parser = change)]
     nodes: Change,
-    /// How many seconds to wait for each step
-    #[arg(long, value_name = "SECONDS", default_value_t = detach::DEFAULT_TIMEOUT_S)]
-    timeout: u64,
+    /// Stop nodes without waiting for their tasks, locks or keys, which may be lost
+    ///
+    /// This never skips a Raft membership change.
+    #[arg(long)]
+    force: bool,
+    /// How many seconds to wait for each step [default: 60; no limit for running tasks and locks]
+    #[arg(long, value_name = "SECONDS")]
+    timeout: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +92,7 @@ fn change(text: &str) -> Result<Change, &'static str> {
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let started = Instant::now();
-    let Arguments { system, nodes, timeout } = arguments;
+    let Arguments { system, nodes, force, timeout } = arguments;
     let topology = context.topology()?;
     let scaling = topology.scaling(system)?;
     let directory = context.directory()?;
@@ -91,24 +116,19 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     let scaled = System {
         name: system,
         scaling,
+        membership: catalog::membership(system),
         topology: &topology,
         directory,
         context,
-        timeout: *timeout,
+        desired: nodes,
+        is_forced: *force,
+        timeout: timeout.map(Duration::from_secs),
     };
-    for last in (nodes + 1..=size.nodes).rev() {
-        scaled.remove(last).await?;
-        scaled.directory.write_size(system, size.scaled_to(last - 1))?;
-    }
-    if nodes >= size.nodes {
-        scaled.add_missing(size.scaled_to(nodes)).await?;
-    }
-    for ServiceState { service, state, .. } in scaled.state()?.services {
-        if state.is_over() && scaling.number_of(&service).is_some() {
-            let note =
-                format!("{service} is not running; start it with `ensemble start {service}`");
-            eprintln!("ensemble: {}", scaled.directory.address_commands(&note));
-        }
+    if let Err(error) = scaled.reconcile(size).await {
+        bail!(
+            "{error:#}; run `ensemble scale {system} {nodes}` again to finish the change, once \
+             that is resolved"
+        );
     }
     let elapsed = short(started.elapsed());
     writeln!(io::stdout(), "{system}: scaled from {} to {nodes} after {elapsed}", size.nodes)?;
@@ -119,20 +139,62 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
 struct System<'a> {
     name: &'a str,
     scaling: &'a Scaling,
+    membership: &'a Membership,
     topology: &'a Topology,
     directory: StateDirectory,
     context: &'a Context,
-    /// For each step, in seconds.
-    timeout: u64,
+    /// The number of nodes in the end.
+    desired: u32,
+    is_forced: bool,
+    /// The user's limit for each step.
+    timeout: Option<Duration>,
 }
 
 impl System<'_> {
+    /// Brings the system from its stored size to the desired one.
+    async fn reconcile(&self, size: Size) -> Result<()> {
+        // Even a leaving node must run: the others may need its vote to let it go.
+        self.start(size).await?;
+        for number in (self.desired + 1..=size.nodes).rev() {
+            self.retire(size.scaled_to(number)).await?;
+        }
+        self.delete_unused_volumes(size.nodes.min(self.desired)).await?;
+        if self.membership.remove.is_some() {
+            // Initial members that were removed return without data. If they all started at once,
+            // they could be a majority of the initial members, and form a second cluster.
+            for count in size.nodes..self.desired {
+                self.wait_for_members(count, self.timeout).await?;
+                self.start(size.scaled_to(count + 1)).await?;
+            }
+        } else if size.nodes < self.desired {
+            self.start(size.scaled_to(self.desired)).await?;
+        }
+        self.wait_for_members(self.desired, self.timeout).await?;
+        for ServiceState { service, address, .. } in self.services(size.nodes + 1..)?.services {
+            writeln!(io::stdout(), "{service}: healthy at {address}")?;
+        }
+        Ok(())
+    }
+
     fn state(&self) -> Result<State> {
         self.directory.running()?.context("the cluster has stopped")
     }
 
-    /// Starts the nodes that the system lacks at this size, and waits until they are healthy.
-    async fn add_missing(&self, size: Size) -> Result<()> {
+    /// Returns the state of the nodes with these numbers.
+    fn services(&self, numbers: impl RangeBounds<u32>) -> Result<State> {
+        let mut state = self.state()?;
+        let is_wanted =
+            |name: &str| self.scaling.number_of(name).is_some_and(|it| numbers.contains(&it));
+        state.services.retain(|service| is_wanted(&service.service));
+        Ok(state)
+    }
+
+    fn nodes(&self, numbers: impl RangeBounds<u32>) -> Result<Vec<Node>> {
+        Ok(self.services(numbers)?.nodes(self.name))
+    }
+
+    /// Stores this size, and starts each of its nodes that is missing, stopped or still stopping.
+    async fn start(&self, size: Size) -> Result<()> {
         let state = self.state()?;
         let topology = self.topology.with_sizes(&[(self.name.to_owned(), size)].into())?;
         let nodes = topology.role_services().filter(|it| self.scaling.number_of(it).is_some());
@@ -154,95 +216,147 @@ impl System<'_> {
             }
         }
         self.directory.write_size(self.name, size)?;
-        if plan.units.is_empty() {
+        let present = present.into_iter().map(|unit| unit.service).collect();
+        control::send(&self.directory, &Request::Start(present)).await?;
+        if !plan.units.is_empty() {
+            AddedServices::start(plan, &self.directory, self.context).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes the last node out of a system of this size, and stops it.
+    async fn retire(&self, size: Size) -> Result<()> {
+        let number = size.nodes;
+        let started = Instant::now();
+        let limit = self.timeout.unwrap_or(Duration::from_secs(DEFAULT_TIMEOUT_S));
+        let skips_checks = self.is_forced && self.membership.remove.is_none();
+        loop {
+            if !skips_checks {
+                self.wait_for_members(self.desired, self.timeout).await?;
+                self.drain(number).await?;
+                self.remove_member(number, self.timeout).await?;
+            }
+            let node = self.services(number..=number)?;
+            let stop_timeout = limit.as_secs().max(DEFAULT_TIMEOUT_S);
+            services::remove(self.directory.clone(), node, stop_timeout).await?;
+            if skips_checks {
+                break;
+            }
+            let Err(error) = self.confirm_departure(number).await else { break };
+            // The others may have lost their majority with this node.
+            eprintln!("ensemble: starting node {number} again, because {error:#}");
+            self.start(size).await?;
+            ensure!(started.elapsed() < limit, error);
+        }
+        self.directory.write_size(self.name, size.scaled_to(number - 1))
+    }
+
+    /// Waits until the node with this number has finished its work and handed over its data.
+    async fn drain(&self, number: u32) -> Result<()> {
+        let step = async |frontend: &dyn Frontend| {
+            // A node may exit on its own once it is drained.
+            let Some(next) = self.nodes(number..=number)?.pop() else { return Ok(Progress::Done) };
+            let staying = self.nodes(..=self.desired)?;
+            let leaving = self.nodes(self.desired + 1..)?;
+            (self.membership.drain)(frontend, &Departure { staying, leaving, next }).await
+        };
+        let drained = self.repeat(self.timeout, step).await;
+        drained.with_context(|| format!("cannot stop node {number} without --force"))
+    }
+
+    async fn remove_member(&self, number: u32, timeout: Option<Duration>) -> Result<()> {
+        let Some(remove) = self.membership.remove else { return Ok(()) };
+        self.repeat(timeout, async |frontend| remove(frontend, number).await).await
+    }
+
+    /// Checks that the system works without a node that has stopped. A partition may have kept the
+    /// node from leaving, and a new node may have joined just before it stopped.
+    async fn confirm_departure(&self, number: u32) -> Result<()> {
+        self.remove_member(number, Some(CONFIRMATION_TIMEOUT)).await?;
+        self.wait_for_members(self.desired, Some(CONFIRMATION_TIMEOUT)).await
+    }
+
+    /// Deletes the data of the removed members after the first `count` nodes. Other systems keep
+    /// their volumes, which may hold results that nobody else has.
+    async fn delete_unused_volumes(&self, count: u32) -> Result<()> {
+        if self.membership.remove.is_none() {
             return Ok(());
         }
-        let added = AddedServices::start(plan, &self.directory, self.context).await?;
-        for ServiceState { service, address, .. } in
-            added.until_healthy(self.timeout).await?.services
-        {
-            writeln!(io::stdout(), "{service}: healthy at {address}")?;
+        let state = self.state()?;
+        for (name, volume) in sizes::volumes(&self.directory, self.scaling) {
+            let number = self.scaling.number_of(&name).filter(|number| count < *number);
+            if let Some(number) = number.filter(|_| state.service(&name).is_none()) {
+                // The system has the last word on who is a member, not the stored size.
+                self.remove_member(number, self.timeout).await?;
+                self.directory.delete_volume(&volume)?;
+            }
         }
         Ok(())
     }
 
-    /// Removes the nodes with this number, which is the highest.
-    async fn remove(&self, number: u32) -> Result<()> {
-        self.wait_until_ready(number).await?;
-        if let Some(words) = &self.scaling.leave {
-            self.leave(words, number).await?;
-        }
-        let mut state = self.state()?;
-        state.services.retain(|it| self.scaling.number_of(&it.service) == Some(number));
-        if !state.services.is_empty() {
-            services::remove(self.directory.clone(), state, self.timeout).await?;
-        }
-        // The others have forgotten this member, so it can only return as a new one. The volumes of
-        // other systems stay, because they may have results that nobody else has.
-        let volumes = sizes::volumes(&self.directory, self.scaling).into_iter();
-        let is_useless = |name: &str| {
-            self.scaling.leave.is_some() && self.scaling.number_of(name) == Some(number)
+    /// Waits until the first `count` nodes are full members, and ready for requests.
+    async fn wait_for_members(&self, count: u32, timeout: Option<Duration>) -> Result<()> {
+        let step = async |frontend: &dyn Frontend| {
+            let state = self.services(..=count)?;
+            // A node that an interrupted command told to leave may have exited only now.
+            if state.services.iter().any(|service| service.state == Phase::Finished) {
+                control::send(&self.directory, &Request::Start(state.names())).await?;
+            }
+            let admission = (self.membership.admit)(frontend, &state.nodes(self.name)).await;
+            // A node's own explanation is the more helpful one.
+            first_obstacle(&state).await.map_or(admission, |reason| Ok(Progress::Blocked(reason)))
         };
-        for (_, path) in volumes.filter(|(name, _)| is_useless(name)) {
-            fs::remove_dir_all(&path)
-                .with_context(|| format!("cannot delete {}", path.display()))?;
-        }
-        Ok(())
+        self.repeat(timeout, step).await
     }
 
-    /// Waits until the nodes before `leaving` are ready. Otherwise its departure could cost the
-    /// majority, or the last copy of a key.
-    async fn wait_until_ready(&self, leaving: u32) -> Result<()> {
-        let started = Instant::now();
+    /// Repeats a step until it is done, and tells the user what it is waiting for. Without a
+    /// `timeout`, the default one applies, but not while a node is finishing a user's work.
+    async fn repeat(
+        &self,
+        timeout: Option<Duration>,
+        step: impl AsyncFn(&dyn Frontend) -> Result<Progress, Failure>,
+    ) -> Result<()> {
+        let limit = timeout.unwrap_or(Duration::from_secs(DEFAULT_TIMEOUT_S));
+        let mut started = Instant::now();
+        let mut shown = String::new();
+        let mut shown_at = started;
         loop {
-            let mut state = self.state()?;
-            let stays = |name: &str| self.scaling.number_of(name).is_some_and(|it| it < leaving);
-            state.services.retain(|service| stays(&service.service));
-            let mut expected = (1..leaving).map(Some);
-            let is_present =
-                |number| state.names().iter().any(|it| self.scaling.number_of(it) == number);
-            if let Some(Some(number)) = expected.find(|number| !is_present(*number)) {
-                bail!("node {number} is missing; start it first with `ensemble up {}`", self.name);
-            }
-            if let Some(stopped) = state.services.iter().find(|it| it.state.is_over()) {
-                let name = &stopped.service;
-                bail!("{name} is not running; start it first with `ensemble start {name}`");
-            }
-            let addresses = state.services.iter().map(|service| service.address);
-            let health = check_all(addresses, state.client_certs.as_deref()).await;
-            let mut all = state.services.iter().zip(&health);
-            let Some((service, health)) = all.find(|(_, health)| !health.is_serving()) else {
-                return Ok(());
+            self.state()?;
+            let terminal = Terminal::with_timeout(REQUEST_TIMEOUT, self.name, self.context).await?;
+            let (reason, hint) = match step(&terminal).await {
+                Ok(Progress::Done) => return Ok(()),
+                Ok(Progress::Working(reason)) => {
+                    if timeout.is_none() {
+                        started = Instant::now();
+                    }
+                    (reason, "; --force would not wait")
+                }
+                Ok(Progress::Blocked(reason)) => (reason, ""),
+                Err(failure) => (failure.to_string(), ""),
             };
-            ensure!(
-                started.elapsed() < Duration::from_secs(self.timeout),
-                "{} keeps its {leaving} nodes, because {} {}",
-                self.name,
-                service.service,
-                health.waiting().unwrap_or("is not ready; see `ensemble ps`")
-            );
-            sleep(RETRY_INTERVAL).await;
-        }
-    }
-
-    /// Runs the system's command that removes a member, until it succeeds. It fails while another
-    /// change is in progress.
-    async fn leave(&self, words: &[String], number: u32) -> Result<()> {
-        let started = Instant::now();
-        loop {
-            let mut command = Command::new(std::env::current_exe()?);
-            command.arg(self.name).args(words).arg(number.to_string());
-            command.envs(self.context.environment_for_commands().iter());
-            let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await?;
-            if output.status.success() {
-                return Ok(());
+            ensure!(started.elapsed() < limit, "after {} s, {reason}", limit.as_secs());
+            if reason != shown && PROGRESS_INTERVAL <= shown_at.elapsed() {
+                eprintln!("ensemble: waiting: {}{hint}", self.directory.address_commands(&reason));
+                shown = reason;
+                shown_at = Instant::now();
             }
-            ensure!(
-                started.elapsed() < Duration::from_secs(self.timeout),
-                "cannot remove node {number}: {}",
-                String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("ensemble: ")
-            );
-            sleep(RETRY_INTERVAL).await;
+            // Polling a hundred starting nodes at full speed would slow them down.
+            sleep((started.elapsed() / 8).clamp(RETRY_INTERVAL, PROGRESS_INTERVAL)).await;
         }
     }
+}
+
+/// Describes the first of these services that is not ready for requests.
+async fn first_obstacle(state: &State) -> Option<String> {
+    let describe = |service: &ServiceState, waiting: Option<&str>| {
+        format!("{} {}", service.service, waiting.unwrap_or("is not ready; see `ensemble ps`"))
+    };
+    if let Some(service) = state.services.iter().find(|it| it.state != Phase::Healthy) {
+        return Some(describe(service, service.waiting.as_deref()));
+    }
+    // The supervisor notices a failure only after several checks.
+    let addresses = state.services.iter().map(|service| service.address);
+    let health = check_all(addresses, state.client_certs.as_deref()).await;
+    let (service, health) = state.services.iter().zip(&health).find(|(_, it)| !it.is_serving())?;
+    Some(describe(service, health.waiting()))
 }

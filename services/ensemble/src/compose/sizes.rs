@@ -24,7 +24,6 @@ pub(crate) struct Scaling {
     nodes: BTreeMap<String, u32>,
     pub(crate) max: u32,
     pub(crate) join: Option<String>,
-    pub(crate) leave: Option<Vec<String>>,
     id_bits: Option<String>,
     pub(crate) marker: Option<String>,
 }
@@ -100,7 +99,7 @@ impl Scaling {
             );
         }
         ensure!(
-            initial <= nodes || self.join.is_none() || self.leave.is_some(),
+            initial <= nodes || self.join.is_none() || catalog::membership(system).remove.is_some(),
             "the {initial} initial members of {system} always count for a majority, so none can \
              leave; {restart} with fewer"
         );

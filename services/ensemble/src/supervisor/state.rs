@@ -282,6 +282,17 @@ impl StateDirectory {
         self.path.join("volumes")
     }
 
+    /// Deletes a volume. It is moved aside first, so that an interruption cannot leave a node with
+    /// only some of its files.
+    pub(crate) fn delete_volume(&self, volume: &Path) -> Result<()> {
+        let aside = self.volumes().join(".deleted");
+        // An interrupted deletion may have left it behind. Any other error shows up below.
+        let _ = fs::remove_dir_all(&aside);
+        fs::rename(volume, &aside)
+            .and_then(|()| fs::remove_dir_all(&aside))
+            .with_context(|| format!("cannot delete {}", volume.display()))
+    }
+
     /// Returns the default directory of `ensemble certs`.
     pub(crate) fn certs(&self) -> PathBuf {
         self.path.join("certs")

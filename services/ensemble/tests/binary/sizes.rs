@@ -60,19 +60,65 @@ fn raft_grows_and_shrinks_under_load_and_keeps_its_size() {
     sandbox.variables.clear();
     assert!(sandbox.fail(&words("up raft --nodes 5"), 1).contains("`ensemble scale raft 5`"));
     assert_keeps_keys(&sandbox, "raft", &[1, 3]);
-    eventually("all vote", || {
-        let members = sandbox.succeed(&words("raft --timeout=60 member list"));
-        (members.matches("voter").count() == 3).then_some(())
-    });
     sandbox.succeed(&words("raft --timeout=60 put city Kazan"));
-    sandbox.succeed(&words("stop raft-1"));
-    assert!(sandbox.fail(&words("scale raft 2"), 1).contains("`ensemble start raft-1`"));
+    // This is what an interrupted `scale raft 2` can leave behind.
+    let voters =
+        || sandbox.succeed(&words("raft --timeout=60 member list")).matches("voter").count();
+    eventually("node 3 is removed", || {
+        sandbox.run(&words("raft member remove 3"));
+        (voters() == 2).then_some(())
+    });
+    sandbox.succeed(&words("stop raft-3"));
+    sandbox.succeed(&words("scale raft 3 --timeout 200"));
+    assert_eq!(voters(), 3);
     sandbox.succeed(&["down"]);
     let error = sandbox.fail(&words("up raft --nodes 5"), 1);
     assert!(error.contains("data of 3 nodes") && error.contains("down raft --volumes"), "{error}");
     sandbox.variables.push(("RAFT_CLUSTER".to_owned(), "lab".to_owned()));
     assert!(sandbox.succeed(&words("up raft --detach")).contains("4 services are healthy"));
     assert_eq!(sandbox.succeed(&words("raft --timeout=60 get city")), "Kazan");
+}
+
+#[test]
+fn worker_leaves_only_after_its_task_has_finished() {
+    let sandbox = Sandbox::empty();
+    sandbox.succeed(&words("up tasks --nodes 2 --detach"));
+    let draining =
+        || sandbox.succeed(&words("tasks --timeout=60 workers")).matches("draining").count();
+    sandbox.succeed(&words("tasks --timeout=60 drain worker-1"));
+    let task = "touch started; until [ -e go ]; do sleep 0.1; done; touch finished";
+    let task = format!("cd {}; {task}", sandbox.path().display());
+    sandbox.succeed(&["tasks", "--timeout=60", "submit", "--at-most-once", "--", &task]);
+    eventually("the task runs", || sandbox.path().join("started").exists().then_some(()));
+    eventually("scale gives up because of the task", || {
+        let error = sandbox.fail(&words("scale tasks 1 --timeout 1"), 1);
+        error.contains("tasks-worker-2 is still running 1 task").then_some(())
+    });
+    assert_eq!(draining(), 2);
+    // Undoing the change ends its own drain, but not the operator's.
+    sandbox.succeed(&words("scale tasks 2"));
+    assert_eq!(draining(), 1);
+    sandbox.write("go", "");
+    sandbox.succeed(&words("scale tasks 1"));
+    assert!(sandbox.path().join("finished").exists());
+}
+
+#[test]
+fn partitioned_node_leaves_only_after_the_others_have_its_keys() {
+    for system in ["chord", "gossip"] {
+        let sandbox = Sandbox::empty();
+        let run = |line: &str| sandbox.succeed(&words(&line.replace("SYSTEM", system)));
+        run("up SYSTEM --nodes 2 --detach");
+        run("SYSTEM --timeout=60 put city Kazan");
+        run("fault partition SYSTEM-2");
+        if system == "gossip" {
+            run(&format!("gossip --endpoints {} put city Kazan", sandbox.address("GOSSIP_2")));
+        }
+        sandbox.fail(&["scale", system, "1", "--timeout", "1"], 1);
+        run("fault heal");
+        run("scale SYSTEM 1");
+        assert_eq!(run("SYSTEM --timeout=60 get city").trim(), "Kazan");
+    }
 }
 
 #[test]

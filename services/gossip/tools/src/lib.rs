@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `commands.rs` | `ensemble gossip …`, in the terminal, the shell and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `scale.rs` | `ensemble scale gossip`: how nodes join and leave |
 //! | `workload.rs` | `ensemble test gossip`: its clients and its checkers |
 //! | `fuzz.rs` | the fuzz targets |
 //! | `../panel/` | the drawing and the actions in the console |
@@ -11,6 +12,7 @@
 mod checks;
 mod commands;
 mod fuzz;
+mod scale;
 mod workload;
 
 use command::Panel;
@@ -25,6 +27,7 @@ use self::workload::{TEXTBOOK, WORKLOAD};
 pub const SYSTEM: System = System {
     simulation: Some(&gossip_model::SIMULATION),
     textbook: Some(&TEXTBOOK),
+    membership: &scale::MEMBERSHIP,
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(gossip::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

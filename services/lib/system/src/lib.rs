@@ -1,6 +1,8 @@
 //! The description of a system: all that the command line, the console and the fuzzer know about
 //! it. The crate in a system's `tools/` exports one as `SYSTEM`, and the catalog lists them.
 
+pub mod membership;
+
 use std::path::Path;
 
 use chassis::{Environment, Role};
@@ -8,6 +10,8 @@ use command::{Commands, Leader, Panel};
 use fault_test::Workload;
 use fuzzing::FuzzTarget;
 use simulator::Simulation;
+
+use self::membership::Membership;
 
 /// A system. Declare it as a `const`, so that a program contains only the fields that it uses.
 #[derive(Debug)]
@@ -24,6 +28,8 @@ pub struct System {
     pub simulation: Option<&'static Simulation>,
     /// `--textbook`.
     pub textbook: Option<&'static Textbook>,
+    /// `ensemble scale SYSTEM`.
+    pub membership: &'static Membership,
     /// The process that `SYSTEM:leader` names.
     pub leader: Option<Leader>,
     /// The files that `compose.yaml` mounts, by their path from the root, with their content.
@@ -51,6 +57,7 @@ impl System {
             workload,
             simulation: None,
             textbook: None,
+            membership: &Membership::AUTOMATIC,
             leader: None,
             files: &[],
             warnings: None,

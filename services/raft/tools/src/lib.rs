@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `commands.rs` | `ensemble raft …`, in the terminal, the shell and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `scale.rs` | `ensemble scale raft`: how nodes join and leave |
 //! | `workload.rs` | `ensemble test raft`: its clients and its checkers |
 //! | `textbook.rs` | `--textbook`: the addition that repairs each failed check |
 //! | `fuzz.rs` | the fuzz targets |
@@ -12,6 +13,7 @@
 mod checks;
 mod commands;
 mod fuzz;
+mod scale;
 mod textbook;
 mod workload;
 
@@ -36,6 +38,7 @@ pub const SYSTEM: System = System {
         term: Some(|view| view["term"].as_u64().filter(|_| view["role"] == "leader")),
     }),
     client_variables: Some(ClientVariables { role: "raft-node", for_nodes: etcdctl_variables }),
+    membership: &scale::MEMBERSHIP,
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(raft::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

@@ -37,6 +37,7 @@ pub(super) struct WorkerView {
     name: String,
     slots: usize,
     running: usize,
+    is_draining: bool,
 }
 
 /// A connected worker.
@@ -175,6 +176,7 @@ impl Sessions {
             name: it.worker.to_string(),
             slots: it.slots,
             running: it.running.min(it.slots),
+            is_draining: it.is_draining,
         };
         self.connected.values().map(view).collect()
     }

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `commands.rs` | `ensemble tasks …`, in the terminal, the shell and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `scale.rs` | `ensemble scale tasks`: how nodes join and leave |
 //! | `workload.rs` | `ensemble test tasks`: its clients and its checkers |
 //! | `../panel/` | the drawing and the actions in the console |
 
 mod checks;
 mod commands;
+mod scale;
 mod workload;
 
 use command::{Leader, Panel};
@@ -25,6 +27,7 @@ pub const SYSTEM: System = System {
     // `tasks:leader` is the master, if there is only one.
     leader: Some(Leader { role: "task-master", term: None }),
     warnings: Some(tasks::warnings),
+    membership: &scale::MEMBERSHIP,
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(tasks::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

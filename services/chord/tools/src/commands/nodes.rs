@@ -33,8 +33,8 @@ pub(super) struct Fingers {
 
 /// Make a node hand its keys to the others, leave the ring and exit
 ///
-/// The node stays down until `ensemble start SERVICE`, or `docker compose start SERVICE` for a
-/// container. Kubernetes restarts it.
+/// The node exits only after the others have its keys. It stays down until `ensemble start
+/// SERVICE`, or `docker compose start SERVICE` for a container. Kubernetes restarts it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble chord quit chord-4

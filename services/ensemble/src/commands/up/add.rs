@@ -143,7 +143,7 @@ impl<'a> AddedServices<'a> {
     }
 
     /// Waits for at most so many seconds until the services are healthy, and returns their state.
-    pub(crate) async fn until_healthy(&self, seconds: u64) -> Result<State> {
+    async fn until_healthy(&self, seconds: u64) -> Result<State> {
         let state = || self.state()?.context("the cluster has stopped").map(Some);
         detach::wait_until_healthy(self.started, seconds, state).await
     }

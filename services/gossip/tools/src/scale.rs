@@ -1,0 +1,23 @@
+//! `ensemble scale gossip`: a node stops only after one that stays has all of its writes.
+//!
+//! A node accepts writes even while it is partitioned, so it may hold their only copy.
+
+use command::{Failure, Frontend};
+use system::membership::{Departure, Membership, Progress, view};
+
+pub(crate) static MEMBERSHIP: Membership = Membership {
+    drain: |frontend, departure| Box::pin(drain(frontend, departure)),
+    ..Membership::AUTOMATIC
+};
+
+async fn drain(frontend: &dyn Frontend, departure: &Departure) -> Result<Progress, Failure> {
+    let Departure { staying, next, .. } = departure;
+    for other in staying {
+        let (leaving, other) = tokio::try_join!(view(frontend, next), view(frontend, other))?;
+        // The textbook version has no anti-entropy, so its nodes may never become equal.
+        if leaving["is_textbook"] == true || leaving["checksum"] == other["checksum"] {
+            return Ok(Progress::Done);
+        }
+    }
+    Ok(Progress::Blocked(format!("{} may have writes that the others lack", next.service)))
+}
