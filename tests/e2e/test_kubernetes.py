@@ -130,6 +130,8 @@ def scale_down(client: Client) -> None:
         for ordinal in reversed(range(initial, larger)):
             remove_member(client, ordinal)
         namespace.kubectl("scale", workload, f"--replicas={initial}")
+        claims = (f"data-raft-{ordinal}" for ordinal in range(initial, larger))
+        namespace.kubectl("delete", "persistentvolumeclaim", *claims)
     assert namespace.get(workload)["spec"]["replicas"] == initial
 
 

@@ -42,8 +42,8 @@ use proto::ensemble::raft::v1::raft_service_server::RaftServiceServer;
 use proto::ensemble::raft::v1::session_service_server::SessionServiceServer;
 use protocol::NodeId;
 use raft_protocol::{ConfChange, Error, Index, ServerEvent, Term};
+use raft_store::StoreResponse;
 use raft_store::replicated::{Message, Notification, Raft, Record, Request, View};
-use raft_store::{Query, StoreResponse};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::Stream;
@@ -72,10 +72,7 @@ const SCANS_LIMIT: usize = 2;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Short, because a node that misses its own membership would join again after a removal.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a restarted member waits for a leader before it requests to be added again.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -296,8 +293,11 @@ impl Service {
         self.0.peers.close().await;
     }
 
-    /// Sends the cluster requests to add this node, until it is a member. An initial member does
-    /// so only if it is blank and its cluster is not new.
+    /// Asks the cluster to add this node, for as long as its log is empty. An initial member asks
+    /// only if its cluster is not new.
+    ///
+    /// A node with a log never asks. It has been a member, so if it no longer is, an operator has
+    /// removed it, and a restart must not reverse that decision.
     async fn join(self, is_initial: bool, learner: bool) {
         let id = self.0.node.id;
         let address = self.0.node.address.clone();
@@ -307,37 +307,16 @@ impl Service {
             Ok(client) => client,
             Err(error) => return tracing::error!(%error, "cannot reach the cluster to join it"),
         };
-        let started = Instant::now();
-        let mut retry_at = started;
-        // A heartbeat does not prove that the members in the log are current, because it may have
-        // been sent before this node was removed.
-        let mut is_current = false;
-        loop {
-            let Ok(view) = self.view().await else { return };
-            let is_member = view.members.iter().any(|member| member.id == id);
-            if is_member && is_current || is_initial && Index(0) < view.last {
-                return;
-            }
-            is_current |= !is_member;
-            if is_member && view.leader.is_some() {
-                is_current = self.query(Query::Revision, Some(Routing::WITHOUT_WAIT)).await.is_ok();
+        while self.view().await.is_ok_and(|view| view.last == Index(0)) {
+            if is_initial && !self.0.membership.is_accepted_latecomer() {
                 sleep(POLL_INTERVAL).await;
                 continue;
             }
-            // A member that was removed while it was down still finds itself in its log, but hears
-            // from no leader.
-            let must_join = (!is_member || started.elapsed() > LEADER_TIMEOUT)
-                && (!is_initial || self.0.membership.is_accepted_latecomer());
-            if must_join && retry_at <= Instant::now() {
-                match client.send(client::members::add(id.0, &address, learner)).await {
-                    Ok(_) => {
-                        return tracing::info!(%address, "the cluster lists this node as a member");
-                    }
-                    Err(error) => tracing::warn!(%error, "not a member yet; retrying"),
-                }
-                retry_at = Instant::now() + JOIN_RETRY_INTERVAL;
+            match client.send(client::members::add(id.0, &address, learner)).await {
+                Ok(_) => return tracing::info!(%address, "the cluster lists this node as a member"),
+                Err(error) => tracing::warn!(%error, "not a member yet; retrying"),
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(JOIN_RETRY_INTERVAL).await;
         }
     }
 

@@ -201,6 +201,19 @@ impl Storage {
         self.write_meta(&mut meta, updated).await
     }
 
+    /// The address that this node last announced to its cluster, as `host:port`.
+    pub(crate) async fn announced_address(&self) -> Option<String> {
+        self.meta.lock().await.announced_address.clone()
+    }
+
+    /// Durably records that the cluster has learned this address.
+    pub(crate) async fn set_announced_address(&self, address: &str) -> anyhow::Result<()> {
+        let mut meta = self.meta.lock().await;
+        let mut updated = meta.clone();
+        updated.announced_address = Some(address.to_owned());
+        self.write_meta(&mut meta, updated).await
+    }
+
     /// Finishes pending writes and snapshots, and unlocks the directory.
     pub async fn close(&self) -> anyhow::Result<()> {
         self.submit(Job::Close).await

@@ -57,6 +57,7 @@ pub(crate) fn describe_error(error: &Error) -> String {
         Error::ChangePending => "an earlier change is not committed yet",
         Error::TransferInProgress => "the leadership is being transferred",
         Error::LastVoter => "the last voter cannot be removed",
+        Error::WouldLoseQuorum => "too few of the remaining voters are responding",
         Error::NoMember(node) => return format!("{node} is no member"),
         Error::Busy
         | Error::AlreadyVoter(_)
@@ -81,6 +82,7 @@ pub(crate) fn short_error(error: &Error) -> String {
         | Error::AlreadyVoter(_)
         | Error::Behind(..)
         | Error::LastVoter
+        | Error::WouldLoseQuorum
         | Error::NoTransferTarget
         | Error::TooManyMembers => "rejected",
     };

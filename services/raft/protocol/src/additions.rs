@@ -22,6 +22,7 @@
 //! |---|---|
 //! | `forwarding.rs` | a client must find the leader itself |
 //! | `bootstrap.rs` | servers that have lost their disks form a second cluster |
+//! | `strict_reconfiguration.rs` | removing a live voter while another is dead stops the cluster |
 //! | `keep_alive.rs` | a long message looks like a dead server |
 //! | `clock.rs` | servers disagree about when a lease expires |
 //! | `validation.rs` | a corrupt message stops a server, or uses up its terms |
@@ -39,5 +40,6 @@ mod keep_alive;
 mod no_op;
 pub(crate) mod pipelining;
 mod pre_vote;
+mod strict_reconfiguration;
 mod successor;
 pub(crate) mod validation;

@@ -26,6 +26,8 @@ pub enum Error {
     Behind(NodeId, u64),
     /// The last voter cannot be removed.
     LastVoter,
+    /// Too few of the voters after this change are responding; the request had no effect.
+    WouldLoseQuorum,
     /// No other voter can become leader.
     NoTransferTarget,
     /// The cluster already has [`MEMBERS_LIMIT`](crate::MEMBERS_LIMIT) members.

@@ -236,6 +236,8 @@ struct Progress<S: StateMachine> {
     // Snapshots, reads and the additions.
     mode: SendMode<S>,
     last_heard: Duration,
+    /// Whether it has responded to this leader, and its connection has not broken since.
+    is_connected: bool,
     /// The latest heartbeat round that it acknowledged.
     round: u64,
     /// The round during which `match_index` last grew.
@@ -280,6 +282,7 @@ impl<S: StateMachine> Progress<S> {
             match_index: Index(0),
             mode: SendMode::Probe { sent: false },
             last_heard: now,
+            is_connected: false,
             round: 0,
             match_round: 0,
             sent_commit: Index(0),

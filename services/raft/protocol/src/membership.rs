@@ -212,6 +212,7 @@ impl<S: StateMachine> Raft<S> {
             }
             ConfChange::Transfer(_) => (),
         }
+        self.require_live_quorum(&next)?; // strict_reconfiguration.rs
         Ok(next)
     }
 

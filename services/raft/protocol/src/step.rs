@@ -108,6 +108,7 @@ impl<S: StateMachine> Raft<S> {
     /// A leader resends what may be lost; a follower may start an election soon.
     fn on_unreachable(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
         if let Some(progress) = self.progress(peer) {
+            progress.is_connected = false;
             progress.restart_probe();
         } else if self.leader == Some(peer) {
             self.fail_forwarded(out);

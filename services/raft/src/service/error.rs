@@ -89,6 +89,10 @@ impl Service {
                 "LAST_VOTER",
                 "etcdserver: re-configuration failed due to not enough started members".into(),
             ),
+            Error::WouldLoseQuorum => {
+                let message = "etcdserver: unhealthy cluster".into();
+                status_with_reason(Code::Unavailable, "WOULD_LOSE_QUORUM", message, [])
+            }
             Error::NoTransferTarget => precondition(
                 "NO_TRANSFER_TARGET",
                 "no voter was ready to take over; the leader is unchanged".into(),

@@ -160,6 +160,7 @@ impl Metrics {
             | Error::AlreadyVoter(_)
             | Error::Behind(..)
             | Error::LastVoter
+            | Error::WouldLoseQuorum
             | Error::NoTransferTarget
             | Error::TooManyMembers => "change",
         };

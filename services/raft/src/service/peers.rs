@@ -14,7 +14,9 @@
 //! Textbook mode has neither of these two defences, because the paper assumes that no disk is lost.
 //!
 //! **Addresses.** The log has the addresses from before a move. So a node starts with those in its
-//! settings, and then takes the latest one from a handshake or from a change of the members.
+//! settings, and then takes the latest one from a handshake or from a change of the members. The
+//! settings name only the initial members. Later members find each other through them, because a
+//! handshake includes the addresses of the nodes that its sender has met.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -64,6 +66,8 @@ struct Details {
     /// The identity that the sender has recorded for the receiver.
     your_identity: Option<u64>,
     has_log: bool,
+    /// The addresses at which the sender has met other nodes since it started.
+    addresses: BTreeMap<NodeId, String>,
 }
 
 /// What this node knows of the other nodes.
@@ -88,6 +92,10 @@ struct State {
     recorded: BTreeMap<NodeId, u64>,
     /// The identity of each node that this process has accepted.
     met: BTreeMap<NodeId, u64>,
+    /// The addresses of the members among them.
+    addresses: BTreeMap<NodeId, String>,
+    /// Member addresses that other nodes have reported, and that this node has not tried yet.
+    reported_addresses: BTreeMap<NodeId, String>,
     /// The nodes that reject this one, and why.
     rejected_by: BTreeMap<NodeId, String>,
 }
@@ -149,7 +157,10 @@ impl Membership {
     /// What this node waits for while it has no leader, and how to end the wait.
     pub(super) fn waiting(&self, links: &Links) -> String {
         if self.members_without_me().is_some() {
-            return "waits to be a member; `ensemble raft member add` adds it".to_owned();
+            let Node { id: NodeId(id), address, .. } = &*self.node;
+            return format!(
+                "waits to be a member; `ensemble raft member add {id} {address}` adds it"
+            );
         }
         let mut unlinked = self.other_voters();
         unlinked.retain(|id| !links.is_linked(*id));
@@ -169,8 +180,8 @@ impl Membership {
                 list(&unmet)
             )
         } else if unlinked.is_empty() {
-            "waits for a leader; `ensemble raft status` shows the other nodes, and `ensemble \
-             fault heal` ends injected faults"
+            "waits for a leader; `ensemble raft member list` shows whether it is still a member, \
+             and `ensemble fault heal` ends injected faults"
                 .to_owned()
         } else {
             format!(
@@ -190,6 +201,19 @@ impl Membership {
     fn unmet<'a>(&'a self, state: &'a State) -> impl Iterator<Item = NodeId> + 'a {
         let initial = self.node.owner.initial_members.iter().copied();
         initial.filter(|id| *id != self.node.id && !state.met.contains_key(id))
+    }
+
+    /// Records what an accepted peer has said about itself and about the other members.
+    fn record_meeting(&self, peer: &Peer, mut details: Details) {
+        let mut state = lock(&self.state);
+        let members = &state.configuration.clone().members;
+        state.met.insert(peer.id, details.identity);
+        state.addresses.insert(peer.id, peer.address.clone());
+        state.addresses.retain(|id, _| members.contains_key(id));
+        // This node's own settings take precedence over what it hears from others.
+        let configured = &self.node.initial_members.0;
+        details.addresses.retain(|id, _| members.contains_key(id) && !configured.contains_key(id));
+        state.reported_addresses.extend(details.addresses);
     }
 
     /// Records why a peer rejects this node, or that it does not.
@@ -281,6 +305,7 @@ impl Hooks for LinkChecks {
             identity: node.storage.identity(),
             your_identity: state.recorded.get(&to).copied(),
             has_log: state.has_log,
+            addresses: state.addresses.clone(),
         };
         serde_json::to_vec(&details).expect("numbers can be written").into()
     }
@@ -312,7 +337,7 @@ impl Hooks for LinkChecks {
             return Err(rejection(CALLED_NODE_IS_NEW, other_directory(node.id)));
         }
         membership.record_rejection(peer.id, None);
-        lock(&membership.state).met.insert(peer.id, theirs.identity);
+        membership.record_meeting(peer, theirs);
         membership.has_met_peer.notify_one();
         membership.record_identities(&[peer.id]).await.map_err(failed)
     }
@@ -357,6 +382,10 @@ impl Service {
         // Counts rounds, because a process that is still starting or is stalled accepts no call.
         let mut waited = Duration::ZERO;
         loop {
+            let reported = std::mem::take(&mut lock(&membership.state).reported_addresses);
+            for (id, address) in reported.iter().filter(|(id, _)| !self.0.peers.is_linked(**id)) {
+                self.0.peers.add(peer(*id, address));
+            }
             let mut linked = membership.other_members();
             linked.iter().for_each(|id| self.0.peers.connect(*id));
             linked.retain(|id| self.0.peers.is_linked(*id));
@@ -382,8 +411,20 @@ impl Service {
         }
     }
 
-    /// Writes this node's address to the log if it has changed, because clients read it there.
+    /// Writes this node's address to the log, where clients read it, if its settings have changed.
+    /// Doing so at every start would undo an operator's `member update`.
     pub(super) async fn announce_address(self) {
+        let Node { address, storage, .. } = &*self.0.node;
+        if storage.announced_address().await.as_ref() == Some(address) {
+            return;
+        }
+        self.update_listed_address().await;
+        if let Err(error) = storage.set_announced_address(address).await {
+            tracing::error!(reason = format!("{error:#}"), "cannot store this node's address");
+        }
+    }
+
+    async fn update_listed_address(&self) {
         let Node { id, address, .. } = &*self.0.node;
         loop {
             sleep(ANNOUNCE_INTERVAL).await;

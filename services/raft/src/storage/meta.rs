@@ -30,6 +30,9 @@ pub(super) struct Meta {
     /// Whether this node may form a new cluster; none until that is decided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) bootstrap: Option<bool>,
+    /// The address that this node last announced to its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) announced_address: Option<String>,
 }
 
 impl Meta {
@@ -42,6 +45,7 @@ impl Meta {
             initial_members: owner.initial_members.clone(),
             peers: BTreeMap::new(),
             bootstrap: None,
+            announced_address: None,
         }
     }
 

@@ -77,6 +77,7 @@ async fn replace_log(
     let mut updated = meta.clone();
     updated.recovered_identity = Some(chassis::seed());
     updated.peers.clear();
+    updated.announced_address = None;
     storage.write_meta(&mut meta, updated).await?;
 
     state.skip_to(crate::revision_after_disaster(state.revision()));

@@ -106,7 +106,10 @@ impl Links {
         let probe = pb::Handshake { is_probe: true, ..self.handshake(peer.id, 0) };
         attach_handshake(request.metadata_mut(), &probe);
         let response = PeerServiceClient::new(channel).link(request).await.ok()?;
-        Some(read_handshake(response.metadata())?.incarnation)
+        let remote = read_handshake(response.metadata())?;
+        // After a move, the old address may belong to another cluster's node with the same id.
+        self.0.hooks.check_details(peer, &remote.details).await.ok()?;
+        Some(remote.incarnation)
     }
 
     /// Logs a rejection once, although the other node retries.

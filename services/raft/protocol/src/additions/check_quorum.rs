@@ -38,6 +38,7 @@ impl<S: StateMachine> Raft<S> {
         let now = self.now;
         if let Some(progress) = self.progress(member) {
             progress.last_heard = now;
+            progress.is_connected = true;
         }
     }
 

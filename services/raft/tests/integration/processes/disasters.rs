@@ -121,11 +121,11 @@ async fn follower_with_an_older_copy_of_its_directory_catches_up() {
 
 #[tokio::test]
 async fn cluster_continues_after_all_addresses_have_changed() {
-    let mut cluster = RaftCluster::start(3, &[]).await;
-    // The second round has a member whose address is in the settings of no other node.
-    for size in [3, 4] {
-        if size == 4 {
-            cluster.grow(4).await;
+    // In the second round, a majority has addresses that are in no other node's settings.
+    for (initial_size, size) in [(3, 3), (1, 4)] {
+        let mut cluster = RaftCluster::start(initial_size, &[]).await;
+        for id in initial_size + 1..=size {
+            cluster.grow(id).await;
         }
         cluster.client().session().send(put("k", "1")).await.unwrap();
         cluster.wait_for_replication().await;
@@ -151,8 +151,8 @@ async fn cluster_continues_after_all_addresses_have_changed() {
             })
             .await;
         }
+        assert_eq!(client.send(get("k")).await.unwrap().kvs[0].version, 2);
     }
-    assert_eq!(cluster.client().send(get("k")).await.unwrap().kvs[0].version, 4);
 }
 
 #[tokio::test]

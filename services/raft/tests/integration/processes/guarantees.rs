@@ -7,7 +7,6 @@ use chassis::client::channel::Connector;
 use chassis::client::health::{self, Status};
 use chassis::client::inject::{Direction, Injection};
 use proto::ensemble::raft::v1 as pb;
-use proto::ensemble::raft::v1::peer_service_client::PeerServiceClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use raft::client::{Client, Error, Options};
@@ -75,16 +74,6 @@ async fn new_member_catches_up_by_snapshot() {
     cluster.wait_for_replication().await;
     let joined = cluster.status(3).await;
     assert!(joined.snapshot > 0 && joined.keys == 100, "{joined:?}");
-    // The node rejoins if it is removed while it is down.
-    cluster.nodes.kill(3);
-    cluster.remove(3).await;
-    cluster.run(3);
-    // A heartbeat from before the removal may still be queued for it.
-    let term = cluster.status(3).await.term;
-    let leader_id = joined.leader.unwrap_or(1);
-    let heartbeat = pb::AppendEntriesRequest { term, leader_id, ..<_>::default() };
-    let _ = PeerServiceClient::new(cluster.channel(3).await).append_entries(heartbeat).await;
-    cluster.wait_for_voter(3).await;
 }
 
 #[tokio::test]

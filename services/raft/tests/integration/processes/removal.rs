@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use chassis::client::channel::Connector;
 use proto::etcdserverpb::kv_client::KvClient;
-use raft::client::{Client, Options};
+use raft::client::{Client, Options, members};
+use testing::wait::until;
 use tokio::net::{TcpListener, TcpStream};
 use tonic::{Code, Status};
 
@@ -66,14 +67,31 @@ async fn removed_member_sends_its_clients_to_another_node() {
 }
 
 #[tokio::test]
-async fn node_that_is_removed_right_after_joining_does_not_join_again() {
-    let mut cluster = RaftCluster::start(3, &[]).await;
-    cluster.run(4);
-    cluster.wait_for_voter(4).await;
+async fn membership_changes_outlast_restarts() {
+    let mut cluster = RaftCluster::start(1, &[]).await;
+    for id in 2..=4 {
+        cluster.grow(id).await;
+    }
+    // Node 4 is removed while it runs. Node 3 is down, so it never learns of its removal.
     cluster.remove(4).await;
-    // Nothing signals that a node does not retry, so this waits for two retry intervals.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.nodes.kill(3);
+    cluster.remove(3).await;
+    let meta = cluster.directory(2).join("meta");
+    let has_announced = || std::fs::read_to_string(&meta).unwrap().contains("announced_address");
+    until(&cluster.nodes[2], async || has_announced().then_some(())).await;
+    let alias = start_balancer(Arc::new(Mutex::new(cluster.nodes.address(2).to_owned()))).await;
+    let client = cluster.client();
+    until(&cluster.nodes[1], async || client.send(members::add(2, &alias, false)).await.ok()).await;
+
+    cluster.nodes.kill(2);
     cluster.nodes.kill(4);
-    let members = cluster.status(cluster.leader().await).await.members;
-    assert_eq!(members.len(), 3, "{members:?}");
+    for id in 2..=4 {
+        cluster.run(id);
+        cluster.status(id).await;
+    }
+    // Nothing signals that a node will never ask to join, so this gives each several chances.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let listed = cluster.status(1).await.members.into_iter().filter_map(|status| status.member);
+    let addresses: Vec<_> = listed.map(|member| member.address).collect();
+    assert_eq!(addresses, [cluster.nodes.address(1), &alias]);
 }

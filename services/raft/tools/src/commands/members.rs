@@ -36,12 +36,12 @@ pub(super) enum Members {
         id: u64,
     },
     /// Remove a member, which may be the leader
+    ///
+    /// The removal is refused unless a majority of the remaining voters is responding. The node
+    /// stays out of the cluster, even if it restarts, until you add it again or delete its data.
     Remove {
         /// The member
         id: u64,
-        /// Succeed if it is not a member
-        #[arg(long)]
-        if_member: bool,
     },
     /// List the members
     List,
@@ -63,11 +63,14 @@ impl Members {
                 let result = client.send(members::promote(id)).await.map(drop);
                 (id, result, format!("node {id} votes"))
             }
-            Self::Remove { id, if_member } => {
-                let mut result = client.send(members::remove(id)).await.map(drop);
-                let is_rejected = matches!(result, Err(Error::Rejected(_)));
-                if if_member && is_rejected && is_absent(session, client, id).await {
-                    result = Ok(());
+            Self::Remove { id } => {
+                let result = client.send(members::remove(id)).await.map(drop);
+                if let Err(error @ Error::Unavailable(_)) = result {
+                    return Err(failure(format!("member {id}"))(error).remedy(
+                        "nothing was changed, because a majority of the remaining voters must be \
+                         responding; start or remove the silent ones in `ensemble raft member \
+                         list` first",
+                    ));
                 }
                 (id, result, format!("node {id} is removed"))
             }
@@ -91,12 +94,6 @@ pub(super) async fn transfer(
     };
     session.respond(format!("node {leader} is the leader"), json!({ "leader": leader })).await;
     Ok(())
-}
-
-/// Whether the latest configuration lacks this node.
-async fn is_absent(session: &Session, client: &Client, id: u64) -> bool {
-    let rows = status::rows(session, client).await;
-    status::latest(&rows).is_some_and(|it| members_of(it).iter().all(|member| member.id != id))
 }
 
 async fn list(session: &Session, client: &Client) -> Result<(), Failure> {
