@@ -223,7 +223,7 @@ async fn run_host(options: &maelstrom::Options, output: &Path) -> Result<()> {
         Progress::Event(text) => println!("{text}"),
         Progress::Operations(_) => (),
     };
-    let run = maelstrom::run(options, 1, output, None, on_progress, pending()).await?;
+    let run = maelstrom::run(options, 1, output, None, on_progress, pending).await?;
     fs::write(output.join("history.jsonl"), fault_test::json_lines(&run.history))?;
     fs::write(output.join("report.html"), fault_test::html("benchmark", "", String::new(), &run))?;
     let results: Vec<_> = run.results.iter().filter(|it| it.verdict() != Verdict::Passed).collect();

@@ -15,8 +15,6 @@ use crate::workload::{Malformed, Request, Workload};
 
 /// How long a node may take to start, in microseconds.
 const SETUP_TIMEOUT_US: u64 = 10_000_000;
-/// The maximum size of the responses in the history, as JSON.
-const HISTORY_MIB: usize = 64;
 /// The error codes which promise that a request had no effect.
 const DEFINITE_ERRORS: [i64; 9] = [1, 10, 11, 12, 14, 20, 21, 22, 30];
 
@@ -36,7 +34,8 @@ pub(crate) struct Clients {
     /// Those of them that wait for no response.
     idle: Vec<usize>,
     deadlines: BTreeSet<(u64, usize)>,
-    history_bytes: usize,
+    /// The size of the responses in the history, as JSON.
+    pub(crate) history_bytes: usize,
 }
 
 #[derive(Default)]
@@ -237,9 +236,6 @@ impl Clients {
                     Mistake::MissingField { what, field, expected, line: line() }
                 })?;
                 self.history_bytes += response.to_string().len();
-                if HISTORY_MIB << 20 < self.history_bytes {
-                    return Err(Mistake::TooMuchOutput { mebibytes: HISTORY_MIB });
-                }
                 Outcome::Succeeded(response)
             }
         };

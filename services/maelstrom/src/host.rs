@@ -2,7 +2,8 @@
 //!
 //! It initialises the nodes, and sends requests and injects faults until the time limit. It then
 //! heals all faults, waits until requests succeed again, and reads from all nodes until they agree.
-//! A mistake in the protocol ends it early.
+//! A mistake in the protocol ends it early. So do an interruption and the host's own limits, after
+//! which the test cannot pass.
 
 mod ending;
 mod faults;
@@ -29,7 +30,9 @@ use crate::workload::{self, Request};
 
 /// The maximum size of the messages that the network delays.
 const NETWORK_MIB: usize = 64;
-/// The clients stop at this number of operations.
+/// The maximum size of the responses in the history, as JSON.
+const HISTORY_MIB: usize = 64;
+/// The maximum number of operations in the history.
 const OPERATIONS_LIMIT: usize = 1_000_000;
 /// Clients that are further behind their rate than this do not catch up, in microseconds.
 const MAX_LAG_US: u64 = 20_000;
@@ -37,6 +40,7 @@ const MAX_LAG_US: u64 = 20_000;
 const HOLD_US: u64 = 10_000;
 /// How long a silent node has to exit after its input is closed, in microseconds.
 const DIAGNOSIS_US: u64 = 2_000_000;
+const INTERRUPTED: &str = "the test was interrupted";
 
 /// Something that has happened outside the host. Nodes are numbered from 0.
 #[derive(Debug)]
@@ -51,6 +55,10 @@ pub enum Input<'a> {
     Exited(usize, Exit),
     /// The user has requested a change.
     Command(Command),
+    /// The user has interrupted the test. The host still heals the faults and sends final reads.
+    Interrupt,
+    /// The test must end at once.
+    Abort,
 }
 
 /// The end of a process.
@@ -151,6 +159,11 @@ pub struct Host {
     /// The node that has broken the protocol, and how.
     mistake: Option<(usize, Mistake)>,
     problems: Vec<String>,
+    is_interrupted: bool,
+    /// Whether the test has ended without giving the nodes time to recover and agree.
+    is_aborted: bool,
+    /// How far the final reads had come after their previous round.
+    final_progress: u64,
     first_timeout: Option<Timeout>,
     /// The numbers of all messages, of those without a client, and of the dropped ones.
     messages: u64,
@@ -186,6 +199,9 @@ impl Host {
             silent_nodes: Vec::new(),
             mistake: None,
             problems: Vec::new(),
+            is_interrupted: false,
+            is_aborted: false,
+            final_progress: 0,
             first_timeout: None,
             messages: 0,
             server_messages: 0,
@@ -205,11 +221,16 @@ impl Host {
             Input::Line(node, line) => self.on_line(node, line),
             Input::Exited(node, exit) => self.on_exit(node, exit),
             Input::Command(command) => self.on_command(command),
+            Input::Interrupt => self.interrupt(),
+            Input::Abort => self.abort(INTERRUPTED.to_owned()),
         }
         self.deliver_due_messages();
         self.expire_requests();
         self.advance();
         self.deliver_due_messages();
+        if let Some(limit) = self.exceeded_limit() {
+            self.abort(format!("the test stopped early, because {limit}"));
+        }
     }
 
     /// When the host needs [`Input::Timeout`], as the time since the start.
@@ -244,9 +265,36 @@ impl Host {
         }
     }
 
-    /// Whether the test has ended because a node did not respond in time.
-    pub(crate) fn has_timed_out(&self) -> bool {
-        matches!(self.mistake, Some((_, Mistake::NoResponse { .. } | Mistake::NotFlushed { .. })))
+    fn interrupt(&mut self) {
+        self.is_interrupted = true;
+        self.report_problem(INTERRUPTED.to_owned());
+        self.progress("healing all faults and checking the history; Ctrl-C skips the wait".into());
+        self.on_command(Command::Finish);
+    }
+
+    fn abort(&mut self, reason: String) {
+        self.is_aborted = true;
+        self.report_problem(reason);
+        self.phase = Phase::Done;
+    }
+
+    /// Says what the host has run out of, and how to avoid that. A correct node can reach each of
+    /// these limits, so none of them is a violation.
+    fn exceeded_limit(&self) -> Option<String> {
+        let remedy = "lower --rate or --time-limit";
+        if OPERATIONS_LIMIT <= self.clients.history.operations.len() {
+            Some(format!("the history reached {OPERATIONS_LIMIT} operations; {remedy}"))
+        } else if HISTORY_MIB << 20 < self.clients.history_bytes {
+            Some(format!("the responses in the history exceeded {HISTORY_MIB} MiB; {remedy}"))
+        } else if NETWORK_MIB << 20 < self.network.bytes {
+            Some(format!(
+                "the delayed messages exceeded {NETWORK_MIB} MiB; send fewer or smaller messages"
+            ))
+        } else if self.services.is_full {
+            Some(format!("the key-value services are full; store less data, or {remedy}"))
+        } else {
+            None
+        }
     }
 
     /// Keeps the test from passing.
@@ -302,9 +350,6 @@ impl Host {
                     self.run_nemesis();
                 }
                 self.send(Address::Node(node), src, to, body);
-                if NETWORK_MIB << 20 < self.network.bytes {
-                    self.fail(node, Mistake::TooMuchOutput { mebibytes: NETWORK_MIB });
-                }
             }
         }
     }
@@ -447,11 +492,6 @@ impl Host {
                 self.run_nemesis();
                 let request_us = self.send_due_requests(request_us, self.options.rate);
                 self.phase = Phase::Running { until_us, request_us };
-                if OPERATIONS_LIMIT <= self.clients.history.operations.len() {
-                    self.report_problem(format!("stopped at {OPERATIONS_LIMIT} operations"));
-                    self.heal();
-                    self.stop_requests();
-                }
             }
             Phase::Recovering { since_us, request_us } => self.recover(since_us, request_us),
             Phase::Draining if is_quiet => match self.first_timeout.take() {

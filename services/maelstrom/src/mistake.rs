@@ -26,10 +26,14 @@ pub(crate) enum Mistake {
     NoLineFeed { line: String },
     Exited { status: String, log: Vec<String> },
     NotReading { mebibytes: usize },
-    TooMuchOutput { mebibytes: usize },
 }
 
 impl Mistake {
+    /// Whether a correct node could make this mistake just by being slow.
+    pub(crate) fn is_lateness(&self) -> bool {
+        matches!(self, Self::NoResponse { .. } | Self::NotFlushed { .. } | Self::NotReading { .. })
+    }
+
     /// Explains the mistake of the node with this name.
     pub(crate) fn explain(&self, node: &str, nodes: &[String]) -> String {
         let lines = self.evidence().iter().map(|line| format!("\n    {}", excerpt(line)));
@@ -80,9 +84,6 @@ impl Mistake {
             Self::NotReading { mebibytes } => {
                 format!("does not keep up with its standard input, where {mebibytes} MiB wait")
             }
-            Self::TooMuchOutput { mebibytes } => {
-                format!("sent more than the {mebibytes} MiB that the test can hold")
-            }
         }
     }
 
@@ -104,7 +105,7 @@ impl Mistake {
             | Self::NotFlushed { line, .. }
             | Self::NoLineFeed { line } => std::slice::from_ref(line),
             Self::Exited { log, .. } => log,
-            Self::NotReading { .. } | Self::TooMuchOutput { .. } => &[],
+            Self::NotReading { .. } => &[],
         }
     }
 
@@ -156,7 +157,6 @@ impl Mistake {
             Self::NotReading { .. } => {
                 "Keep reading while the node waits for a response, or send it fewer messages".into()
             }
-            Self::TooMuchOutput { .. } => "Send fewer or smaller messages".into(),
         }
     }
 }

@@ -96,6 +96,10 @@ pub struct Options {
     /// Print each message when it is delivered
     #[arg(long)]
     pub log_net_recv: bool,
+    /// Give a verdict even if the machine is overloaded. Ensemble's own tests use this, because
+    /// their nodes need almost no processor time
+    #[arg(long, hide = true)]
+    pub ignore_overload: bool,
 }
 
 /// The name of a workload.

@@ -25,8 +25,6 @@ const SLOWDOWN_LIMIT: u32 = 8;
 /// An overload has at least this many slow probes, and at least one in this many is slow. A busy
 /// moment neither spoils a long test nor explains a long outage.
 const SLOW_PROBES: usize = 3;
-/// The checks of the workloads that demand something only in the end.
-const EVENTUAL_CHECKS: [&str; 4] = ["broadcast/no-loss", "g-set/no-loss", "/sum", "/convergence"];
 
 /// Measures the delays of this process until it is dropped.
 pub(crate) struct Monitor {
@@ -74,23 +72,11 @@ impl Monitor {
         *lock(&self.delays) = Delays::default();
     }
 
-    /// After an overload, makes the run inconclusive unless it has violated safety. `has_timed_out`
-    /// says that the only mistake in the protocol is a late response. Returns whether there was an
-    /// overload.
-    pub(crate) fn qualify(&self, test_run: &mut TestRun, has_timed_out: bool) -> bool {
+    /// After an overload, makes the run inconclusive unless it has violated safety. Returns whether
+    /// there was an overload.
+    pub(crate) fn qualify(&self, test_run: &mut TestRun) -> bool {
         let Some(evidence) = lock(&self.delays).evidence() else { return false };
-        for result in &mut test_run.results {
-            let is_liveness = match result.id {
-                "test/protocol" => has_timed_out,
-                id => id.starts_with("test/") || EVENTUAL_CHECKS.iter().any(|it| id.ends_with(it)),
-            };
-            if let Some(violation) = result.violation.take_if(|_| is_liveness) {
-                let what = violation.reason.lines().next().unwrap_or_default();
-                let what = what.trim_end_matches([':', '.']);
-                result.inconclusive_reason =
-                    Some(format!("{what}, perhaps because of the overload"));
-            }
-        }
+        test_run.results.iter_mut().for_each(|result| result.excuse("the overload"));
         test_run.problems.push(format!(
             "the machine was overloaded: {evidence}; stop other programs, lower --rate or \
              --node-count, or let the nodes send fewer messages"
@@ -148,20 +134,15 @@ mod tests {
 
     #[test]
     fn overload_excuses_only_violations_of_liveness() {
-        for (id, has_timed_out, expected) in [
-            ("test/availability", false, Verdict::Inconclusive),
-            ("broadcast/no-loss", false, Verdict::Inconclusive),
-            ("test/protocol", true, Verdict::Inconclusive),
-            ("test/protocol", false, Verdict::Failed),
-            ("kafka/no-loss", false, Verdict::Failed),
-        ] {
+        for (is_liveness, expected) in [(true, Verdict::Inconclusive), (false, Verdict::Failed)] {
             let violation = Violation { reason: String::new(), operations: Vec::new() };
-            let results = vec![CheckResult::new(id, "", 1, Some(violation))];
+            let result = CheckResult::new("id", "", 1, Some(violation));
+            let results = vec![CheckResult { is_liveness, ..result }];
             let mut test_run = TestRun { results, ..TestRun::default() };
             let monitor = Monitor::start().unwrap();
             monitor.add_timer(Duration::ZERO, LATENESS_LIMIT);
-            monitor.qualify(&mut test_run, has_timed_out);
-            assert_eq!(test_run.verdict(), expected, "{id}");
+            monitor.qualify(&mut test_run);
+            assert_eq!(test_run.verdict(), expected);
         }
     }
 }

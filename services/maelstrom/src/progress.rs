@@ -24,7 +24,8 @@ pub(crate) fn check_each_kind(history: &History) -> CheckResult {
     let checked = attempts.len();
     attempts.retain(|name, _| history.succeeded(name).next().is_none());
     let result = |violation| {
-        CheckResult::new("test/progress", "Each kind of request succeeds", checked, violation)
+        let title = "Each kind of request succeeds at least once";
+        CheckResult::new("test/progress", title, checked, violation).liveness()
     };
     let Some((name, indexes)) = attempts.into_iter().max_by_key(|(_, it)| it.len()) else {
         return result(None);
@@ -48,12 +49,18 @@ pub(crate) struct Outage {
 
 /// Checks that the nodes work in the end: as a whole, and each of the [`serving_nodes`].
 pub(crate) fn check_recovery(history: &History, outage: Option<&Outage>) -> CheckResult {
-    let title = "When all faults are healed, the nodes serve requests";
+    let title = "When all faults are healed, the cluster serves requests";
     // The start, and each fault.
     let checked = 1 + history.faults.len();
-    let result = |violation| CheckResult::new("test/recovery", title, checked, violation);
+    let result =
+        |violation| CheckResult::new("test/recovery", title, checked, violation).liveness();
     let Some(Outage { period_us, names, has_tried_all_nodes }) = outage else {
-        return result(find_silent_node(history));
+        let result = result(find_silent_node(history));
+        if history.operations.iter().all(|operation| operation.response().is_none()) {
+            return result.inconclusive("no request has ever succeeded");
+        }
+        let seen = describe_idle_nodes(history).filter(|_| result.violation.is_none());
+        return CheckResult { seen, ..result };
     };
     let attempts = names.iter().flat_map(|name| history.of(name));
     let attempts = attempts.filter(|(_, it)| !is_final(it) && period_us.contains(&it.began_us));
@@ -85,6 +92,22 @@ pub(crate) fn serving_nodes(history: &History) -> BTreeSet<&str> {
     let changes = nodes.windows(2).filter(|pair| pair[0] != pair[1]).count();
     let has_only_a_leader = changes < MIN_CHANGES + 2 * history.faults.len();
     nodes.into_iter().filter(|_| !has_only_a_leader).collect()
+}
+
+/// Names the nodes that have served none of their final requests.
+fn describe_idle_nodes(history: &History) -> Option<String> {
+    let requests = history.operations.iter().filter(|operation| is_final(operation));
+    let mut idle: BTreeSet<_> = requests.clone().map(node).collect();
+    for request in requests.filter(|request| request.response().is_some()) {
+        idle.remove(node(request));
+    }
+    (!idle.is_empty()).then(|| {
+        format!(
+            "No final request succeeded at {}. That is expected only if a leader serves all \
+             clients; --availability total requires every node to serve them.",
+            Vec::from_iter(idle).join(", ")
+        )
+    })
 }
 
 fn find_silent_node(history: &History) -> Option<Violation> {
@@ -126,5 +149,6 @@ pub(crate) fn check_availability(history: &History, required: f64) -> CheckResul
     } else {
         "Every request succeeds".to_owned()
     };
-    CheckResult::new("test/availability", title, total, violation)
+    let result = CheckResult::new("test/availability", title, total, violation).liveness();
+    CheckResult { limit: "the final requests are not counted", ..result }
 }

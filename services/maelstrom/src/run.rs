@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{fs, mem};
 
 use anyhow::{Context as _, Result, bail};
+use chassis::platform::StopSignal;
 use chassis::platform::shim::{adopt_orphans, kill_descendants};
 use fault_test::{Message, NodeLog, TestRun, Verdict};
 use tokio::sync::mpsc;
@@ -46,7 +47,8 @@ pub enum Progress {
 }
 
 /// Runs a test and checks it. It writes `messages.jsonl`, `NODE.log` and the nodes' `files` into
-/// `directory`. When `interrupted` completes, the requests end early, and the test cannot pass.
+/// `directory`. After a signal the test cannot pass: the first Ctrl-C ends the requests, and any
+/// other signal also skips the final reads. `next_signal` must be cancel safe.
 ///
 /// When it returns or is dropped, it kills all children of this process.
 ///
@@ -59,7 +61,7 @@ pub async fn run(
     directory: &Path,
     live: Option<(Live, mpsc::Receiver<Command>)>,
     on_progress: impl Fn(Progress),
-    interrupted: impl Future<Output = ()>,
+    next_signal: impl AsyncFnMut() -> StopSignal,
 ) -> Result<TestRun> {
     let host = Host::new(options, seed);
     let cannot_write = || format!("cannot write to {}", directory.display());
@@ -98,7 +100,7 @@ pub async fn run(
         on_progress: &on_progress,
         _descendants: Descendants,
     };
-    driver.run(receiver, commands, interrupted).await?;
+    driver.run(receiver, commands, next_signal).await?;
     driver.finish(directory).with_context(cannot_write)
 }
 
@@ -145,9 +147,8 @@ impl Driver<'_> {
         &mut self,
         mut outputs: mpsc::Receiver<(usize, Output)>,
         mut commands: Option<mpsc::Receiver<Command>>,
-        interrupted: impl Future<Output = ()>,
+        mut next_signal: impl AsyncFnMut() -> StopSignal,
     ) -> Result<()> {
-        let mut interrupted = std::pin::pin!(interrupted);
         let mut is_interrupted = false;
         let mut timer = std::pin::pin!(sleep(Duration::ZERO));
         let mut statuses = 0;
@@ -172,10 +173,10 @@ impl Driver<'_> {
                     statuses += 1;
                     self.show_status(STATUS_INTERVAL * statuses == SLOW_START)?;
                 }
-                () = &mut interrupted, if !is_interrupted => {
+                signal = next_signal() => {
+                    let may_wait = signal == StopSignal::Interrupt && !is_interrupted;
                     is_interrupted = true;
-                    self.host.report_problem("the test was interrupted".to_owned());
-                    self.step(Input::Command(Command::Finish))?;
+                    self.step(if may_wait { Input::Interrupt } else { Input::Abort })?;
                 }
             }
         }
@@ -320,13 +321,12 @@ impl Driver<'_> {
 
     /// Kills the nodes, checks the history, and explains a violation.
     fn finish(self, directory: &Path) -> io::Result<TestRun> {
-        let Self { host, nodes, logs, mut journal, monitor, .. } = self;
+        let Self { options, host, nodes, logs, mut journal, monitor, .. } = self;
         drop(nodes);
         journal.flush()?;
         let names = host.names.nodes.clone();
-        let has_timed_out = host.has_timed_out();
         let (mut test_run, lost) = host.finish();
-        let was_overloaded = monitor.qualify(&mut test_run, has_timed_out);
+        let was_overloaded = !options.ignore_overload && monitor.qualify(&mut test_run);
         let lost = lost.filter(|_| !was_overloaded);
         if test_run.verdict() == Verdict::Failed {
             counterexample::explain(&mut test_run, lost.as_ref(), &journal)?;

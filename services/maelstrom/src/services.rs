@@ -31,6 +31,8 @@ pub(crate) struct Services {
     sequential: Sequential,
     last_write_wins: LastWriteWins,
     next_timestamp: u64,
+    /// Whether a store has rejected a change because of [`BYTES_LIMIT`].
+    pub(crate) is_full: bool,
 }
 
 impl Services {
@@ -52,6 +54,7 @@ impl Services {
             Err(response) => return response,
         };
         if request.action != Action::Read && self.bytes() + bytes(body) > BYTES_LIMIT {
+            self.is_full = true;
             let text = format!("the key-value services are full at {} MiB", BYTES_LIMIT >> 20);
             return error(TEMPORARILY_UNAVAILABLE, &text);
         }
@@ -62,14 +65,15 @@ impl Services {
         }
     }
 
-    /// While this is set, a read of seq-kv sees no newer state than the last request of its client.
+    /// While this is set, a request that changes nothing in seq-kv sees no newer state than the
+    /// previous request of its client.
     pub(crate) fn hold_back_reads(&mut self, is_held: bool) {
         self.sequential.holds_back_reads = is_held;
     }
 
-    /// Whether that has kept a client from a newer value.
-    pub(crate) fn has_held_back_a_read(&self) -> bool {
-        self.sequential.has_held_back_a_read
+    /// How many requests seq-kv has answered from an outdated value.
+    pub(crate) fn stale_responses(&self) -> usize {
+        self.sequential.stale_responses
     }
 
     fn timestamp(&mut self, body: &Value) -> Value {
@@ -182,14 +186,18 @@ struct Sequential {
     /// The number of the last state that each client has seen.
     positions: BTreeMap<String, usize>,
     holds_back_reads: bool,
-    has_held_back_a_read: bool,
+    stale_responses: usize,
 }
 
 impl Sequential {
     fn execute(&mut self, client: &str, request: &Request<'_>, random: &mut StdRng) -> Value {
         let oldest = self.version - self.undo_log.len();
         let position = self.positions.entry(client.to_owned()).or_default();
-        let is_held = self.holds_back_reads && request.action == Action::Read;
+        // A compare-and-set of a value to itself is only a read, and so is a repeated write. One
+        // that tries to change the value is not held back, because it could then fail forever.
+        let is_update =
+            matches!(request.action, Action::CompareAndSet { from, to, .. } if from != to);
+        let is_held = self.holds_back_reads && !is_update;
         *position = oldest.max(*position);
         if !is_held {
             *position = random.random_range(*position..=self.version);
@@ -197,12 +205,12 @@ impl Sequential {
         let current = self.newest.entries.get(&request.key);
         let mut later_changes = self.undo_log.iter().skip(*position - oldest);
         let undone = later_changes.find(|(key, _)| *key == request.key);
-        self.has_held_back_a_read |= is_held && undone.is_some();
         let stale = undone.map_or(current, |(_, previous)| previous.as_ref()).map(|it| &*it.value);
         let (response, new) = request.evaluate(stale);
         // A request that changes nothing can happen in the past. That includes a write of the
         // value that the key had then.
         if new.is_none() || new == stale {
+            self.stale_responses += usize::from(stale != current.map(|it| &*it.value));
             return response;
         }
         if self.undo_log.len() == STALENESS_LIMIT {

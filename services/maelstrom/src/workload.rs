@@ -98,6 +98,12 @@ pub trait Workload {
         false
     }
 
+    /// A number that rises while the final reads work through the keys. The timeout starts again
+    /// whenever it does, so that a long history or a slow node leaves no key unread.
+    fn final_progress(&self) -> u64 {
+        0
+    }
+
     /// The longest time between two rounds of final reads.
     fn final_interval(&self) -> Duration {
         Duration::from_millis(100)

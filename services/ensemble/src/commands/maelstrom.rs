@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
-use chassis::platform::{StopSignal, StopSignals};
+use chassis::platform::StopSignal;
 use clap::{Args, Subcommand, ValueEnum as _, value_parser};
 use fault_test::{TestRun, Verdict};
 use maelstrom::live::{self, Live};
 use maelstrom::scaffold::{self, Language};
 use maelstrom::{Options, Progress, watch};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use super::Context;
 use super::fault_test::output::Output;
@@ -114,20 +114,24 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
 impl Test {
     async fn run(&self, context: &Context) -> Result<ExitCode> {
         let output = Output::new(NAME, self.output.as_deref(), context)?;
-        output.remove_previous_run()?;
         let _lock = claim(&output)?;
         let mut signals = stop_signals()?;
         let first = self.options.seed.unwrap_or_else(short_seed);
         let mut verdict = Verdict::Passed;
         for seed in (0..self.test_count).map(|number| first.wrapping_add(number)) {
+            output.remove_previous_run()?;
             let live = if self.watch { Some(self.serve().await?) } else { None };
             let viewer = live.as_ref().map(|(live, _)| live.clone());
-            let Some(test_run) = self.run_once(seed, &output, live, &mut signals).await? else {
-                return Ok(ExitCode::from(command::INTERRUPTED));
+            let mut is_terminated = false;
+            let next_signal = async || {
+                let signal = signals.next().await;
+                is_terminated = signal == StopSignal::Terminate;
+                signal
             };
+            let test_run = self.run_once(seed, &output, live, next_signal).await?;
             self.report(seed, &test_run, &output, context)?;
             verdict = test_run.verdict();
-            if let Some(viewer) = viewer {
+            if let Some(viewer) = viewer.filter(|_| !is_terminated) {
                 viewer.state().result = Some((verdict, fs::read_to_string(output.report())?));
                 eprintln!("ensemble: the page shows the result until Ctrl-C");
                 signals.next().await;
@@ -149,14 +153,13 @@ impl Test {
         Ok((live, commands))
     }
 
-    /// Returns `None` if the user has aborted the test.
     async fn run_once(
         &self,
         seed: u64,
         output: &Output,
         live: Option<Viewers>,
-        signals: &mut StopSignals,
-    ) -> Result<Option<TestRun>> {
+        next_signal: impl AsyncFnMut() -> StopSignal,
+    ) -> Result<TestRun> {
         let options = &self.options;
         let directory = output.report().with_file_name(LOGS);
         let clients = options.client_count() as u64;
@@ -165,21 +168,8 @@ impl Test {
             Progress::Operations(count) => display.show(fault_test::Progress::Operations(count)),
             Progress::Event(text) => display.print(&text),
         };
-        let (interrupt, interrupted) = oneshot::channel();
-        let interrupted = async { _ = interrupted.await };
-        let aborted = async {
-            if signals.next().await == StopSignal::Interrupt {
-                display.print("healing all faults and checking the history; Ctrl-C exits at once");
-                // The test may have just ended.
-                let _ = interrupt.send(());
-                signals.next().await;
-            }
-        };
-        let test = maelstrom::run(options, seed, &directory, live, on_progress, interrupted);
-        let test_run = tokio::select! {
-            test_run = test => test_run.map(Some),
-            () = aborted => Ok(None),
-        };
+        let test_run =
+            maelstrom::run(options, seed, &directory, live, on_progress, next_signal).await;
         display.clear();
         test_run
     }
@@ -219,7 +209,9 @@ fn claim(output: &Output) -> Result<File> {
     );
     for entry in fs::read_dir(&directory)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "log") {
+        if path.extension().is_some_and(|extension| extension == "log")
+            || path.ends_with("messages.jsonl")
+        {
             fs::remove_file(path).with_context(cannot_write)?;
         }
     }

@@ -1,10 +1,14 @@
 //! `ensemble maelstrom` with real processes: the mistakes of a beginner, and hostile nodes. The
 //! nodes are shell scripts.
+//!
+//! The verdicts do not depend on the load of the machine. The scripts need almost no processor
+//! time, so the tests turn off the overload detection, and a test that needs a fault waits for it.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
 
 use crate::sandbox::{Sandbox, eventually, is_alive, send};
 
@@ -28,8 +32,6 @@ echo $! >>"$pids"; echo $$ >>"$pids"
 "#;
 const FAILED: i32 = 3;
 const INCONCLUSIVE: i32 = 4;
-/// The tests accept this instead of their result, because they do not control the machine.
-const OVERLOADED: &str = "the machine was overloaded";
 
 fn sandbox(script: &str) -> Sandbox {
     let sandbox = Sandbox::empty();
@@ -41,15 +43,15 @@ fn sandbox(script: &str) -> Sandbox {
 /// The shell is the program, because a file that was just written may still be open in a child
 /// that another test starts, and cannot be executed then.
 fn arguments(options: &str) -> Vec<&str> {
-    let common = "maelstrom test --bin /bin/sh node.sh -w echo --node-count 1 --time-limit 1";
+    let common = "maelstrom test --bin /bin/sh node.sh -w echo --node-count 1 --time-limit 1 \
+                  --output out --ignore-overload";
     common.split(' ').chain(options.split_whitespace()).collect()
 }
 
 fn run(sandbox: &Sandbox, options: &str, code: i32) -> String {
     let output = sandbox.run(&arguments(options));
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    let is_excused = output.status.code() == Some(INCONCLUSIVE) && text.contains(OVERLOADED);
-    assert!(output.status.code() == Some(code) || is_excused, "{}: {text}", output.status);
+    assert_eq!(output.status.code(), Some(code), "{text}");
     text
 }
 
@@ -57,7 +59,17 @@ fn run(sandbox: &Sandbox, options: &str, code: i32) -> String {
 fn assert_explains(script: &str, options: &str, sentences: &[&str]) {
     let text = run(&sandbox(script), options, FAILED);
     let is_explained = sentences.iter().all(|it| text.contains(it));
-    assert!(is_explained || text.contains(OVERLOADED), "{sentences:?} are not in:\n{text}");
+    assert!(is_explained, "{sentences:?} are not in:\n{text}");
+}
+
+/// Starts a test that runs until it gets a signal.
+fn start(sandbox: &mut Sandbox, options: &str) -> u32 {
+    sandbox.spawn(sandbox.command(&arguments(&format!("--time-limit 3600 {options}"))))
+}
+
+fn results(sandbox: &Sandbox) -> Value {
+    let text = fs::read_to_string(sandbox.path().join("out/results.json")).unwrap();
+    serde_json::from_str(&text).unwrap()
 }
 
 fn pids(sandbox: &Sandbox) -> Vec<u32> {
@@ -68,7 +80,7 @@ fn pids(sandbox: &Sandbox) -> Vec<u32> {
 #[test]
 fn correct_node_passes_and_leaves_a_report_its_log_and_its_files() {
     let sandbox = sandbox("echo started >&2; echo run >>state; receive; reply; echo_all");
-    let text = run(&sandbox, "--output out --rate 50 --nodes n7 --log-stderr --test-count 2", 0);
+    let text = run(&sandbox, "--rate 50 --nodes n7 --log-stderr --test-count 2", 0);
     assert!(text.contains("echo passed") && text.contains("n0: started"), "{text}");
     let read = |path| fs::read_to_string(sandbox.path().join("out").join(path)).unwrap();
     assert!(read("report.html").contains("started"));
@@ -81,8 +93,46 @@ fn correct_node_passes_and_leaves_a_report_its_log_and_its_files() {
 fn test_that_stood_still_is_inconclusive() {
     let script = r#"receive; reply; receive; kill -STOP $PPID; sleep 2; kill -CONT $PPID
       field echo; reply ",\"echo\":$value"; echo_all"#;
-    let text = run(&sandbox(script), "", INCONCLUSIVE);
-    assert!(text.contains(OVERLOADED), "{text}");
+    let sandbox = sandbox(script);
+    let mut arguments = arguments("");
+    arguments.retain(|argument| *argument != "--ignore-overload");
+    assert_eq!(sandbox.run(&arguments).status.code(), Some(INCONCLUSIVE));
+    let reasons = results(&sandbox)["inconclusive_reasons"].to_string();
+    assert!(reasons.contains("the test stood still"), "{reasons}");
+}
+
+#[test]
+fn run_that_dies_leaves_no_results_of_the_previous_one() {
+    // The node kills the host when it starts for the second time.
+    let script = r#"echo $$ >>"$pids"; [ $(wc -l <"$pids") = 2 ] && kill -KILL $PPID
+      receive; reply; echo_all"#;
+    let sandbox = sandbox(script);
+    let remaining = || {
+        ["results.json", "report.html", "history.jsonl"]
+            .map(|name| sandbox.path().join("out").join(name).exists())
+    };
+    assert_eq!(sandbox.run(&arguments("--test-count 2")).status.code(), None);
+    assert_eq!(remaining(), [false; 3]);
+    run(&sandbox, "", 0);
+    let check = ["test", "history", "--model", "mutex", "--output", "out", "out/history.jsonl"];
+    sandbox.fail(&check, 1);
+    assert_eq!(remaining(), [false, false, true]);
+    run(&sandbox, "--bin ./missing", 1);
+    assert_eq!(remaining(), [false; 3]);
+}
+
+#[test]
+fn allowed_anomaly_is_in_the_output_the_results_and_the_report() {
+    let script = r#"receive; reply; [ "$me" = '"n0"' ] && echo_all
+      while receive; do
+        message "$src" "\"type\":\"error\",\"code\":11,\"in_reply_to\":$id"; echo
+      done"#;
+    let sandbox = sandbox(script);
+    let output = run(&sandbox, "--node-count 2 --concurrency 1", 0);
+    let report = fs::read_to_string(sandbox.path().join("out/report.html")).unwrap();
+    for text in [output, results(&sandbox).to_string(), report] {
+        assert!(text.contains("No final request succeeded at n1"), "{text}");
+    }
 }
 
 #[test]
@@ -154,9 +204,17 @@ fn lost_value_is_followed_to_the_message_that_the_partition_dropped() {
         *) reply ;;
       esac
     done"#;
-    let options = "-w broadcast --node-count 2 --time-limit 8 --rate 100 --nemesis partition";
+    let mut sandbox = sandbox(script);
+    let options = "-w broadcast --node-count 2 --rate 100 --nemesis partition \
+                   --nemesis-interval 2 --convergence-timeout 2";
+    let host = start(&mut sandbox, options);
+    let journal = sandbox.path().join("out/maelstrom-logs/messages.jsonl");
+    eventually("a message is dropped", || fs::read_to_string(&journal).ok()?.find("dropped_by"));
+    send(host, Signal::INT);
+    assert_eq!(sandbox.wait_for_exit(), Some(FAILED));
+    let text = sandbox.wait_for_output("Report:");
     let sentence = ["the only message that carried it to n", "was dropped by the partition at"];
-    assert_explains(script, options, &sentence);
+    assert!(sentence.iter().all(|part| text.contains(part)), "{text}");
 }
 
 #[test]
@@ -164,7 +222,7 @@ fn report_of_a_wrong_response_has_the_messages_before_it() {
     let script = r#"receive; message '"lin-tso"' '"type":"ts"'; echo; reply
       while receive; do [ $type = ts_ok ] || reply ',"echo":0'; done"#;
     let sandbox = sandbox(script);
-    run(&sandbox, "--output out", FAILED);
+    run(&sandbox, "", FAILED);
     let report = fs::read_to_string(sandbox.path().join("out/report.html")).unwrap();
     let labels = [r#""label":"ts""#, r#""label":"echo_ok""#];
     assert!(labels.iter().all(|label| report.contains(label)));
@@ -191,14 +249,14 @@ fn endless_line_ends_the_test() {
 fn flood_to_a_node_that_never_reads_ends_the_test() {
     let flood = r#"receive; reply; yes "$(message "$me" "\"type\":\"$(printf %04000d 0)\"")""#;
     assert_explains(flood, "--time-limit 600", &["n0 does not keep up with its standard input"]);
-    let options = "--time-limit 600 --latency 60000";
-    assert_explains(flood, options, &["n0 sent more than the 64 MiB"]);
+    let text = run(&sandbox(flood), "--time-limit 600 --latency 60000", INCONCLUSIVE);
+    assert!(text.contains("the delayed messages exceeded 64 MiB"), "{text}");
 }
 
 #[test]
 fn flood_on_standard_error_is_cut_off() {
     let mut sandbox = sandbox("receive; reply; yes $(printf %01000d 0) >&2");
-    let host = sandbox.spawn(sandbox.command(&arguments("--output out --time-limit 600")));
+    let host = start(&mut sandbox, "");
     let path = sandbox.path().join("out/maelstrom-logs/n0.log");
     let log = eventually("the log ends", || {
         fs::read(&path).ok().filter(|log| log.ends_with(b"(the log ends here, at 32 MiB)\n"))
@@ -210,26 +268,30 @@ fn flood_on_standard_error_is_cut_off() {
 
 #[test]
 fn killed_and_paused_nodes_continue_and_no_process_outlives_the_test() {
-    let sandbox = sandbox(&format!("{CHILDREN}receive; reply; echo_all"));
-    let output = sandbox.run(&arguments("--time-limit 8 --rate 50 --nemesis kill,pause"));
-    let text = String::from_utf8_lossy(&output.stdout);
-    // On a busy machine the restart may take so long that the second fault does not fit.
-    let is_busy = text.contains("took effect; raise") || text.contains(OVERLOADED);
-    assert!(output.status.success() || is_busy, "{text}");
+    let mut sandbox = sandbox(&format!("{CHILDREN}receive; reply; echo_all"));
+    let host = start(&mut sandbox, "--rate 50 --nemesis kill,pause --nemesis-interval 0.5");
+    sandbox.wait_for_output("s  kill");
+    sandbox.wait_for_output("s  pause");
+    send(host, Signal::INT);
+    assert_eq!(sandbox.wait_for_exit(), Some(INCONCLUSIVE));
+    assert_eq!(results(&sandbox)["inconclusive_reasons"], json!(["the test was interrupted"]));
     let pids = pids(&sandbox);
-    assert!(6 <= pids.len() || text.contains("no kill took effect"), "{pids:?}\n{text}");
+    assert!(6 <= pids.len(), "{pids:?}");
     eventually("all processes end", || pids.iter().all(|pid| !is_alive(*pid)).then_some(()));
 }
 
 #[test]
-fn no_process_outlives_a_signal() {
-    for (signal, code) in [(Signal::INT, Some(4)), (Signal::TERM, Some(130)), (Signal::KILL, None)]
-    {
+fn signal_leaves_no_process_and_no_pass() {
+    for signal in [Signal::INT, Signal::TERM, Signal::KILL] {
         let mut sandbox = sandbox(&format!("{CHILDREN}receive; reply; echo_all"));
-        let host = sandbox.spawn(sandbox.command(&arguments("--time-limit 600")));
+        let host = start(&mut sandbox, "--test-count 2");
         sandbox.wait_for_output("all nodes are ready");
         send(host, signal);
-        assert_eq!(sandbox.wait_for_exit(), code);
+        let code = sandbox.wait_for_exit();
+        if signal != Signal::KILL {
+            assert_eq!(code, Some(INCONCLUSIVE));
+            assert_eq!(results(&sandbox)["verdict"], "inconclusive");
+        }
         let pids = pids(&sandbox);
         if signal == Signal::KILL && !fs::exists("/proc/self").unwrap() {
             // Without /proc, the watchdog cannot find a process outside the group.

@@ -73,6 +73,7 @@ function header() {
       element("h1", `${data.system} ${verdict}`),
       element("p.soft", hasHistory ? `${summary} ${data.about}` : data.about),
       data.caveats.map((caveat) => element("p.soft", caveat)),
+      data.seen.map((seen) => element("p.reason", `Seen: ${seen}`)),
       data.inconclusive_reasons.map((reason) => element("p.reason", `Inconclusive: ${reason}`)),
     ),
   );

@@ -25,6 +25,7 @@ struct Data<'a> {
     caveats: Vec<String>,
     verdict: Verdict,
     inconclusive_reasons: Vec<String>,
+    seen: Vec<&'a String>,
     /// The command that repeats the test.
     command: String,
     /// Milliseconds since 1970.
@@ -106,6 +107,7 @@ pub fn html(system: &str, about: &str, command: String, test_run: &TestRun) -> S
         caveats: test_run.caveats(),
         verdict: test_run.verdict(),
         inconclusive_reasons: test_run.inconclusive_reasons(),
+        seen: test_run.results.iter().flat_map(|result| &result.seen).collect(),
         command,
         began_ms: command::watch::now().saturating_sub(test_run.ended_us / 1_000),
         ended_us: test_run.ended_us,

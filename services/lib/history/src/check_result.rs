@@ -26,6 +26,14 @@ pub struct CheckResult {
     pub repair: Option<&'static str>,
     /// Why the check has neither passed nor failed.
     pub inconclusive_reason: Option<String>,
+    /// Behavior that the guarantee allows but that a user would not expect after a pass, such as
+    /// replicas that never agree. It does not change the verdict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seen: Option<String>,
+    /// Whether the guarantee says that something happens eventually, so that a correct node can
+    /// violate it by running out of time.
+    #[serde(skip)]
+    pub is_liveness: bool,
 }
 
 /// The result of a check, or of a whole test.
@@ -77,7 +85,33 @@ impl CheckResult {
         let inconclusive_reason = is_unchecked.then(|| NOTHING_CHECKED.to_owned());
         let title = title.into();
         let checked = checked as u64;
-        Self { id, title, limit: "", checked, violation, repair: None, inconclusive_reason }
+        Self {
+            id,
+            title,
+            limit: "",
+            checked,
+            violation,
+            repair: None,
+            inconclusive_reason,
+            seen: None,
+            is_liveness: false,
+        }
+    }
+
+    /// Marks the guarantee as a liveness property.
+    #[must_use]
+    pub fn liveness(self) -> Self {
+        Self { is_liveness: true, ..self }
+    }
+
+    /// Makes a liveness violation inconclusive, because the nodes did not get a fair chance. The
+    /// `cause` is a noun such as "the overload". Nothing excuses a safety violation.
+    pub fn excuse(&mut self, cause: &str) {
+        if let Some(violation) = self.violation.take_if(|_| self.is_liveness) {
+            let what = violation.reason.lines().next().unwrap_or_default();
+            let what = what.trim_end_matches([':', '.']);
+            self.inconclusive_reason = Some(format!("{what}, perhaps because of {cause}"));
+        }
     }
 
     /// Makes the result inconclusive for this reason, unless the check has failed.

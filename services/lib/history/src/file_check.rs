@@ -23,6 +23,7 @@ use self::translate::{has_pairs, translate};
 use crate::check_result::CheckResult;
 use crate::checkers::operations::{by_key, is_final, node};
 use crate::checkers::transactions::{self, ConsistencyModel, Datatype};
+use crate::checkers::visibility::Writes;
 use crate::checkers::{counter, echo, kafka, kv, register, set, store, unique_ids};
 use crate::operations::{History, Operation};
 
@@ -138,12 +139,19 @@ fn check(
     // Another tool's history names processes, and only some of them send final reads.
     let nodes = nodes(history, |operation| is_maelstrom || is_final(operation));
     let has_final_reads = history.operations.iter().any(is_final);
+    let check_transactions = |datatype| {
+        let mut results = transactions::check(history, datatype, consistency);
+        if is_maelstrom {
+            results.extend(Writes::new(history).check(consistency, nodes.len()));
+        }
+        results
+    };
     Ok(match options.model {
         ModelName::CasRegister => vec![register::check(history, LINEARIZABLE, initial)],
         ModelName::Mutex => vec![register::check_mutex(history, LINEARIZABLE)],
         ModelName::Kv => vec![kv::check(history, LINEARIZABLE)],
-        ModelName::RwRegister => transactions::check(history, Datatype::Register, consistency),
-        ModelName::ListAppend => transactions::check(history, Datatype::List, consistency),
+        ModelName::RwRegister => check_transactions(Datatype::Register),
+        ModelName::ListAppend => check_transactions(Datatype::List),
         ModelName::Set | ModelName::SetFull
             if is_maelstrom || (options.model == ModelName::Set && has_final_reads) =>
         {

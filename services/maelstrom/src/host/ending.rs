@@ -1,7 +1,7 @@
 //! The end of a test: the host heals all faults, waits until requests succeed again, and sends
 //! final requests to every node.
 
-use super::{Host, OPERATIONS_LIMIT, Phase, Status};
+use super::{Host, Phase, Status};
 use crate::progress::{self, Outage};
 
 /// The least number of requests per second during the recovery, so that it ends soon.
@@ -52,7 +52,7 @@ impl Host {
     pub(super) fn recover(&mut self, since_us: u64, request_us: u64) {
         self.note_recovery();
         let names: Vec<_> = self.failing_requests(since_us).collect();
-        if names.is_empty() || OPERATIONS_LIMIT <= self.clients.history.operations.len() {
+        if names.is_empty() {
             self.stop_requests();
         } else if since_us + self.recovery_timeout_us() <= self.now_us {
             let has_tried_all_nodes = self.statuses.len() <= self.options.client_count();
@@ -66,7 +66,7 @@ impl Host {
         }
     }
 
-    pub(super) fn stop_requests(&mut self) {
+    fn stop_requests(&mut self) {
         self.progress("the requests have ended; waiting for the last responses".to_owned());
         self.phase = Phase::Draining;
         self.advance();
@@ -97,11 +97,17 @@ impl Host {
     }
 
     /// Ends the test, or sets the time of the next round of final reads.
-    pub(super) fn end_round(&mut self, since_us: u64, is_last: bool) {
+    pub(super) fn end_round(&mut self, mut since_us: u64, mut is_last: bool) {
         let clients = &self.clients;
         let has_failed = |node| clients.has_final_request_failed(node);
         self.silent_nodes.retain(|node| has_failed(*node));
         let is_served = self.silent_nodes.is_empty() && !(0..self.statuses.len()).all(has_failed);
+        let final_progress = clients.workload.final_progress();
+        if is_served && self.final_progress < final_progress {
+            self.final_progress = final_progress;
+            since_us = self.now_us;
+            is_last = false;
+        }
         if is_last || (is_served && clients.workload.has_converged(&clients.history)) {
             self.phase = Phase::Done;
             return;

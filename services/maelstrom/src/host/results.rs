@@ -3,15 +3,13 @@
 use fault_test::{
     CheckResult, Fault, Figure, History, NodeEvent, NodeStatus, NodeTimeline, TestRun, Violation,
 };
+use history::checkers::counter;
 
 use super::{Host, Phase, Status};
 use crate::live::View;
 use crate::workload::operations::is_final;
 use crate::workload::{Findings, LostValue};
 use crate::{nemesis, progress};
-
-const STALE_READ: &str = "; seq-kv has returned an old value for a final read, which it may do \
-    until the node writes a new value to some key";
 
 impl Host {
     /// The current state, for a viewer.
@@ -60,30 +58,65 @@ impl Host {
         let mut findings = Findings::default();
         // After a mistake the history is incomplete, and would show losses that are none.
         if violation.is_none() {
-            findings = self.clients.workload.check(&history);
-            let violation = findings.results.iter_mut().find_map(|it| it.violation.as_mut());
-            if let Some(violation) = violation.filter(|_| self.services.has_held_back_a_read()) {
-                violation.reason += STALE_READ;
-            }
-            findings.results.push(progress::check_each_kind(&history));
-            findings.results.push(progress::check_recovery(&history, self.outage.as_ref()));
-            if let Some(required) = self.options.availability {
-                findings.results.push(progress::check_availability(&history, required));
-            }
+            findings = self.check(&history);
             findings.figures.extend(self.figures(&history));
             let kinds: Vec<_> = history.faults.iter().map(|fault| fault.kind).collect();
-            // The nemesis waits for a recovery, so an outage explains the missing faults.
-            if self.outage.is_none() {
+            // The nemesis waits for a recovery, so an outage explains missing faults, as does an
+            // early end.
+            if self.outage.is_none() && !self.is_interrupted && !self.is_aborted {
                 self.problems.extend(nemesis::missing(&self.options, &kinds));
             }
         }
         let Findings { mut results, figures, lost } = findings;
         let title = "The nodes keep running, and follow the protocol";
-        results.push(CheckResult::new("test/protocol", title, self.messages as usize, violation));
+        let is_liveness = self.mistake.as_ref().is_some_and(|(_, mistake)| mistake.is_lateness());
+        let protocol = CheckResult::new("test/protocol", title, self.messages as usize, violation);
+        results.push(CheckResult { is_liveness, ..protocol });
         let nodes = nodes.iter().map(|node| timeline(node, &history)).collect();
         let problems = self.problems;
         let test_run = TestRun { history, results, problems, nodes, events, ..TestRun::default() };
         (TestRun { figures, ended_us, ..test_run }, lost)
+    }
+
+    fn check(&self, history: &History) -> Findings {
+        let mut findings = self.clients.workload.check(history);
+        if self.clients.workload.checks_stale_reads()
+            && let Some(result) = findings.results.first_mut()
+        {
+            result.seen = self.describe_stale_reads(history);
+        }
+        let mut each_kind = progress::check_each_kind(history);
+        if self.is_interrupted {
+            each_kind.excuse("the interruption");
+        }
+        findings.results.push(each_kind);
+        findings.results.push(progress::check_recovery(history, self.outage.as_ref()));
+        if let Some(required) = self.options.availability {
+            findings.results.push(progress::check_availability(history, required));
+        }
+        if self.is_aborted {
+            findings.lost = None;
+            for result in findings.results.iter_mut().filter(|result| result.is_liveness) {
+                result.violation = None;
+                result.seen = None;
+                result.inconclusive_reason = Some("the test stopped early".to_owned());
+            }
+        }
+        findings
+    }
+
+    /// A counter that passes stale values from seq-kv on to its clients can still get its final
+    /// reads right by chance, as it can in Maelstrom.
+    fn describe_stale_reads(&self, history: &History) -> Option<String> {
+        let count = self.services.stale_responses();
+        let Violation { reason, .. } =
+            counter::check_reads(history).violation.filter(|_| count > 0)?;
+        Some(format!(
+            "Clients saw stale values: {reason}. seq-kv answered {count} of its requests from an \
+             old state. It may do that for any request that changes nothing, even a cas from a \
+             value to itself, so the final reads can be stale too. To get the newest state, first \
+             write a value that the key has never had."
+        ))
     }
 
     fn figures(&self, history: &History) -> [Figure; 3] {

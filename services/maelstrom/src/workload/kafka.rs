@@ -5,7 +5,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use fault_test::{CheckResult, History, Violation};
@@ -40,13 +40,12 @@ type Offsets = BTreeMap<String, i64>;
 
 struct Kafka {
     keys: Keys,
-    node_count: usize,
     last_message: u64,
     consumers: BTreeMap<usize, Consumer>,
     /// The lowest and the highest acknowledged offset of each key.
     acknowledged: BTreeMap<String, (i64, i64)>,
-    /// The highest offset in an acknowledged commit.
-    highest_commit: Option<i64>,
+    /// The keys with an acknowledged commit.
+    committed: BTreeSet<String>,
     final_readers: BTreeMap<usize, FinalReader>,
 }
 
@@ -65,17 +64,17 @@ struct FinalReader {
     positions: Offsets,
     /// The last key of the previous poll. Keys take turns, so that a stuck one blocks no other.
     cursor: String,
-    has_listed: bool,
+    /// How many of the committed keys it has listed.
+    listed: usize,
 }
 
 pub(super) fn new(options: &Options) -> Box<dyn Workload> {
     Box::new(Kafka {
         keys: Keys::new(options, DEFAULT_KEY_COUNT),
-        node_count: options.node_names().len(),
         last_message: 0,
         consumers: BTreeMap::new(),
         acknowledged: BTreeMap::new(),
-        highest_commit: None,
+        committed: BTreeSet::new(),
         final_readers: BTreeMap::new(),
     })
 }
@@ -119,18 +118,14 @@ impl Workload for Kafka {
     }
 
     fn final_request(&mut self, client: usize) -> Option<Request> {
-        let FinalReader { positions, cursor, has_listed } =
+        let FinalReader { positions, cursor, listed } =
             self.final_readers.entry(client).or_insert_with(|| {
                 let starts = self.acknowledged.iter();
                 let starts = starts.map(|(key, &(lowest, _))| (key.clone(), lowest.min(0)));
-                FinalReader {
-                    positions: starts.collect(),
-                    cursor: String::new(),
-                    has_listed: false,
-                }
+                FinalReader { positions: starts.collect(), cursor: String::new(), listed: 0 }
             });
-        if positions.is_empty() && !*has_listed && !self.acknowledged.is_empty() {
-            let keys = self.acknowledged.keys().take(BATCH_LIMIT).collect::<Vec<_>>();
+        if positions.is_empty() && *listed < self.committed.len() {
+            let keys = self.committed.iter().skip(*listed).take(BATCH_LIMIT).collect::<Vec<_>>();
             return Some(Request {
                 name: "list_committed_offsets",
                 fields: json!({ "keys": keys }),
@@ -143,28 +138,23 @@ impl Workload for Kafka {
         Some(Request { name: "poll", fields: json!({ "offsets": offsets }) })
     }
 
+    /// Counts the logs that the slowest node has returned, and the keys that it has listed.
+    fn final_progress(&self) -> u64 {
+        let progress = |it: &FinalReader| self.acknowledged.len() - it.positions.len() + it.listed;
+        self.final_readers.values().map(progress).min().unwrap_or(0) as u64
+    }
+
     /// A node may return only one message for each poll.
     fn final_interval(&self) -> Duration {
         Duration::from_millis(1)
     }
 
     fn has_converged(&self, _history: &History) -> bool {
-        let finished = self.final_readers.values().filter(|reader| reader.has_listed);
-        self.acknowledged.is_empty() || finished.count() >= self.node_count
+        self.final_progress() == (self.acknowledged.len() + self.committed.len()) as u64
     }
 
     fn check(&self, history: &History) -> Findings {
         let mut results = check::check(history);
-        let lists = history.succeeded("list_committed_offsets");
-        let listed =
-            lists.flat_map(|(.., offsets)| entries(offsets)).filter_map(|it| it.1.as_i64());
-        // Many nodes list 0 for a key without a commit.
-        let wanted = self.highest_commit.map(|offset| offset.min(1));
-        if wanted.is_none() || listed.max() < wanted {
-            for result in results.iter_mut().filter(|it| it.id == "kafka/committed-offsets") {
-                *result = result.clone().inconclusive("no committed offset was ever listed");
-            }
-        }
         results.push(self.check_convergence(history));
         Findings { results, ..Findings::default() }
     }
@@ -173,15 +163,24 @@ impl Workload for Kafka {
 impl Kafka {
     /// A poll may lag for any length of time, so only an error that denies the log is a violation.
     fn check_convergence(&self, history: &History) -> CheckResult {
-        let title = "In the end every node returns every log";
+        let title = "In the end the polls of every node reach the end of every log";
         let result = |violation| {
             CheckResult::new("kafka/convergence", title, self.acknowledged.len(), violation)
+                .liveness()
         };
         let unfinished = self.final_readers.iter().find_map(|(client, reader)| {
             let polls = history.of("poll").filter(|(_, poll)| poll.client == *client as u64);
             Some((reader.positions.first_key_value()?, polls.last()?))
         });
-        let Some(((key, offset), (index, poll))) = unfinished else { return result(None) };
+        let Some(((key, offset), (index, poll))) = unfinished else {
+            if self.has_converged(history) {
+                return result(None);
+            }
+            return result(None).inconclusive(
+                "a node did not list all committed offsets at the end; raise \
+                 --convergence-timeout if it needs more time",
+            );
+        };
         let violation = found_no_key(poll).then(|| Violation {
             reason: format!(
                 "The response to {} says that a log does not exist (error 20), but each of its \
@@ -198,8 +197,7 @@ impl Kafka {
     }
 
     fn record_commit(&mut self, request: &Request) -> Value {
-        let offsets = entries(&request.fields["offsets"]).filter_map(|(_, offset)| offset.as_i64());
-        self.highest_commit = self.highest_commit.max(offsets.max());
+        self.committed.extend(entries(&request.fields["offsets"]).map(|(key, _)| key.to_owned()));
         "ok".into()
     }
 
@@ -255,12 +253,12 @@ impl Kafka {
     ) -> Result<Value, Malformed> {
         let listed = body.get("offsets").filter(|it| it.is_object() || it.is_null());
         let listed = listed.ok_or(OFFSETS)?;
-        let keys = request.fields["keys"].as_array().into_iter().flatten();
+        let keys = request.fields["keys"].as_array().map_or(&[][..], Vec::as_slice);
         let mut offsets = Offsets::new();
-        for key in keys.filter_map(Value::as_str).filter(|key| !listed[key].is_null()) {
+        for key in keys.iter().filter_map(Value::as_str).filter(|key| !listed[key].is_null()) {
             offsets.insert(key.to_owned(), listed[key].as_i64().ok_or(OFFSETS)?);
         }
-        self.final_readers.entry(client).and_modify(|reader| reader.has_listed = true);
+        self.final_readers.entry(client).and_modify(|reader| reader.listed += keys.len());
         // Some nodes list -1 for a key without a commit.
         let positions = offsets.iter().map(|(key, offset)| (key.clone(), *offset.max(&0)));
         self.consumers.entry(client).or_default().positions = positions.collect();

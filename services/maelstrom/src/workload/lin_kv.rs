@@ -12,6 +12,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
+use super::operations::{is_final, unread_keys};
 use super::{Findings, Malformed, Request, Workload};
 use crate::options::Options;
 
@@ -52,6 +53,15 @@ pub(super) fn new(options: &Options) -> Box<dyn Workload> {
         written: BTreeSet::from([0]),
         unread: BTreeMap::new(),
     })
+}
+
+impl LinKv {
+    /// Counts the written keys that no node has returned in a final read.
+    fn count_unread(&self, history: &History) -> usize {
+        let reads = history.succeeded("read").filter(|(_, read, _)| is_final(read));
+        let keys = reads.filter_map(|(_, read, _)| read.input["key"].as_u64()).collect();
+        self.written.difference(&keys).count()
+    }
 }
 
 impl Workload for LinKv {
@@ -105,13 +115,18 @@ impl Workload for LinKv {
         Some(Request { name: "read", fields: json!({"key": key}) })
     }
 
+    fn final_progress(&self) -> u64 {
+        self.unread.values().sum()
+    }
+
     fn final_interval(&self) -> Duration {
         Duration::ZERO
     }
 
     /// The nodes read in step, apart from those that reject the reads because they do not lead.
-    fn has_converged(&self, _history: &History) -> bool {
+    fn has_converged(&self, history: &History) -> bool {
         self.unread.values().any(|unread| self.written.range(*unread..).next().is_none())
+            && self.count_unread(history) == 0
     }
 
     fn response_from_error(&mut self, request: &Request, code: i64) -> Option<Value> {
@@ -119,7 +134,12 @@ impl Workload for LinKv {
     }
 
     fn check(&self, history: &History) -> Findings {
-        let result = register::check(history, "lin-kv/linearizable", &Value::Null);
+        let mut result = register::check(history, "lin-kv/linearizable", &Value::Null);
+        let unread = self.count_unread(history);
+        let has_begun_final_reads = !self.unread.is_empty();
+        if has_begun_final_reads && unread > 0 && result.inconclusive_reason.is_none() {
+            result = result.inconclusive(unread_keys(unread));
+        }
         Findings { results: vec![result], ..Findings::default() }
     }
 }

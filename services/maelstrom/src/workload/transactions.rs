@@ -49,8 +49,11 @@ pub(super) fn new(options: &Options) -> Box<dyn Workload> {
 }
 
 impl Transactions {
-    fn has_read_all_keys(&self) -> bool {
-        self.final_reads.values().all(|count| self.keys.count() <= *count)
+    /// Whether every node has read all keys, and one of them is about to start over.
+    fn is_between_passes(&self) -> bool {
+        let count = self.keys.count();
+        let mut reads = self.final_reads.values();
+        count <= self.final_progress() && reads.any(|done| done.is_multiple_of(count))
     }
 
     fn step(&mut self, random: &mut StdRng) -> Value {
@@ -115,26 +118,32 @@ impl Workload for Transactions {
         requested.iter().zip(returned).map(|(step, result)| self.completed(step, result)).collect()
     }
 
-    /// Reads all keys in turn. The newest come first, because the time may not suffice for all.
+    /// Reads all keys in turn, and then starts over.
     fn final_request(&mut self, client: usize) -> Option<Request> {
         let count = self.keys.count();
         let done = *self.final_reads.entry(client).or_default();
-        let keys = (0..count - done % count).rev().take(self.length_limit.into());
+        let keys = (done % count..count).take(self.length_limit.into());
         let steps: Vec<_> = keys.map(|key| json!(["r", key, null])).collect();
         Some(Request { name: "txn", fields: json!({ "txn": steps }) })
     }
 
+    /// Counts two passes, because the first one may overtake the replication.
+    fn final_progress(&self) -> u64 {
+        let slowest = self.final_reads.values().copied().min().unwrap_or(0);
+        slowest.min(2 * self.keys.count())
+    }
+
     fn final_interval(&self) -> Duration {
-        Duration::from_millis(if self.has_read_all_keys() { 100 } else { 1 })
+        Duration::from_millis(if self.is_between_passes() { 500 } else { 1 })
     }
 
     fn has_converged(&self, history: &History) -> bool {
-        self.has_read_all_keys() && Writes::new(history).are_shared(self.node_count)
+        self.is_between_passes() && Writes::new(history).have_converged(self.node_count)
     }
 
     fn check(&self, history: &History) -> Findings {
         let mut results = check::check(history, self.datatype, self.model);
-        results.push(Writes::new(history).check(self.model, self.node_count));
+        results.extend(Writes::new(history).check(self.model, self.node_count));
         Findings { results, ..Findings::default() }
     }
 }

@@ -10,13 +10,15 @@ import pytest
 from support import cli, programs, topology
 
 README = (topology.ROOT / "services/maelstrom/README.md").read_text()
-PASSED, FAILED, INCONCLUSIVE = 0, 3, 4
+PASSED, FAILED = 0, 3
 
 
 def run(commands: str, directory: pathlib.Path, expected_code: int = PASSED) -> str:
     """Runs commands with `ensemble` on the PATH and a shorter time limit. Returns their output."""
     commands = commands.replace("--time-limit 10", "--time-limit 2")
     commands = commands.replace("--time-limit 20", "--time-limit 6")
+    # These nodes need little processor time, so their verdicts hold on a busy machine too.
+    commands = commands.replace("maelstrom test", "maelstrom test --ignore-overload")
     result = subprocess.run(
         ["bash", "-euc", f'maelstrom() {{ ensemble maelstrom "$@"; }}\n{commands}'],
         cwd=directory,
@@ -27,8 +29,6 @@ def run(commands: str, directory: pathlib.Path, expected_code: int = PASSED) -> 
         text=True,
         timeout=topology.BUILD_TIMEOUT,
     )
-    if result.returncode == INCONCLUSIVE and "the machine was overloaded" in result.stdout:
-        pytest.skip("the machine is too busy for a verdict")
     assert result.returncode == expected_code, f"{commands}\nprinted:\n{result.stdout[-3000:]}"
     return result.stdout
 

@@ -14,12 +14,16 @@ mod stores;
 use fault_test::{TestRun, Verdict};
 use serde_json::{Value, json};
 
-use self::machines::{add, counter, echo, kafka, list, lists, registers, set, unique_ids};
+use self::machines::{
+    Machine, add, counter, echo, kafka, lin_kv, list, lists, registers, set, unique_ids,
+};
 use self::node::Node;
 use self::raft::Mistake;
 use self::replication::{Gossip, local, primary};
 use self::simulation::simulate;
-use self::stores::{Proxy, caching_leader, stored, stored_with_fresh_reads};
+use self::stores::{
+    Proxy, caching_leader, stored, stored_with_fresh_reads, stored_with_identity_cas,
+};
 
 const ECHO: &str = "-w echo --node-count 1 --time-limit 2";
 const UNIQUE_IDS: &str = "-w unique-ids --node-count 3 --time-limit 1 --rate 50 \
@@ -49,7 +53,19 @@ fn assert_passes_in(runs: u64, flags: &str, node: fn() -> Node) {
     for seed in 0..runs {
         let run = simulate(flags, node, seed).result;
         assert_eq!(run.verdict(), Verdict::Passed, "seed {seed}: {}", describe(&run));
+        assert_eq!(seen(&run), "", "seed {seed}");
     }
+}
+
+fn seen(run: &TestRun) -> String {
+    run.results.iter().filter_map(|result| result.seen.as_deref()).collect()
+}
+
+#[track_caller]
+fn assert_passes_but_reports(expected: &str, flags: &str, node: fn() -> Node) {
+    let run = simulate(&format!("{flags} --convergence-timeout 0.5"), node, 0).result;
+    assert_eq!(run.verdict(), Verdict::Passed, "{}", describe(&run));
+    assert!(seen(&run).contains(expected), "{}", seen(&run));
 }
 
 #[track_caller]
@@ -75,7 +91,7 @@ fn assert_inconclusive(reason: &str, flags: &str, node: fn() -> Node) {
     assert!(describe(&run).contains(reason), "{}", describe(&run));
 }
 
-fn gossip_without_retry(machine: machines::Machine) -> Node {
+fn gossip_without_retry(machine: Machine) -> Node {
     let mut gossip = Gossip::new(machine);
     gossip.retries = false;
     Node::new(gossip)
@@ -95,6 +111,47 @@ fn workloads_end_with_a_request_to_each_node() {
         let last = operations.iter().filter(|it| it.input["final"] == true);
         assert!(["n0", "n1"].iter().all(|node| last.clone().any(|it| it.input["node"] == *node)));
     }
+}
+
+#[test]
+fn node_that_rejects_everything_is_not_said_to_serve_requests() {
+    fn reject(_: &mut Value, _: &Value) -> Value {
+        json!({ "type": "error", "code": 11 })
+    }
+    let run = simulate(KAFKA, || local(reject), 0).result;
+    let passed = run.results.iter().filter(|it| it.verdict() == Verdict::Passed);
+    assert_eq!(passed.map(|it| it.id).collect::<Vec<_>>(), ["test/protocol"]);
+    let node =
+        || {
+            local(|state, request| {
+                if request["node"] == "n1" { reject(state, request) } else { echo(state, request) }
+            })
+        };
+    assert_passes_but_reports("succeeded at n1", &format!("{ECHO} --node-count 2"), node);
+}
+
+#[test]
+fn final_reads_cover_all_keys_even_if_that_outlasts_the_timeout() {
+    let options = "--node-count 2 --time-limit 1 --rate 300 --max-writes-per-key 2 \
+                   --convergence-timeout 0.02";
+    for (workload, machine) in
+        [("lin-kv", lin_kv as Machine), ("txn-list-append", lists), ("kafka", kafka)]
+    {
+        let run = simulate(&format!("-w {workload} {options}"), || primary(machine), 0).result;
+        assert_eq!(run.verdict(), Verdict::Passed, "{workload}: {}", describe(&run));
+    }
+}
+
+#[test]
+fn key_without_a_final_read_is_inconclusive() {
+    fn withhold(state: &mut Value, request: &Value) -> Value {
+        if request["type"] == "read" && request["key"] == 2 {
+            return json!({ "type": "error", "code": 11 });
+        }
+        lin_kv(state, request)
+    }
+    let flags = "-w lin-kv --node-count 1 --time-limit 1 --rate 100";
+    assert_inconclusive("no node answered a final read for", flags, || local(withhold));
 }
 
 #[test]
@@ -159,6 +216,15 @@ fn g_counter_with_compare_and_set_passes() {
 fn g_counter_with_stale_reads_fails() {
     let flags = format!("{G_COUNTER} --node-count 7 --convergence-timeout 2");
     assert_fails("g-counter/sum", &flags, || stored(counter, "seq-kv", "cas"));
+}
+
+#[test]
+fn g_counter_with_identity_cas_is_reported_and_cannot_retry_its_final_reads() {
+    let flags = format!("{G_COUNTER} --node-count 7 --convergence-timeout 2");
+    let run = |seed| simulate(&flags, || stored_with_identity_cas(counter), seed).result;
+    let runs: Vec<_> = (0..5).map(run).collect();
+    assert!(runs.iter().all(|run| seen(run).contains("a cas from a value to itself")));
+    assert!(runs.iter().any(|run| run.verdict() == Verdict::Failed));
 }
 
 #[test]
@@ -229,6 +295,32 @@ fn kafka_that_forgets_commits_is_inconclusive() {
 }
 
 #[test]
+fn kafka_that_forgets_some_commits_is_reported() {
+    fn forget(state: &mut Value, request: &Value) -> Value {
+        if request["type"] == "commit_offsets" {
+            state["committed"] = Value::Null;
+        }
+        kafka(state, request)
+    }
+    let flags = format!("{KAFKA} --time-limit 0.3");
+    assert_passes_but_reports("Acknowledged commits were missing", &flags, || primary(forget));
+}
+
+#[test]
+fn kafka_may_keep_the_latest_commit_instead_of_the_highest() {
+    fn overwrite(state: &mut Value, request: &Value) -> Value {
+        if request["type"] != "commit_offsets" {
+            return kafka(state, request);
+        }
+        for (key, offset) in request["offsets"].as_object().expect("offsets") {
+            state["committed"][key] = offset.clone();
+        }
+        json!({})
+    }
+    assert_passes_in(10, KAFKA, || primary(overwrite));
+}
+
+#[test]
 fn kafka_that_withholds_a_log_is_inconclusive_and_fails_if_it_denies_it() {
     fn withhold(state: &mut Value, request: &Value) -> Value {
         let mut response = kafka(state, request);
@@ -250,6 +342,17 @@ fn registers_that_are_never_replicated_are_inconclusive() {
 }
 
 #[test]
+fn registers_that_diverge_or_lose_writes_are_reported() {
+    fn forget(state: &mut Value, request: &Value) -> Value {
+        state["0"] = Value::Null;
+        registers(state, request)
+    }
+    let flags = format!("{READ_COMMITTED} --max-writes-per-key 3");
+    assert_passes_but_reports("final reads differ on", &flags, || gossip_without_retry(registers));
+    assert_passes_but_reports("were lost on 1 of", &flags, || Node::new(Gossip::new(forget)));
+}
+
+#[test]
 fn lists_that_are_lost_or_denied_when_they_are_full_fail() {
     fn lose(state: &mut Value, request: &Value) -> Value {
         let response = lists(state, request);
@@ -264,7 +367,7 @@ fn lists_that_are_lost_or_denied_when_they_are_full_fail() {
     }
     let flags = format!("{LIST_APPEND} --max-writes-per-key 2 --convergence-timeout 0.1");
     assert_fails("txn/strict-serializable", &flags, || primary(lose));
-    assert_fails("txn/visibility", &flags, || primary(deny));
+    assert_fails("txn/errors", &flags, || primary(deny));
 }
 
 #[test]
@@ -292,7 +395,7 @@ fn aborted_transaction_without_a_rollback_fails() {
     let node = || Node::new(Gossip::new(abort_without_rollback));
     let flags = READ_COMMITTED.replace("--availability total", "");
     let weaker = flags.replace("read-committed", "read-uncommitted");
-    assert_fails("txn/visibility", &format!("{weaker} --max-writes-per-key 2"), node);
+    assert_fails("txn/errors", &format!("{weaker} --max-writes-per-key 2"), node);
     assert_fails("txn/no-aborted-reads", &flags, node);
 }
 

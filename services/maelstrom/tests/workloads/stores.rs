@@ -13,14 +13,12 @@ const LEADER_TIMEOUT_TICKS: u64 = 3;
 /// Reads the whole state, executes the request, and stores the new state with `update`, which is
 /// `cas` or `write`. It begins again if `cas` fails.
 pub(crate) fn stored(machine: Machine, service: &'static str, update: &'static str) -> Node {
-    Node::new(Stored { machine, service, update, writes: None, pending: BTreeMap::new() })
+    Node::new(Stored::new(machine, service, update))
 }
 
 /// Keeps its state in seq-kv, and writes a new value before each read so that it is not stale.
 pub(crate) fn stored_with_fresh_reads(machine: Machine) -> Node {
-    let service = "seq-kv";
-    let update = "cas";
-    Node::new(Stored { machine, service, update, writes: Some(0), pending: BTreeMap::new() })
+    Node::new(Stored { writes: Some(0), ..Stored::new(machine, "seq-kv", "cas") })
 }
 
 struct Stored {
@@ -29,12 +27,24 @@ struct Stored {
     update: &'static str,
     /// How often it has written before a read, if it does that.
     writes: Option<u64>,
+    confirms_reads: bool,
     /// The requests of clients by the `msg_id` that they wait for. During the update they have
     /// their response.
     pending: BTreeMap<u64, (Message, Option<Value>)>,
 }
 
 impl Stored {
+    fn new(machine: Machine, service: &'static str, update: &'static str) -> Self {
+        Self {
+            machine,
+            service,
+            update,
+            writes: None,
+            confirms_reads: false,
+            pending: BTreeMap::new(),
+        }
+    }
+
     fn read(&mut self, request: Message, out: &mut Outbox) {
         if let Some(writes) = &mut self.writes {
             *writes += 1;
@@ -48,7 +58,7 @@ impl Stored {
     fn execute(&mut self, request: Message, old: &Value, out: &mut Outbox) {
         let mut new = old.clone();
         let response = (self.machine)(&mut new, &request.body);
-        if new == *old {
+        if new == *old && !self.confirms_reads {
             return out.respond(&request, response);
         }
         let mut update = match self.update {
@@ -73,6 +83,12 @@ impl Program for Stored {
             None => (),
         }
     }
+}
+
+/// Like [`stored`] on seq-kv, but confirms each read with a `cas` from the value to itself. That
+/// proves nothing, because it may succeed in an old state (Maelstrom's issue 39).
+pub(crate) fn stored_with_identity_cas(machine: Machine) -> Node {
+    Node::new(Stored { confirms_reads: true, ..Stored::new(machine, "seq-kv", "cas") })
 }
 
 /// Passes each request on to a service, and its response back.

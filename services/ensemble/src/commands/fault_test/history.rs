@@ -48,6 +48,9 @@ pub(crate) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let Arguments { options, file, output } = arguments;
+    let output = Output::new("history", output.as_deref(), context)?;
+    // A history in that directory stays, because it may be the one to check.
+    output.remove_report()?;
     let name = file.display().to_string();
     let text = if name == "-" {
         read_text(io::stdin().lock())
@@ -67,7 +70,6 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     let tested = file.file_name().filter(|_| name != "-");
     let tested = tested.map_or("the history".into(), |name| name.to_string_lossy());
     let about = format!("A recorded history, checked against the model {}.", options.model);
-    let output = Output::new("history", output.as_deref(), context)?;
     let report = output.write_report(&tested, &about, command, &test_run)?;
     let summary = show::summary(&tested, None, &test_run, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;

@@ -101,6 +101,9 @@ pub(crate) fn summary(
     if !test_run.caveats().is_empty() {
         text = format!("{text}\n\n{}", test_run.caveats().join("\n"));
     }
+    for seen in test_run.results.iter().flat_map(|result| &result.seen) {
+        text = format!("{text}\n\n{} {seen}", paint(Colour::Yellow, "Seen:"));
+    }
     for reason in test_run.inconclusive_reasons() {
         text = format!("{text}\n\n{} {reason}", paint(Colour::Yellow, "Inconclusive:"));
     }

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::operations;
 use crate::check_result::{CheckResult, Violation};
-use crate::operations::{History, Outcome};
+use crate::operations::{History, Operation, Outcome};
 
 /// The messages that one poll returned for one key.
 struct Poll<'a> {
@@ -272,8 +272,52 @@ impl<'a> Logs<'a> {
                 self.excess(index, key, listed.as_i64()?, commit)
             })
         });
-        let title = "A listed offset is never ahead of what the clients have committed";
-        CheckResult::new("kafka/committed-offsets", title, lists().count(), violation)
+        let title = "A listed offset never skips a message that no client has committed";
+        let mut result =
+            CheckResult::new("kafka/committed-offsets", title, lists().count(), violation);
+        result.limit = "a listed offset may lag behind the commits or go back, as in Maelstrom";
+        result.seen = self.forgotten_commits();
+        let committed = self.history.succeeded("commit_offsets");
+        let committed = committed.flat_map(|(_, commit, _)| offsets(&commit.input["offsets"]));
+        // Many nodes list 0 for a key without a commit.
+        let wanted = committed.map(|(_, offset)| offset.min(1)).max();
+        let listed = lists().flat_map(|(.., listed)| offsets(listed)).map(|(_, offset)| offset);
+        if wanted.is_none() || listed.max() < wanted {
+            return result.inconclusive("no committed offset was ever listed");
+        }
+        result
+    }
+
+    /// Describes the listed offsets that are behind an acknowledged commit.
+    fn forgotten_commits(&self) -> Option<String> {
+        let mut commits = BTreeMap::<_, Vec<_>>::new();
+        for (_, commit) in self.history.of("commit_offsets") {
+            for (key, offset) in offsets(&commit.input["offsets"]) {
+                commits.entry(key).or_default().push((offset, commit));
+            }
+        }
+        let lists = || self.history.succeeded("list_committed_offsets");
+        let stale = lists().filter_map(|(_, list, response)| {
+            let mut keys = list.input["keys"].as_array()?.iter().filter_map(Value::as_str);
+            keys.find_map(|key| {
+                let listed = response[key].as_i64();
+                Some((list, key, listed, missed_commit(commits.get(key)?, list, listed)?))
+            })
+        });
+        let stale: Vec<_> = stale.collect();
+        let &(list, key, listed, (offset, commit)) = stale.last()?;
+        Some(format!(
+            "Acknowledged commits were missing from {} of {} responses to list_committed_offsets, \
+             including {} at the end of the test. For example, {} set log \"{key}\" to offset \
+             {offset}, but {} returned {}. A consumer that restarts there processes messages \
+             again. To prevent that, store each commit where all nodes read it.",
+            stale.len(),
+            lists().count(),
+            stale.iter().filter(|(list, ..)| operations::is_final(list)).count(),
+            operations::name("commit", commit),
+            operations::name("listing", list),
+            listed.map_or("no offset".to_owned(), |offset| format!("offset {offset}")),
+        ))
     }
 
     /// Checks a listed offset against the highest commit so far, given as offset and operation.
@@ -303,6 +347,28 @@ impl<'a> Logs<'a> {
         let operations = commit.map(|(_, it)| it).into_iter().chain([list]).collect();
         Some(Violation { reason, operations })
     }
+}
+
+/// Returns the last commit that was acknowledged before a listing, if the listed offset is behind
+/// it. `commits` has the offsets and operations of one key, in the order in which they began.
+fn missed_commit<'a>(
+    commits: &[(i64, &'a Operation)],
+    list: &Operation,
+    listed: Option<i64>,
+) -> Option<(i64, &'a Operation)> {
+    let precedes = |first: &Operation, second: &Operation| {
+        first.response().is_some() && first.ended_us < second.began_us
+    };
+    let commits = &commits[..commits.partition_point(|(_, it)| it.began_us <= list.ended_us)];
+    let &(offset, last) = commits.iter().rfind(|(_, commit)| precedes(commit, list))?;
+    // A node may keep the latest commit instead of the highest, and any of these may be the latest.
+    let mut candidates = commits.iter().rev().filter(|(_, commit)| !precedes(commit, last));
+    candidates.all(|(offset, _)| listed < Some(*offset)).then_some((offset, last))
+}
+
+/// The keys and offsets of an object.
+fn offsets(object: &Value) -> impl Iterator<Item = (&str, i64)> {
+    entries(object).filter_map(|(key, offset)| Some((key, offset.as_i64()?)))
 }
 
 /// The fields of an object.

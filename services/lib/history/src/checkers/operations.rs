@@ -53,6 +53,8 @@ impl<'a> FinalReads<'a> {
         violation: Option<Violation>,
     ) -> CheckResult {
         let result = CheckResult::new(id, title, checked, violation.or_else(|| self.unanswered()));
+        let limit = "only the last read of each node counts; earlier reads may be stale";
+        let result = CheckResult { limit, ..result }.liveness();
         match self.by_node.iter().find(|(_, reads)| reads.is_empty()) {
             Some((node, _)) => result.inconclusive(format!("no final read was sent to {node}")),
             None => result,
@@ -76,7 +78,7 @@ impl<'a> FinalReads<'a> {
 }
 
 /// Checks the operations of each `"key"` as a history of their own, and merges the results. It ends
-/// at the first key with a violation.
+/// early only when every check has failed, because a check passes only if it holds for all keys.
 pub(crate) fn by_key(
     history: &History,
     mut check: impl FnMut(&History) -> Vec<CheckResult>,
@@ -106,11 +108,19 @@ pub(crate) fn by_key(
                 None => merged.push(result),
             }
         }
-        if merged.iter().any(|result| result.violation.is_some()) {
+        if merged.iter().all(|result| result.violation.is_some()) {
             break;
         }
     }
     merged
+}
+
+/// The reason why a check is inconclusive if the final reads missed this many keys.
+pub fn unread_keys(count: usize) -> String {
+    format!(
+        "no node answered a final read for {count} of the written keys, so their writes may be \
+         lost; raise --convergence-timeout if the nodes need more time"
+    )
 }
 
 /// The node that an operation was sent to.

@@ -7,6 +7,7 @@
 
 mod ranges;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
@@ -178,15 +179,26 @@ pub fn find_loss(adds: &Adds<'_>, reads: &FinalReads<'_>) -> Option<(Violation, 
 
 /// Finds the first read with a value that no request can have added.
 fn find_creation(adds: &Adds<'_>, history: &History) -> Option<Violation> {
-    let possible = adds.iter().filter(|(_, (_, add))| !matches!(add.outcome, Outcome::Failed(_)));
-    let possible = Ranges::new(possible.map(|(value, _)| *value).collect());
-    history.succeeded("read").find_map(|(index, read, response)| {
+    let sent = adds.iter().filter(|(_, (_, add))| !matches!(add.outcome, Outcome::Failed(_)));
+    let mut unsent: Vec<_> = sent.map(|(value, (_, add))| (add.began_us, *value)).collect();
+    unsent.sort_unstable_by_key(|(began_us, _)| Reverse(*began_us));
+    let mut reads: Vec<_> = history.succeeded("read").collect();
+    reads.sort_by_key(|(_, read, _)| read.ended_us);
+    let mut possible = Ranges::default();
+    reads.into_iter().find_map(|(index, read, response)| {
+        while let Some((_, value)) = unsent.pop_if(|(began_us, _)| *began_us <= read.ended_us) {
+            possible.0.insert(value..=value);
+        }
         let mut operations = vec![index];
         let what = if let Some(text) = response["unexpected"].as_str() {
             format!("{text}, but the clients send only whole numbers such as 0, 1 and 2")
         } else {
             let value = values(response).first_outside(&possible)?;
             match adds.get(&value) {
+                Some(&(add_index, add)) if read.ended_us < add.began_us => {
+                    operations.push(add_index);
+                    format!("{value}, which no client sent until {}", seconds(add.began_us))
+                }
                 Some(&(add_index, add)) => {
                     operations.push(add_index);
                     format!(

@@ -81,7 +81,11 @@ pub fn check(history: &History, datatype: Datatype, model: ConsistencyModel) -> 
     };
     let title = "A read returns only values that were written to its key";
     check_reads("txn/only-written", title, &mut |read| seen.unwritten(read));
-    let title = "A transaction reads back its own writes";
+    let title = if model == ReadUncommitted {
+        "A transaction reads back its own writes, unless another one has overwritten them"
+    } else {
+        "A transaction reads back its own writes"
+    };
     let mut earlier = BTreeMap::new();
     check_reads("txn/own-writes", title, &mut |read| seen.own_write(read, &mut earlier));
     if datatype == Datatype::List {
@@ -99,21 +103,49 @@ pub fn check(history: &History, datatype: Datatype, model: ConsistencyModel) -> 
         let longest = seen.longest_reads();
         check_reads("txn/list-order", title, &mut |read| seen.disorder(read, longest[&read.key]));
     }
+    let cycles = check_cycles(&seen, results.iter().find(|result| result.violation.is_some()));
+    results.extend(cycles);
+    results
+}
+
+/// Looks for each kind of cycle that the model forbids. `wrong_read` is a failed read check.
+fn check_cycles(seen: &Observations<'_>, wrong_read: Option<&CheckResult>) -> Vec<CheckResult> {
     let graph = seen.dependencies();
-    let checked = history.succeeded("txn").count();
-    for (weakest, last, id, title) in CYCLES.into_iter().filter(|(weakest, ..)| *weakest <= model) {
-        let violation = graph.cycle(last).map(|cycle| seen.explain(&cycle));
-        let mut result = CheckResult::new(id, title, checked, violation);
-        if datatype == Datatype::Register && weakest >= Serializable {
-            result = result.inconclusive(
+    let checked = seen.history.succeeded("txn").count();
+    let is_register = seen.datatype == Datatype::Register;
+    let check = |(weakest, last, id, title): (ConsistencyModel, Kind, &'static str, &str)| {
+        let cycle = graph.cycle(last).map(|cycle| seen.explain(&cycle));
+        if weakest < Serializable {
+            let limit = if is_register {
+                "two writes have a known order only if one transaction read the other's"
+            } else {
+                "appends have a known order only if all reads of their list agree on it"
+            };
+            let seen = seen.allowed_disorder();
+            return CheckResult { limit, seen, ..CheckResult::new(id, title, checked, cycle) };
+        }
+        // No serial order explains a wrong read, even if the graph has no cycle.
+        let implied = wrong_read.map(|result| Violation {
+            reason: format!("No order fits, because this is violated too: {}.", result.title),
+            operations: result.violation.iter().flat_map(|it| it.operations.clone()).collect(),
+        });
+        let result = CheckResult::new(id, title, checked, cycle.or(implied));
+        if is_register {
+            result.inconclusive(
                 "registers reveal too little of the order of their writes, so a cycle with an \
                  anti-dependency (G-single, G2) may go unnoticed. Use --consistency-models \
                  read-committed, or transactions that append to lists",
-            );
+            )
+        } else if graph.is_truncated {
+            result.inconclusive(
+                "too many appends were never read for the checker to order them all; read each \
+                 list at the end, or append less often to each key",
+            )
+        } else {
+            result
         }
-        results.push(result);
-    }
-    results
+    };
+    CYCLES.into_iter().filter(|(weakest, ..)| *weakest <= seen.model).map(check).collect()
 }
 
 impl Observations<'_> {
@@ -217,6 +249,17 @@ impl Observations<'_> {
             );
             self.violation(read, Some(write.transaction), &problem)
         })
+    }
+
+    /// Describes two reads that disagree on the order of a list, if the model allows that.
+    fn allowed_disorder(&self) -> Option<String> {
+        if self.datatype == Datatype::Register || self.model >= ReadCommitted {
+            return None;
+        }
+        let longest = self.longest_reads();
+        let disorder =
+            self.reads.iter().find_map(|read| self.disorder(read, longest[&read.key]))?;
+        Some(format!("{} Read uncommitted allows this.", disorder.reason))
     }
 
     fn disorder(&self, read: &Read, longest: &Read) -> Option<Violation> {

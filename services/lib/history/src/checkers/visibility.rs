@@ -2,13 +2,14 @@
 //! and whether errors tell the truth.
 //!
 //! Nodes that never replicate, or that read only null, show no anomaly of the weaker models. Such
-//! a run is inconclusive, because its transactions never met.
+//! a run is inconclusive, because its transactions never met. Those models also let replicas
+//! diverge and lose writes, so the checker reports that without failing the run.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::operations::{found_no_key, is_final, name, node};
+use super::operations::{found_no_key, is_final, name, node, quote, unread_keys};
 use super::transactions::ConsistencyModel;
 use crate::check_result::{CheckResult, Violation};
 use crate::operations::{History, Operation, Outcome};
@@ -19,6 +20,8 @@ pub struct Writes<'a> {
     history: &'a History,
     /// The index of the transaction that wrote each key and value.
     writers: BTreeMap<(i64, i64), usize>,
+    /// For each key with an acknowledged write, the last final read of each node.
+    final_values: BTreeMap<i64, BTreeMap<&'a str, &'a Value>>,
 }
 
 /// A transaction has read a value of another one. Both are indexes into the history.
@@ -32,40 +35,135 @@ struct Observation {
 impl<'a> Writes<'a> {
     /// Finds the writes.
     pub fn new(history: &'a History) -> Self {
-        let writers = history.of("txn").flat_map(|(index, transaction)| {
-            let steps = elements(&transaction.input["txn"]).iter();
-            steps.filter_map(move |step| Some(((step[1].as_i64()?, step[2].as_i64()?), index)))
-        });
-        Self { history, writers: writers.collect() }
+        let mut writers = BTreeMap::new();
+        let mut final_values = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (index, transaction) in history.of("txn") {
+            let response = transaction.response();
+            for step in elements(response.unwrap_or(&transaction.input["txn"])) {
+                let Some(key) = step[1].as_i64() else { continue };
+                if step[0] != "r" {
+                    writers.extend(step[2].as_i64().map(|value| ((key, value), index)));
+                    if response.is_some() {
+                        final_values.entry(key).or_default();
+                    }
+                } else if response.is_some()
+                    && is_final(transaction)
+                    && let Some(values) = final_values.get_mut(&key)
+                {
+                    values.insert(node(transaction), &step[2]);
+                }
+            }
+        }
+        Self { history, writers, final_values }
+    }
+
+    /// Whether the nodes have shared their writes, agree on every key, and have lost nothing.
+    pub fn have_converged(&self, node_count: usize) -> bool {
+        self.are_shared(node_count) && self.divergence().is_none() && self.loss().is_none()
     }
 
     /// Whether a write was read by another transaction, on another node if there is one.
-    pub fn are_shared(&self, node_count: usize) -> bool {
+    fn are_shared(&self, node_count: usize) -> bool {
         let node = |index: usize| node(&self.history.operations[index]);
         self.observations().any(|it| node_count == 1 || node(it.reader) != node(it.writer))
     }
 
     /// Checks the writes of a test with this many nodes.
-    pub fn check(&self, model: ConsistencyModel, node_count: usize) -> CheckResult {
-        let violation = match model {
+    pub fn check(&self, model: ConsistencyModel, node_count: usize) -> Vec<CheckResult> {
+        let errors = match model {
             // The stronger models forbid any read of a failed transaction.
-            ConsistencyModel::ReadUncommitted => self.missing_rollback(),
+            ConsistencyModel::ReadUncommitted => Some((
+                "In the end no node has a write of a transaction that it rejected",
+                self.missing_rollback(),
+            )),
             ConsistencyModel::ReadCommitted | ConsistencyModel::Serializable => None,
             // The weaker models allow a read from before the first write.
-            ConsistencyModel::StrictSerializable => self.denied_key(),
+            ConsistencyModel::StrictSerializable => {
+                Some(("No transaction gets error 20 when all its keys exist", self.denied_key()))
+            }
         };
-        let title = "Writes become visible, and errors are true";
-        let result = CheckResult::new("txn/visibility", title, self.writers.len(), violation);
-        if self.are_shared(node_count) {
-            result
-        } else if self.observations().next().is_none() {
+        let checked = self.history.of("txn").count();
+        let errors = errors
+            .map(|(title, violation)| CheckResult::new("txn/errors", title, checked, violation));
+        errors.into_iter().chain([self.check_visibility(node_count)]).collect()
+    }
+
+    fn check_visibility(&self, node_count: usize) -> CheckResult {
+        let title = "At least one write becomes visible to another transaction";
+        let mut result = CheckResult::new("txn/visibility", title, self.writers.len(), None);
+        result.limit = "only strict serializability requires every write to reach every node";
+        let seen: Vec<_> = self.divergence().into_iter().chain(self.loss()).collect();
+        result.seen = (!seen.is_empty()).then(|| seen.join(" "));
+        let unread = self.final_values.values().filter(|values| values.is_empty()).count();
+        if self.observations().next().is_none() {
             result.inconclusive("no transaction read a value that another one had written")
-        } else {
+        } else if !self.are_shared(node_count) {
             result.inconclusive(
                 "no transaction read a value that was written through another node; replicate \
                  the writes, or raise --convergence-timeout",
             )
+        } else if unread > 0 {
+            result.inconclusive(unread_keys(unread))
+        } else {
+            result
         }
+    }
+
+    /// Describes the keys on which the final reads of two nodes differ.
+    fn divergence(&self) -> Option<String> {
+        let mut differences = self.final_values.iter().filter_map(|(key, values)| {
+            let first = values.first_key_value()?;
+            Some((key, first, values.iter().find(|(_, value)| *value != first.1)?))
+        });
+        let (key, (node, value), (other_node, other_value)) = differences.next()?;
+        Some(format!(
+            "The nodes did not converge: their final reads differ on {} of {} keys. For example, \
+             key {key} is {} at {node} but {} at {other_node}. To make them agree, resend each \
+             write until it is acknowledged, and resolve conflicts the same way on every node.",
+            1 + differences.count(),
+            self.final_values.len(),
+            quote(value),
+            quote(other_value),
+        ))
+    }
+
+    /// Describes the keys with an acknowledged write that no node has in the end.
+    fn loss(&self) -> Option<String> {
+        let read_keys = self.final_values.iter().filter(|(_, values)| !values.is_empty());
+        let mut losses = read_keys.filter_map(|(&key, values)| {
+            self.acknowledged(key).find_map(|(value, index)| {
+                let write = &self.history.operations[index];
+                let is_lost = values.values().all(|read| self.lacks(read, key, value, write));
+                is_lost.then_some((key, value, write))
+            })
+        });
+        let (key, value, write) = losses.next()?;
+        Some(format!(
+            "Acknowledged writes were lost on {} of {} keys. For example, {} wrote {value} to key \
+             {key}, but no final read shows that write or a newer one.",
+            1 + losses.count(),
+            self.final_values.len(),
+            name("transaction", write),
+        ))
+    }
+
+    /// Whether the result of a read shows that its node does not have a write.
+    fn lacks(&self, read: &Value, key: i64, value: i64, write: &Operation) -> bool {
+        let Some(register) = read.as_i64() else {
+            return !elements(read).contains(&value.into());
+        };
+        // Writes through different nodes may win in either order.
+        let winner = self.writers.get(&(key, register)).map(|it| &self.history.operations[*it]);
+        winner.is_some_and(|it| {
+            node(it) == node(write) && it.response().is_some() && it.ended_us < write.began_us
+        })
+    }
+
+    /// The values that successful transactions wrote to a key, with the indexes of these.
+    fn acknowledged(&self, key: i64) -> impl Iterator<Item = (i64, usize)> {
+        let writes = self.writers.range((key, i64::MIN)..=(key, i64::MAX));
+        let writes = writes.map(|(&(_, value), &index)| (value, index));
+        writes.filter(|(_, index)| self.history.operations[*index].response().is_some())
     }
 
     fn observations(&self) -> impl Iterator<Item = Observation> {
@@ -100,12 +198,8 @@ impl<'a> Writes<'a> {
     /// Finds an error 20 for a transaction whose keys all had an acknowledged write before it.
     fn denied_key(&self) -> Option<Violation> {
         let earlier_writer = |step: &Value, denied: &Operation| {
-            let key = step[1].as_i64()?;
-            let mut writers = self.writers.range((key, i64::MIN)..=(key, i64::MAX)).map(|it| *it.1);
-            writers.find(|index| {
-                let write = &self.history.operations[*index];
-                write.response().is_some() && write.ended_us < denied.began_us
-            })
+            let mut writers = self.acknowledged(step[1].as_i64()?).map(|(_, index)| index);
+            writers.find(|index| self.history.operations[*index].ended_us < denied.began_us)
         };
         self.history.of("txn").filter(|(_, it)| found_no_key(it)).find_map(|(index, denied)| {
             let steps = elements(&denied.input["txn"]).iter();

@@ -57,6 +57,7 @@ fn each_model_accepts_one_result_and_rejects_another() {
         (Set, "ok add 1, info add 2, ok read nil > #{1 2}, ok read nil > #{?}", "1", "2"),
         (SetFull, "ok add 1, info add 2, ok read nil > #{1 2}, ok read nil > #{?}", "1 2", "1"),
         (SetFull, "ok add [:a 1], fail add [:b 1], ok read [:a nil] > [:a ?]", "[1]", "[1 1]"),
+        (Set, "ok read nil > [?], ok add 1, ok read nil > [1]", "", "1"),
         (Counter, "ok add 5, info add -2, fail add 9, ok read nil > ?", "3", "6"),
         (Counter, "ok add 5, info add 2, ok read nil > ?", "7", "4"),
         (PnCounter, "ok add 5, ok read nil > 0, ok read ? :final? true", "5", "0"),
@@ -80,6 +81,13 @@ fn history_without_the_deciding_read_is_inconclusive() {
     ] {
         assert_eq!(verdict(&edn(operations), &CheckOptions::new(model)), Inconclusive);
     }
+}
+
+#[test]
+fn violation_on_one_key_does_not_leave_the_other_keys_unchecked() {
+    let text = edn("ok add [0 1], ok read [0 nil] > [0 []], ok read [1 nil] > [1 [7]]");
+    let (_, results) = check_file(&text, &CheckOptions::new(Set)).unwrap();
+    assert!(results.iter().all(|result| result.verdict() == Failed), "{results:?}");
 }
 
 #[test]

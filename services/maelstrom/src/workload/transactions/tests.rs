@@ -141,6 +141,25 @@ fn stale_read_fails_only_strict_serializable() {
 }
 
 #[test]
+fn many_unread_appends_never_hide_a_cycle() {
+    for (count, expected) in [(20, Verdict::Failed), (1_100, Verdict::Inconclusive)] {
+        let mut transactions: Vec<_> = (0..count).map(|value| format!("w1={value}")).collect();
+        transactions.extend(vec!["r1=".to_owned(); count]);
+        transactions.extend(["r1= w2=1", "r2= w1=9999"].map(str::to_owned));
+        let history = concurrent(List, &Vec::from_iter(transactions.iter().map(String::as_str)));
+        assert_eq!(check::check(&history, List, Serializable).pop().unwrap().verdict(), expected);
+    }
+}
+
+#[test]
+fn list_with_two_orders_is_not_serializable_and_is_reported_where_it_is_allowed() {
+    let history = concurrent(List, &["w1=1", "w1=2", "r1=1,2", "r1=2,1"]);
+    let strongest = |model| check::check(&history, List, model).pop().unwrap();
+    assert_eq!(strongest(Serializable).verdict(), Verdict::Failed);
+    assert!(strongest(ReadUncommitted).seen.is_some());
+}
+
+#[test]
 fn register_that_is_read_as_zero_has_no_value() {
     let request = Request { name: "txn", fields: json!({"txn": [["r", 1, null]]}) };
     let response = workload("txn-rw-register").response(0, &request, json!({"txn": [["r", 1, 0]]}));
@@ -170,8 +189,11 @@ fn response_must_repeat_the_steps_of_the_request() {
 
 #[test]
 fn serial_database_passes_but_registers_cannot_confirm_it() {
-    let unconfirmed = ["txn/serializable", "txn/strict-serializable"];
-    for (name, expected) in [("txn-list-append", &[][..]), ("txn-rw-register", &unconfirmed)] {
+    // The history has no final reads.
+    let unconfirmed = ["txn/serializable", "txn/strict-serializable", "txn/visibility"];
+    for (name, expected) in
+        [("txn-list-append", &["txn/visibility"][..]), ("txn-rw-register", &unconfirmed)]
+    {
         let mut workload = workload(name);
         let mut random = StdRng::seed_from_u64(1);
         let mut database = BTreeMap::<_, Value>::new();

@@ -6,6 +6,10 @@ use crate::operations::History;
 
 /// From how many vertices of the first cycle a shorter one is searched.
 const SEARCHES_LIMIT: usize = 8;
+/// The limit on the edges from reads to the writes that they missed: a number for each read, and a
+/// reserve that all reads share. Without it, the graph could be quadratic in size.
+const MISSED_PER_READ: usize = 16;
+const MISSED_RESERVE: usize = 1_000_000;
 
 /// Why one transaction comes before another. Stronger models forbid cycles with later kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,16 +37,35 @@ pub(super) struct Edge {
 pub(super) struct Graph {
     operation_count: usize,
     edges: Vec<Vec<Edge>>,
+    /// What remains of [`MISSED_RESERVE`].
+    reserve: usize,
+    /// Whether edges of the kind [`Kind::ReadWrite`] were left out, which may hide a cycle.
+    pub(super) is_truncated: bool,
 }
 
 impl Graph {
     pub(super) fn new(operation_count: usize) -> Self {
-        Self { operation_count, edges: vec![Vec::new(); operation_count] }
+        Self {
+            operation_count,
+            edges: vec![Vec::new(); operation_count],
+            reserve: MISSED_RESERVE,
+            is_truncated: false,
+        }
     }
 
     pub(super) fn add(&mut self, from: usize, to: usize, kind: Kind, write: (usize, i64)) {
         if from != to {
             self.edges[from].push(Edge { from, to, kind, write });
+        }
+    }
+
+    /// Orders a reader before the writes that it missed, each given as its value and transaction.
+    pub(super) fn add_missed(&mut self, reader: usize, key: usize, missed: &[(i64, usize)]) {
+        let count = missed.len().min(MISSED_PER_READ + self.reserve);
+        self.reserve -= count.saturating_sub(MISSED_PER_READ);
+        self.is_truncated |= count < missed.len();
+        for &(value, writer) in &missed[..count] {
+            self.add(reader, writer, Kind::ReadWrite, (key, value));
         }
     }
 

@@ -9,9 +9,6 @@ use super::graph::{Graph, Kind};
 use super::{ConsistencyModel, Datatype, read_values};
 use crate::operations::{History, Outcome};
 
-/// How many of the writes that a read has missed get an edge. It keeps the graph linear in size.
-const MISSED_LIMIT: usize = 16;
-
 pub(super) struct Write {
     pub(super) transaction: usize,
     /// The value that its transaction wrote to the key before.
@@ -159,10 +156,7 @@ impl<'a> Observations<'a> {
             if values.is_empty() {
                 successors.entry(version).or_insert_with(|| self.committed(key).collect());
             }
-            for &(next, writer) in successors.get(&version).into_iter().flatten().take(MISSED_LIMIT)
-            {
-                graph.add(transaction, writer, Kind::ReadWrite, (key, next));
-            }
+            graph.add_missed(transaction, key, successors.get(&version).map_or(&[], Vec::as_slice));
         }
     }
 
@@ -184,7 +178,7 @@ impl<'a> Observations<'a> {
             }
             let seen: BTreeSet<_> = order.iter().collect();
             let rest = self.committed(key).filter(|(value, _)| !seen.contains(value));
-            unread.insert(key, rest.take(MISSED_LIMIT).collect());
+            unread.insert(key, rest.collect());
         }
         if self.model < ConsistencyModel::Serializable {
             return;
@@ -192,9 +186,8 @@ impl<'a> Observations<'a> {
         for &Read { transaction, key, ref values, .. } in &self.reads {
             let Some(order) = orders.get(&key) else { continue };
             let next = order.get(values.len()).and_then(|&it| Some((it, self.writer(key, it)?)));
-            for &(value, writer) in next.iter().chain(&unread[&key]) {
-                graph.add(transaction, writer, Kind::ReadWrite, (key, value));
-            }
+            graph.add_missed(transaction, key, next.as_slice());
+            graph.add_missed(transaction, key, &unread[&key]);
         }
     }
 }
