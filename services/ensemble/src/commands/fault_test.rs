@@ -20,7 +20,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use chassis::platform::StopSignals;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
-use fault_test::{Cluster, FaultKind, TestRun, Workload};
+use fault_test::{Cluster, EXTRA_NODES, FaultKind, TestRun, Workload};
 use jiff::SignedDuration;
 use tokio::sync::watch;
 
@@ -61,7 +61,8 @@ pub(crate) struct Options {
     /// Give the nodes shorter timeouts, so that shorter faults exceed them
     #[arg(long, conflicts_with = "running")]
     quick: bool,
-    /// The kinds of faults to inject [default: all that the system tolerates at its size]
+    /// The kinds of faults to inject [default: all that the system tolerates at its size, except
+    /// scale]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Vec<FaultKind>,
     /// Inject no faults, to compare
@@ -121,7 +122,8 @@ impl Args for Arguments {
             let has_bugs = !bugs.is_empty();
             let bugs = bugs.into_iter().map(|bug| PossibleValue::new(bug.name).help(bug.about));
             let bugs = PossibleValuesParser::new(bugs);
-            let kinds = workload.nemesis.kinds.iter().filter_map(ValueEnum::to_possible_value);
+            let kinds = workload.nemesis.kinds.iter().chain(&[FaultKind::Scale]);
+            let kinds = kinds.filter_map(ValueEnum::to_possible_value);
             let kinds = PossibleValuesParser::new(kinds);
             let kinds = kinds.try_map(|kind| FaultKind::from_str(&kind, false));
             let command = Options::augment_args(Command::new(workload.system));
@@ -198,6 +200,9 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         return bug::run(workload, name, options.seed, &output, context.palette);
     }
     let plan = plan(workload, &options)?;
+    if plan.kinds.contains(&FaultKind::Scale) {
+        check_scalable(workload.system, &options, context).context("--faults scale")?;
+    }
     let mut test_run = if options.kubernetes {
         let pods = Pods::connect(workload, &options, &plan.kinds).await?;
         test(workload, &options, &plan, Arc::new(pods), stop_signals()?).await?
@@ -216,6 +221,18 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         failed.filter(|result| result.id == *id).for_each(|result| result.repair = Some(repair));
     }
     conclude(workload, &options, plan.seed, &test_run, &output, context)
+}
+
+/// Fails unless the test may add nodes to the system.
+fn check_scalable(system: &str, options: &Options, context: &Context) -> Result<()> {
+    ensure!(
+        !(options.running || options.kubernetes || options.textbook),
+        "this fault cannot be combined with --running, --kubernetes or --textbook"
+    );
+    let topology = context.topology()?;
+    let size = topology.size(system, options.nodes)?;
+    let checked = topology.scaling(system)?.check(system, size.scaled_to(size.nodes + EXTRA_NODES));
+    checked.with_context(|| format!("this fault adds {EXTRA_NODES} nodes"))
 }
 
 /// Writes the files of a run, and prints its results.

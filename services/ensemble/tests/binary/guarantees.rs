@@ -30,6 +30,15 @@ fn every_other_system_passes_its_fault_test() {
     four_at_once(&others, |workload| assert_passes(workload));
 }
 
+#[test]
+#[ignore = "takes half a minute; CI runs it with --ignored"]
+fn interrupted_scale_keeps_the_guarantees() {
+    four_at_once(&["raft", "tokenring"], |system| {
+        let options = ["--nodes=2", "--quick", "--rate=5", "--faults=scale,partition"];
+        Sandbox::new().succeed(&[&["test", system], &options[..]].concat());
+    });
+}
+
 /// The fault tests mostly wait.
 fn four_at_once<T: Sync>(items: &[T], test: impl Fn(&T) + Sync) {
     let next = AtomicUsize::new(0);

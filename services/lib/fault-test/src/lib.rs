@@ -35,7 +35,7 @@ pub use self::client::{Client, PendingOperation};
 pub use self::endpoints::{AtEndpoints, Endpoints, Probe, run_at_endpoints};
 pub use self::faults::{NemesisConfig, Timing};
 pub use self::load::Load;
-pub use self::nemesis::Cluster;
+pub use self::nemesis::{Cluster, EXTRA_NODES};
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::report::{html, is_report};
 pub use self::run::{Options, Progress, run};

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use chassis::client::inject::{self, Injection};
 use chassis::platform::Signal;
 use command::Failure;
 use command::{Frontend, Node};
 use history::{Fault, FaultKind};
+use rand::Rng as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -25,6 +26,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const DELAY: Injection = Injection::Delay { min_ms: 0, max_ms: 200 };
 const BANDWIDTH: Injection = Injection::Bandwidth { kilobits_per_second: 1_000 };
 const LOSS: Injection = Injection::Loss { probability: 0.3 };
+/// The most nodes that the fault `scale` adds.
+pub const EXTRA_NODES: u32 = 2;
+/// About as long as `ensemble scale` takes to add or remove that many nodes.
+const SCALE_TIME: Duration = Duration::from_millis(1_500);
 
 /// The processes under test.
 pub trait Cluster: Send + Sync {
@@ -54,6 +59,12 @@ pub trait Cluster: Send + Sync {
 
     /// Starts a service that is down, or waits until its deleted pod is replaced.
     fn start(&self, service: &str) -> Work;
+
+    /// Runs `ensemble scale` for this many nodes beyond the original size. Dropping the future
+    /// kills the command.
+    fn scale(&self, _extra_nodes: u32) -> Work {
+        Box::pin(async { Err(Failure::new("only local processes can be scaled")) })
+    }
 }
 
 /// Injects and heals faults.
@@ -68,6 +79,8 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) faults: Vec<Fault>,
     /// The faults that are not healed yet, from the oldest to the newest.
     pub(crate) active: Vec<ActiveFault>,
+    /// Why `ensemble scale` could not finish an interrupted change, although no fault was active.
+    pub(crate) scale_failure: Option<Failure>,
 }
 
 pub(crate) struct ActiveFault {
@@ -112,6 +125,12 @@ impl Nemesis<'_> {
     pub(crate) async fn heal(&mut self) {
         while !self.active.is_empty() {
             self.heal_newest().await;
+        }
+        let unrecovered = self.faults.last_mut().filter(|fault| fault.recovered_us == u64::MAX);
+        if let Some(fault) = unrecovered.filter(|fault| fault.kind == FaultKind::Scale) {
+            let result = self.cluster.scale(0).await;
+            self.scale_failure = self.scale_failure.take().or(result.err());
+            fault.ended_us = self.recorder.elapsed_us();
         }
     }
 
@@ -196,8 +215,26 @@ impl Nemesis<'_> {
             FaultKind::Delay => self.request(hit, DELAY).await,
             FaultKind::Loss => self.request(hit, LOSS).await,
             FaultKind::Bandwidth => self.request(hit, BANDWIDTH).await,
+            FaultKind::Scale => self.interrupt_scaling().await,
             FaultKind::Duplication => Err(anyhow!("a connection delivers no message twice")),
         }
+    }
+
+    /// Grows and shrinks the system, and kills each command at a random point. The test restores
+    /// the original size after all faults are healed.
+    async fn interrupt_scaling(&mut self) -> anyhow::Result<()> {
+        let mut was_interrupted = false;
+        for extra_nodes in [EXTRA_NODES, 0, EXTRA_NODES, 1, 0] {
+            let lifetime = self.schedule.random.random_range(Duration::ZERO..SCALE_TIME);
+            was_interrupted |= timeout(lifetime, self.cluster.scale(extra_nodes)).await.is_err();
+            // During another fault, the command might wait for that one to be healed.
+            if extra_nodes == EXTRA_NODES && self.active.len() == 1 {
+                let result = self.cluster.scale(extra_nodes).await;
+                self.scale_failure = self.scale_failure.take().or(result.err());
+            }
+        }
+        ensure!(was_interrupted, "every command ended before it could be killed");
+        Ok(())
     }
 
     /// Pauses the local processes. Returns them, and the processes that run elsewhere.

@@ -107,6 +107,7 @@ pub async fn run(
         on_fault: &|fault| on_progress(Progress::Fault(fault.clone())),
         faults: Vec::new(),
         active: Vec::new(),
+        scale_failure: None,
     };
     let mut test = Test { options, size, nemesis, stuck: None, failovers: 0, outage: None };
     let mut interrupted = std::pin::pin!(interrupted);
@@ -277,6 +278,10 @@ impl Test<'_> {
     /// Waits until all processes run, their views show that they have recovered, and as many new
     /// operations have succeeded as there are clients. Returns false if that takes too long.
     async fn recover(&mut self) -> bool {
+        if let Some(failure) = &self.nemesis.scale_failure {
+            self.stuck = Some(format!("an interrupted change could not be finished: {failure}"));
+            return false;
+        }
         let Nemesis { config, observer, recorder, faults, .. } = &mut self.nemesis;
         if faults.last().is_some_and(|fault| fault.recovered_us == u64::MAX) {
             sleep(self.options.timing.recovery_time).await;

@@ -80,8 +80,9 @@ impl Schedule {
             episodes.push(Episode { pause, kind: *kind, duration, overlap: None });
         }
         let outer = self.draw_kind(kinds, FaultKind::is_network_fault);
-        let overlap =
-            self.draw_kind(kinds, |kind| matches!(kind, FaultKind::Kill | FaultKind::Pause));
+        let overlap = self.draw_kind(kinds, |kind| {
+            matches!(kind, FaultKind::Kill | FaultKind::Pause | FaultKind::Scale)
+        });
         if let (Some(kind), Some(_)) = (outer, overlap) {
             let pause = self.draw_short();
             let duration = 2 * self.draw_short();
@@ -124,6 +125,7 @@ impl Schedule {
         let count = hit.len();
         let size = match kind {
             FaultKind::KillAll | FaultKind::RestartAll | FaultKind::PowerLoss => count,
+            FaultKind::Scale => 0,
             FaultKind::Stall => 1,
             FaultKind::MajorityLoss => count / 2 + 1,
             FaultKind::Kill | FaultKind::Restart | FaultKind::Wipe | FaultKind::Pause => {
@@ -169,6 +171,7 @@ impl<T> Groups<T> {
             (None, Direction::In) => format!("no messages to {left}"),
             (None, Direction::Out) => format!("no messages from {left}"),
             _ if kind == FaultKind::Partition && !right.is_empty() => format!("{left} | {right}"),
+            _ if kind == FaultKind::Scale => "extra nodes join and leave".to_owned(),
             _ => left,
         }
     }

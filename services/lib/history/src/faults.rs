@@ -41,6 +41,8 @@ pub enum FaultKind {
     Bandwidth,
     /// Delivers 30 % of the messages of some nodes twice
     Duplication,
+    /// Adds and removes nodes with `ensemble scale`, which is killed at random points
+    Scale,
 }
 
 /// One fault, from its injection until the system has recovered.

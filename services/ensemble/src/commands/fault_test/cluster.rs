@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use chassis::Environment;
 use chassis::client::inject::Injection;
 use chassis::platform::{Signal, send_signal};
 use command::{Frontend, Node, is_of_system};
 use fault_test::{Cluster, Failure, FaultKind, Work};
+use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -29,6 +32,8 @@ use crate::supervisor::state::{Files, StateDirectory};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long each step of `ensemble scale` may take, in seconds.
+const SCALE_TIMEOUT: &str = "120";
 /// How long one operation of a client may take, in seconds.
 pub(super) const OPERATION_TIMEOUT: f64 = 1.0;
 
@@ -63,6 +68,7 @@ pub(super) async fn with_topology<T>(
     plan.units.iter_mut().for_each(|unit| unit.directory = directory.path().to_owned());
     let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
     preflight::check(&plan, None).await?;
+    sizes.iter().try_for_each(|(system, size)| directory.write_size(system, *size))?;
     let started = Instant::now();
     let supervisor = Supervisor {
         plan,
@@ -229,6 +235,28 @@ impl Cluster for Processes {
         let directory = self.directory.clone();
         let request = Request::Start(vec![service.to_owned()]);
         Box::pin(async move { Ok(control::send(&directory, &request).await?) })
+    }
+
+    fn scale(&self, extra_nodes: u32) -> Work {
+        let command = self.terminal.ensemble();
+        let size = self.directory.size(&self.system);
+        let system = self.system.clone();
+        Box::pin(async move {
+            let nodes = size?.context("the system has only one size")?.initial + extra_nodes;
+            let mut command = Command::from(command?);
+            // The ports that the user has set are for the user's own cluster.
+            for (name, _) in Environment::of_process().iter().filter(|it| it.0.ends_with("_PORT")) {
+                command.env_remove(name);
+            }
+            command.args(["scale", &system, &nodes.to_string(), "--timeout", SCALE_TIMEOUT]);
+            let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await?;
+            // Ctrl-C reaches the command too, and says nothing about the system.
+            if output.status.code().is_none_or(|code| code == 0) {
+                return Ok(());
+            }
+            let printed = String::from_utf8_lossy(&output.stderr);
+            Err(Failure::new(printed.lines().last().unwrap_or_default()))
+        })
     }
 }
 

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use fault_test::{CheckResult, Client, Failure, History, Outcome};
+use fault_test::{CheckResult, Client, Failure, FaultKind, History, Outcome};
 use pb::member::MemberRole;
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb as etcd;
@@ -258,6 +258,7 @@ pub(super) fn check_listings(history: &History) -> CheckResult {
     // A change with an unknown outcome may take effect once, at any later time.
     let mut unknown = Vec::new();
     let mut changes = 0;
+    let mut previous_listing = 0;
     let found = history.operations.iter().enumerate().find_map(|(index, call)| {
         let role = match call.name {
             "remove_member" => ABSENT,
@@ -267,12 +268,13 @@ pub(super) fn check_listings(history: &History) -> CheckResult {
                 let node = number(call.response()?, "id");
                 let listed = roles(call.response()?);
                 let is_first = expected.is_empty();
+                let absent = (ABSENT, previous_listing);
+                previous_listing = index;
                 let ids: BTreeSet<_> = listed.keys().chain(expected.keys()).copied().collect();
                 return ids.into_iter().find_map(|id| {
                     let role = listed.get(&id).copied().unwrap_or(ABSENT);
-                    let (wanted, cause) =
-                        expected.insert(id, (role, index)).unwrap_or((ABSENT, index));
-                    if is_first || role == wanted {
+                    let (wanted, cause) = expected.insert(id, (role, index)).unwrap_or(absent);
+                    if is_first || role == wanted || was_scaled_between(history, cause, index) {
                         return None;
                     }
                     if let Some(position) = unknown.iter().position(|it| *it == (id, role)) {
@@ -299,6 +301,14 @@ pub(super) fn check_listings(history: &History) -> CheckResult {
     });
     let title = "Every node lists the members that the acknowledged changes have left";
     CheckResult::new("raft/membership", title, changes, found)
+}
+
+/// Whether `ensemble scale`, whose changes are not in the history, ran between two operations.
+fn was_scaled_between(history: &History, first: usize, last: usize) -> bool {
+    let began_us = history.operations[first].began_us;
+    let ended_us = history.operations[last].ended_us;
+    let mut scalings = history.faults.iter().filter(|fault| fault.kind == FaultKind::Scale);
+    scalings.any(|fault| fault.began_us <= ended_us && began_us <= fault.ended_us)
 }
 
 /// Checks that each node lists the same members in the end as the first one did at the start.
