@@ -84,7 +84,7 @@ impl Fleet {
             }
             self.discovered.remove(&address).inspect(JoinHandle::abort);
             let target = Target { service: service.name.as_str().into(), address };
-            let watcher = self.watcher(&target, services.len());
+            let watcher = self.watcher(&target, services.len()).of_own_user();
             self.supervised.insert(target.address, spawn(watcher.run()));
         }
     }

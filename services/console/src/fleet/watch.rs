@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector};
+use command::is_of_system;
 use command::watch::now;
 use proto::ensemble::faults::v1::DescribeRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
@@ -52,6 +53,8 @@ pub(super) struct Watcher {
     address: Arc<str>,
     reports: mpsc::Sender<Report>,
     view_interval_ms: u32,
+    /// The only system to which the process may claim to belong, if it is not trusted.
+    system: Option<String>,
     /// Notified when the process is identified. Earlier health reports would be ignored.
     identified: Notify,
     state: Mutex<HealthState>,
@@ -86,6 +89,7 @@ impl Watcher {
             address,
             reports: reports.clone(),
             view_interval_ms: VIEW_INTERVAL_MS,
+            system: None,
             identified: Notify::new(),
             state: Mutex::default(),
         }
@@ -101,6 +105,11 @@ impl Watcher {
         }
     }
 
+    /// Ignores another user's process, which may have taken the port of a stopped service.
+    pub(super) fn of_own_user(self) -> Self {
+        Self { connector: self.connector.to_own_user(), ..self }
+    }
+
     /// Watches the process, and connects again whenever the connection ends.
     pub(super) async fn run(self) {
         let mut lost = None;
@@ -112,8 +121,11 @@ impl Watcher {
         }
     }
 
-    /// Watches the process until the connection ends.
-    pub(super) async fn run_once(self) {
+    /// Watches a node's peer until the connection ends. Anyone can join an open system, so the peer
+    /// must have a role in the system that its service is named after. Otherwise it could pose as a
+    /// task master, and the console would send it the tasks token.
+    pub(super) async fn run_once(mut self) {
+        self.system = self.service.split('-').next().map(str::to_owned);
         self.connect_and_watch().await;
     }
 
@@ -181,6 +193,9 @@ impl Watcher {
         while let Some(response) = responses.next().await {
             let response = response?;
             if !is_identified {
+                if self.system.as_ref().is_some_and(|it| !is_of_system(&response.role, it)) {
+                    return Err(Status::permission_denied("the peer belongs to another system"));
+                }
                 is_identified = true;
                 self.identify(&response, channel.clone()).await;
             }
@@ -319,14 +334,17 @@ mod tests {
         ) -> Result<Response<Self::WatchStream>, Status> {
             let views = [VIEW_LIMIT + 1, MESSAGE_LIMIT].map(|length| {
                 let payload = Some(Payload::View("x".repeat(length)));
-                Ok(WatchResponse { payload, ..WatchResponse::default() })
+                Ok(WatchResponse {
+                    payload,
+                    role: "task-master".to_owned(),
+                    ..WatchResponse::default()
+                })
             });
             Ok(Response::new(tokio_stream::iter(views)))
         }
     }
 
-    #[tokio::test]
-    async fn large_views_are_ignored() {
+    fn hostile_watcher() -> (Watcher, mpsc::Receiver<Report>) {
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address"));
         let incoming = incoming.expect("a port");
         let address = incoming.local_addr().expect("it is bound").to_string();
@@ -334,9 +352,23 @@ mod tests {
         let server = Server::builder().add_service(health);
         let server = server.add_service(ObserveServiceServer::new(Hostile));
         tokio::spawn(server.serve_with_incoming(incoming));
-        let (reports, mut received) = mpsc::channel(16);
+        let (reports, received) = mpsc::channel(16);
         let connector = Connector::new(None);
-        let watcher = Watcher::new(&connector, &"raft-1".into(), address.into(), &reports);
+        (Watcher::new(&connector, &"raft-1".into(), address.into(), &reports), received)
+    }
+
+    #[tokio::test]
+    async fn discovered_peer_cannot_pose_as_a_node_of_another_system() {
+        let (watcher, mut received) = hostile_watcher();
+        tokio::spawn(watcher.run_once());
+        while let Some(report) = received.recv().await {
+            assert!(!matches!(report.update, Update::Identity(_)), "{report:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn large_views_are_ignored() {
+        let (watcher, mut received) = hostile_watcher();
         tokio::spawn(watcher.run());
         let mut events = Vec::new();
         while events.len() < 2 {

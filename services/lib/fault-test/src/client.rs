@@ -157,6 +157,11 @@ impl Client {
         self.frontend.connector().clone()
     }
 
+    /// Whether the nodes are this user's own processes on this machine.
+    pub fn has_own_processes(&self) -> bool {
+        self.frontend.has_own_processes()
+    }
+
     /// How long one operation may take, retries included. It is shorter than most outages, so that
     /// some outcomes are unknown.
     pub fn deadline(&self) -> Duration {

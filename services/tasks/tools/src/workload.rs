@@ -116,7 +116,12 @@ fn is_recovered(views: &[Value]) -> bool {
 fn connect(client: &Client, deadline: Duration) -> anyhow::Result<client::Client> {
     let token = TokenSource::from_settings(|name| client.setting(name)).read()?;
     let addresses = client.addresses("task-master");
-    client::Client::new(client.connector(), &addresses, deadline, token.as_deref())
+    let mut connector = client.connector();
+    // While the nemesis keeps a master down, another user could take its port and read the token.
+    if client.has_own_processes() {
+        connector = connector.to_own_user();
+    }
+    client::Client::new(connector, &addresses, deadline, token.as_deref())
 }
 
 fn filter(label: &str, client: &Client) -> Filter {

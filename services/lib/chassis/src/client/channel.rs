@@ -147,7 +147,7 @@ impl Connector {
         addresses.rotate_left(first);
         let stream = connect_any(addresses).await?;
         stream.set_nodelay(true)?;
-        if self.is_for_own_user && stream.peer_addr()?.ip().is_loopback() {
+        if self.is_for_own_user && stream.peer_addr()?.ip().to_canonical().is_loopback() {
             check_user(&stream).await?;
         }
         Ok(stream)

@@ -1,12 +1,16 @@
 //! Finds the process that uses a TCP port. Only Linux lists it, in `/proc`. On other systems the
 //! owner is always an unknown listener.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::iter::repeat_with;
 use std::net::{IpAddr, SocketAddr};
 
 use tokio::net::TcpStream;
+
+const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
 
 /// The owner of a TCP port. Its `Display` is a suffix for "the port is in use".
 #[derive(Debug, PartialEq, Eq)]
@@ -20,7 +24,7 @@ pub enum PortOwner {
 impl PortOwner {
     /// Finds the owner of a port that is in use.
     pub fn of(port: u16) -> Self {
-        let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
+        let tables = TABLES.map(fs::read_to_string);
         if tables.iter().all(Result::is_err) {
             return Self::Listener(None);
         }
@@ -65,30 +69,85 @@ impl PeerUser {
     /// Finds the user, unless the connection is closed or comes from another machine.
     pub(crate) async fn of(stream: &TcpStream) -> Option<Self> {
         let peer = stream.peer_addr().ok()?;
-        let port = stream.local_addr().ok()?.port();
-        tokio::task::spawn_blocking(move || find_user(peer, port)).await.ok()?
+        let local = stream.local_addr().ok()?;
+        let user = tokio::task::spawn_blocking(move || find_user(peer, local)).await.ok()?;
+        // A peer can send a request and reset the connection, which frees its port for one of our
+        // own processes. The socket that we found is the peer's only if we are still connected.
+        user.filter(|_| stream.peer_addr().is_ok())
     }
 }
 
-/// Finds the user of the socket at `peer` that is connected to a local `port`. Blocks for some
+/// An established socket in `/proc/net/tcp`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Socket {
+    user: u32,
+    /// 0 if no process has the socket open, in which case `user` means nothing.
+    inode: u64,
+}
+
+/// Finds the user of the socket at `peer` that is connected to `local`. Blocks for a few
 /// milliseconds.
-fn find_user(peer: SocketAddr, port: u16) -> Option<PeerUser> {
-    let mut places = Vec::new();
-    match peer.ip() {
-        // Java, for example, connects to IPv4 addresses with sockets of IPv6.
-        IpAddr::V4(ip) => places.extend([
-            ("/proc/net/tcp", peer),
-            ("/proc/net/tcp6", (ip.to_ipv6_mapped(), peer.port()).into()),
-        ]),
-        IpAddr::V6(_) => places.push(("/proc/net/tcp6", peer)),
-    }
-    let find = |(table, peer): &(&str, SocketAddr)| {
-        let mut lines = BufReader::new(fs::File::open(table).ok()?).lines().map_while(Result::ok);
-        let peer = hexadecimal(*peer);
-        lines.find_map(|line| connected_user(&line, &peer, port))
+fn find_user(peer: SocketAddr, local: SocketAddr) -> Option<PeerUser> {
+    let read = || {
+        let tables = TABLES.iter().filter_map(|table| fs::File::open(table).ok());
+        let lines = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok));
+        connected_sockets(lines, peer, local)
     };
     // A table that changes while it is read may skip a line.
-    places.iter().cycle().take(3 * places.len()).find_map(find)
+    let find = || repeat_with(read).take(3).find(|sockets| !sockets.is_empty());
+    let mut sockets = find()?;
+    // The columns of a line are not read atomically, so any socket can look like root's at the
+    // moment when it is accepted or closed.
+    if sockets.iter().any(|socket| socket.user == 0) {
+        sockets.extend(find()?);
+    }
+    Some(connected_user(&sockets))
+}
+
+/// Returns the established sockets at `peer` that are connected to `local`. Both addresses and both
+/// ports must match, because connections to different destinations can share a source port.
+fn connected_sockets(
+    lines: impl Iterator<Item = String>,
+    peer: SocketAddr,
+    local: SocketAddr,
+) -> BTreeSet<Socket> {
+    let peer = spellings(peer);
+    let local = spellings(local);
+    let parse = |line: String| {
+        let mut columns = line.split_whitespace();
+        columns.nth(1).filter(|from| peer.contains(*from))?;
+        columns.next().filter(|to| local.contains(*to))?;
+        // Only an established connection has an owner: a closed one is listed as root's.
+        columns.next().filter(|state| *state == "01")?;
+        let user = columns.nth(3)?.parse().ok()?;
+        let inode = columns.nth(1)?.parse().ok()?;
+        Some(Socket { user, inode })
+    };
+    lines.filter_map(parse).collect()
+}
+
+/// Returns the user of the matching sockets. Several can match if they are bound to different
+/// interfaces, and then we cannot tell which of them is the peer.
+fn connected_user(sockets: &BTreeSet<Socket>) -> PeerUser {
+    let is_own = |socket: &Socket| socket.user == 0 || super::is_own_user(socket.user);
+    if sockets.iter().any(|socket| socket.inode == 0) {
+        PeerUser::Pending
+    } else if sockets.len() == 1 && sockets.iter().all(is_own) {
+        PeerUser::Own
+    } else {
+        PeerUser::Other
+    }
+}
+
+/// Returns the ways in which the tables may list an address. Either end of an IPv4 connection can
+/// be an IPv6 socket, as in Java.
+fn spellings(address: SocketAddr) -> BTreeSet<String> {
+    let canonical = address.ip().to_canonical();
+    let mapped = match canonical {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped().into(),
+        IpAddr::V6(_) => canonical,
+    };
+    [canonical, mapped].map(|ip| hexadecimal((ip, address.port()).into())).into()
 }
 
 /// Formats an address as `/proc/net/tcp` does.
@@ -100,24 +159,6 @@ fn hexadecimal(address: SocketAddr) -> String {
     let words =
         octets.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
     format!("{}:{:04X}", words.collect::<String>(), address.port())
-}
-
-/// Returns the user from a line of `/proc/net/tcp` if it is the peer's end of this connection.
-fn connected_user(line: &str, peer: &str, port: u16) -> Option<PeerUser> {
-    let mut columns = line.split_whitespace();
-    columns.nth(1).filter(|local| *local == peer)?;
-    columns.next().filter(|remote| remote.ends_with(&format!(":{port:04X}")))?;
-    // Only an established connection has an owner: a closed one is listed as root's.
-    columns.next().filter(|state| *state == "01")?;
-    let user = columns.nth(3)?.parse().ok()?;
-    let inode = columns.nth(1)?;
-    Some(if inode == "0" {
-        PeerUser::Pending
-    } else if user == 0 || super::is_own_user(user) {
-        PeerUser::Own
-    } else {
-        PeerUser::Other
-    })
 }
 
 /// Returns the process that has opened a socket, such as `process 4121 (raft-node)`.
@@ -151,19 +192,41 @@ fn listening_inode(line: &str, port: u16) -> Option<&str> {
 mod tests {
     use super::*;
 
+    const CLIENT: &str = "127.0.0.1:40000";
+    const SERVER: &str = "127.0.0.1:8080";
+    const NEIGHBOR: u32 = 61999;
+
+    fn line(from: &str, to: &str, user: u32, inode: u64) -> String {
+        let [from, to] = [from, to].map(|address| hexadecimal(address.parse().unwrap()));
+        format!("3: {from} {to} 01 00000000:00000000 00:00000000 00000000 {user} 0 {inode} 1")
+    }
+
+    fn user(lines: &[&str]) -> PeerUser {
+        let lines = lines.iter().map(|line| (*line).to_owned());
+        connected_user(&connected_sockets(lines, CLIENT.parse().unwrap(), SERVER.parse().unwrap()))
+    }
+
     #[test]
-    fn user_is_found_only_for_the_open_connection_of_this_client() {
-        let line = "   3: 0100007F:C383 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  \
-                    61999        0 41234 1 0000000000000000 100 0 0 10 0";
-        let client = |address: &str| hexadecimal(address.parse().expect("an address"));
-        assert_eq!(connected_user(line, &client("127.0.0.1:50051"), 8080), Some(PeerUser::Other));
-        let unaccepted = line.replace("61999        0 41234", "0        0 0");
-        let user = connected_user(&unaccepted, &client("127.0.0.1:50051"), 8080);
-        assert_eq!(user, Some(PeerUser::Pending));
-        assert_eq!(connected_user(line, &client("127.0.0.2:50051"), 8080), None);
-        assert_eq!(connected_user(line, &client("127.0.0.1:50051"), 8081), None);
-        let closed = line.replace(" 01 ", " 05 ");
-        assert_eq!(connected_user(&closed, &client("127.0.0.1:50051"), 8080), None);
+    fn user_is_trusted_only_if_the_whole_connection_matches() {
+        let own = line(CLIENT, SERVER, 0, 1);
+        let mapped = line("[::ffff:127.0.0.1]:40000", "[::ffff:127.0.0.1]:8080", 0, 1);
+        assert_eq!([user(&[&own]), user(&[&own, &own]), user(&[&mapped])], [PeerUser::Own; 3]);
+        for decoy in [
+            line(CLIENT, "127.0.0.2:8080", 0, 1),
+            line(CLIENT, "127.0.0.1:8081", 0, 1),
+            line("127.0.0.2:40000", SERVER, 0, 1),
+            line(CLIENT, SERVER, NEIGHBOR, 1),
+            own.replace(" 01 ", " 06 "),
+        ] {
+            assert_eq!(user(&[&decoy]), PeerUser::Other, "{decoy}");
+        }
+    }
+
+    #[test]
+    fn ambiguous_or_unaccepted_connection_is_not_trusted() {
+        let own = line(CLIENT, SERVER, 0, 1);
+        assert_eq!(user(&[&own, &line(CLIENT, SERVER, NEIGHBOR, 2)]), PeerUser::Other);
+        assert_eq!(user(&[&line(CLIENT, SERVER, 0, 0)]), PeerUser::Pending);
     }
 
     #[test]
