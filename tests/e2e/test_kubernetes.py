@@ -183,7 +183,7 @@ def console_session(namespace: Namespace, authority: pathlib.Path | None = None)
     with namespace.port_forward("deployment/console", 8080) as port:
         session = console.Session(port, authority)
         token = console.token_in(namespace.kubectl("logs", "deployment/console"))
-        session.call("/login", {"token": token})
+        session.log_in(token)
         session.wait_until_serving(count)
         yield session
 

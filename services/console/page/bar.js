@@ -1,6 +1,6 @@
 // The top bar: the connection, the guarantees, the tabs of the systems and the history controls.
 
-import { Keyed, byId, element, icon, setText, set } from "/page/dom.js";
+import { Keyed, byId, element, icon, saveFile, setText, set } from "/page/dom.js";
 import { age, clock, some, title } from "/page/format.js";
 
 export class Bar {
@@ -49,10 +49,8 @@ export class Bar {
   save(history) {
     const content = history.saved();
     if (content === null) return;
-    const url = URL.createObjectURL(new Blob([content], { type: "application/json" }));
     const timestamp = new Date(history.shown.to).toISOString().slice(0, 19).replaceAll(":", "-");
-    element("a", { href: url, download: `ensemble-${timestamp}.json` }).click();
-    setTimeout(() => URL.revokeObjectURL(url), 10_000);
+    saveFile(`ensemble-${timestamp}.json`, new Blob([content], { type: "application/json" }));
   }
 
   async read(chooser, history) {

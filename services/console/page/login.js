@@ -1,6 +1,6 @@
 // Prompts for the token when the console requires one.
 
-import { fetchJson, postJson } from "/page/http.js";
+import { fetchJson, logIn } from "/page/http.js";
 import { byId, setText } from "/page/dom.js";
 
 /** The login dialog; `done` is called after a successful login. */
@@ -15,7 +15,7 @@ export function login(done) {
   async function send(read) {
     setText(errorText, "");
     try {
-      await postJson("/login", { token: read() });
+      await logIn(read());
       token.value = "";
       if (!dialog.open) return;
       dialog.close();

@@ -1,7 +1,7 @@
 // Reads the live stream `/events`, reconnects with backoff, and tracks the time since the last
 // event. An idle console sends `alive` events, so silence means a dead connection.
 
-import { fetchJson } from "/page/http.js";
+import { events, fetchJson } from "/page/http.js";
 
 const STALE_MS = 12_000;
 const BACKOFF_MS = [300, 700, 1500, 3000, 6000, 10_000];
@@ -54,7 +54,7 @@ export class Stream {
 
   stop() {
     clearTimeout(this.timer);
-    this.source?.close();
+    this.source?.abort();
     this.source = null;
     this.connected = false;
   }
@@ -64,22 +64,28 @@ export class Stream {
     this.tabs.postMessage("started");
     if (this.hasYielded) this.on.resumed();
     this.hasYielded = false;
-    const source = (this.source = new EventSource("/events"));
-    for (const kind of ["snapshot", "frame", "alive"]) {
-      source.addEventListener(kind, (event) => {
-        this.lastEventAt = Date.now();
-        this.connected = true;
-        this.locked = false;
-        this.attempt = 0;
-        this.on[kind]?.(JSON.parse(event.data));
-      });
+    const source = (this.source = new AbortController());
+    const onEnd = () => this.fail(source);
+    events("/events", source.signal, (kind, data) => this.receive(kind, data)).then(onEnd, onEnd);
+  }
+
+  receive(kind, data) {
+    this.lastEventAt = Date.now();
+    this.connected = true;
+    this.locked = false;
+    this.attempt = 0;
+    try {
+      this.on[kind]?.(data);
+    } catch (error) {
+      // A bug in a view must not look like a lost connection.
+      reportError(error);
     }
-    source.addEventListener("error", () => this.fail(source));
   }
 
   /** Prompts for the token if it is missing, or else reconnects after a backoff. */
   async fail(source) {
-    source.close();
+    if (this.source !== source) return;
+    source.abort();
     this.connected = false;
     const session = await fetchJson("/session").catch(() => null);
     if (this.source !== source) return;

@@ -4,7 +4,7 @@ import { fetchJson } from "/page/http.js";
 import { Keyed, element, field, lead, page, setText, set } from "/page/dom.js";
 import { bytes, clock, count, truncate, some, span } from "/page/format.js";
 import { byName, list, number, record, text } from "/page/values.js";
-import { Waterfall, colour } from "./waterfall.js";
+import { Waterfall, colour, exportTraces } from "./waterfall.js";
 
 const REFRESH_MS = 2000;
 
@@ -33,8 +33,8 @@ export class TracesView {
     this.errors = element("input#trace-errors", { type: "checkbox" });
     this.auto = element("input#trace-auto", { type: "checkbox", checked: true });
     this.export = element(
-      "a#traces-export.button",
-      { download: "traces.json" },
+      "button#traces-export",
+      { type: "button", onclick: () => exportTraces(this.query(), "traces.json", this.errorText) },
       "Export as OTLP JSON",
     );
     this.stats = element("p.soft.numbers#trace-stats");
@@ -148,7 +148,6 @@ export class TracesView {
     this.abort = new AbortController();
     const query = this.query();
     const filtered = query.size > 0;
-    set(this.export, { href: `/traces.otlp?${query}` });
     query.set("limit", "100");
     try {
       const found = record(await fetchJson(`/traces?${query}`, this.abort.signal));

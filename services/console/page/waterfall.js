@@ -1,8 +1,8 @@
 // Shows one trace as a waterfall: the tree of its spans over time, their details, and the path over
 // the nodes.
 
-import { fetchJson } from "/page/http.js";
-import { element, set, setText, svg } from "/page/dom.js";
+import { fetchBlob, fetchJson } from "/page/http.js";
+import { element, saveFile, setText, svg } from "/page/dom.js";
 import { clock, count, truncate, some, span as duration, words } from "/page/format.js";
 import { OverviewPicture } from "./overview.js";
 import { extent, nodeOf, path, tree } from "/page/spans.js";
@@ -20,6 +20,15 @@ export function colour(service) {
   return `var(--s${sum % COLOURS})`;
 }
 
+/** Downloads the traces that match a query, or shows in `errorText` why it cannot. */
+export async function exportTraces(query, name, errorText) {
+  try {
+    saveFile(name, await fetchBlob(`/traces.otlp?${query}`));
+  } catch (error) {
+    setText(errorText, error.message);
+  }
+}
+
 export class Waterfall {
   constructor(app) {
     this.app = app;
@@ -29,7 +38,9 @@ export class Waterfall {
     this.overview.over.append(this.lines);
     this.heading = element("h1#trace-title", { tabindex: "-1" }, "Trace");
     this.lead = element("p.lead.numbers#trace-lead");
-    this.export = element("a#trace-export.button", "Export as OTLP JSON");
+    this.export = element("button#trace-export", "Export as OTLP JSON");
+    this.export.onclick = () =>
+      exportTraces(`text=${encodeURIComponent(this.id)}`, `trace-${this.id}.json`, this.errorText);
     this.services = element("ul.legend", { "aria-label": "Services" });
     this.axis = element("div.axis.numbers.soft", { "aria-hidden": "true" });
     this.rows = element("ol.waterfall#waterfall");
@@ -69,8 +80,6 @@ export class Waterfall {
     setText(this.errorText, "");
     setText(this.heading, "Trace");
     setText(this.lead, "Waiting for its spans…");
-    const href = `/traces.otlp?text=${encodeURIComponent(id)}`;
-    set(this.export, { href, download: `trace-${id}.json` });
     // Spans are sent in batches and arrive some seconds after the response.
     for (let attempt = 0; attempt < 20 && !signal.aborted; attempt += 1) {
       try {

@@ -187,7 +187,7 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
     if login == Login::Everybody {
         chassis::platform::shim::hide_from_children();
     }
-    let session = Session::new(login, token, secure);
+    let session = Session::new(login, token);
     let connect = |url: String| chassis.connector.connect_lazily(&url, DEADLINE);
     let forward = config.forward.map(connect).transpose().context("CONSOLE_FORWARD")?;
     let forwarder = forward.map(Forwarder::start);

@@ -26,7 +26,7 @@ class Session:
 
     def __init__(self, port: int, authority: pathlib.Path | None = None):
         self.port, self.authority = port, authority
-        self.cookie = ""
+        self.headers = {}
 
     def connect(self) -> http.client.HTTPConnection:
         """A new connection, with TLS if there is an authority."""
@@ -38,7 +38,7 @@ class Session:
     def request(self, path: str, body: dict | None = None) -> tuple[int, str]:
         """Sends a GET request, or a POST request if there is a body. Returns status and text."""
         connection = self.connect()
-        headers = {"cookie": self.cookie} if self.cookie else {}
+        headers = dict(self.headers)
         try:
             if body is None:
                 connection.request("GET", path, headers=headers)
@@ -46,8 +46,6 @@ class Session:
                 headers["content-type"] = "application/json"
                 connection.request("POST", path, json.dumps(body), headers)
             response = connection.getresponse()
-            if cookie := response.getheader("set-cookie"):
-                self.cookie = cookie.partition(";")[0]
             return response.status, response.read().decode()
         finally:
             connection.close()
@@ -57,6 +55,10 @@ class Session:
         status, text = self.request(path, body)
         assert status == http.client.OK, f"{path}: {text[:300]}"
         return json.loads(text)
+
+    def log_in(self, token: str) -> None:
+        """Exchanges the token for a session, which all later requests send."""
+        self.headers = {"ensemble-session": self.call("/login", {"token": token})["session"]}
 
     def run(self, line: str) -> tuple[dict, str]:
         """Runs a command such as `raft get key`. Returns its response and the id of its trace."""
@@ -72,7 +74,7 @@ class Session:
         """All nodes by key, from the first event of the stream."""
         connection = self.connect()
         try:
-            connection.request("GET", "/events", headers={"cookie": self.cookie})
+            connection.request("GET", "/events", headers=self.headers)
             for line in connection.getresponse():
                 if line.startswith(b"data: "):
                     nodes = json.loads(line.removeprefix(b"data: "))["nodes"]
@@ -101,7 +103,7 @@ def log_in() -> Session:
 
     def attempt() -> Session:
         session = Session(port)
-        session.call("/login", {"token": token_in("\n".join(topology.logs(SERVICE)))})
+        session.log_in(token_in("\n".join(topology.logs(SERVICE))))
         return session
 
     return wait_until("the console accepts the token from its log", attempt)

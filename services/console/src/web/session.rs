@@ -1,11 +1,14 @@
-//! Authentication. A login with the token sets a session cookie. Where some need no login, the
-//! console is reachable only on loopback. [`page::protect`] rejects requests from other sites,
-//! because the browser adds the cookie to them.
+//! Authentication. Logging in with the token returns a session id, which the page stores for its
+//! origin and sends in a header. A cookie would not be safe: browsers send cookies to every port of
+//! a host, including the ports on which other users serve pages.
+//!
+//! A console that needs no login listens only on loopback, and relies on [`page::protect`] to
+//! reject requests from other sites.
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::StatusCode;
 use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use chassis::OtherUser;
 use page::{Json, json_response, reject};
 use serde::Deserialize;
@@ -14,7 +17,8 @@ use subtle::ConstantTimeEq as _;
 
 use super::Console;
 
-const COOKIE: &str = "ensemble_session";
+/// The header with the session id. `Authorization` is left to a proxy in front of the console.
+const HEADER: &str = "ensemble-session";
 
 /// Who must log in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,20 +29,18 @@ pub(crate) enum Login {
     Everybody,
 }
 
-/// The token, and the value of the session cookie.
+/// The token, and the session id that a login returns.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(super) login: Login,
     token: String,
-    cookie: String,
-    secure: bool,
+    id: String,
 }
 
 impl Session {
-    /// `secure` restricts the cookie to TLS.
-    pub(crate) fn new(login: Login, token: String, secure: bool) -> Self {
-        // The cookie changes at every start, so that browsers must log in again.
-        Self { login, token, cookie: chassis::secret(), secure }
+    pub(crate) fn new(login: Login, token: String) -> Self {
+        // The id changes at every start, so that browsers must log in again.
+        Self { login, token, id: chassis::secret() }
     }
 
     fn needs_token(&self, request: &Request) -> bool {
@@ -50,15 +52,9 @@ impl Session {
     }
 
     fn is_authorized(&self, request: &Request) -> bool {
-        !self.needs_token(request) || self.has_cookie(request.headers())
-    }
-
-    fn has_cookie(&self, headers: &HeaderMap) -> bool {
-        let cookies = headers.get_all(header::COOKIE).iter().filter_map(|it| it.to_str().ok());
-        cookies.flat_map(|cookies| cookies.split(';')).any(|cookie| {
-            let value = cookie.trim().strip_prefix(COOKIE).and_then(|it| it.strip_prefix('='));
-            value.is_some_and(|value| value.as_bytes().ct_eq(self.cookie.as_bytes()).into())
-        })
+        let id = request.headers().get(HEADER);
+        let has_session = id.is_some_and(|id| id.as_bytes().ct_eq(self.id.as_bytes()).into());
+        has_session || !self.needs_token(request)
     }
 }
 
@@ -70,7 +66,9 @@ pub(super) async fn require_session(
     if !console.0.session.is_authorized(&request) {
         let reason = match console.0.session.login {
             Login::OtherUsers => "this console belongs to another user; `ensemble ps` shows yours",
-            Login::Nobody | Login::Everybody => "log in with the token first: POST /login",
+            Login::Nobody | Login::Everybody => {
+                "log in with POST /login first, and send its session in the Ensemble-Session header"
+            }
         };
         return reject(StatusCode::UNAUTHORIZED, reason);
     }
@@ -105,33 +103,23 @@ pub(super) async fn login(
             "wrong token; see CONSOLE_TOKEN, or the log of the console",
         );
     }
-    let secure = if session.secure { "; Secure" } else { "" };
-    let cookie = &session.cookie;
-    let cookie = format!("{COOKIE}={cookie}; HttpOnly; SameSite=Strict; Path=/{secure}");
-    ([(header::SET_COOKIE, cookie)], json_response(&json!({ "authorized": true }))).into_response()
+    json_response(&json!({ "session": session.id }))
 }
 
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderValue;
+    use axum::body::Body;
 
     use super::*;
 
-    fn cookies(cookies: &str) -> HeaderMap {
-        let value = HeaderValue::from_str(cookies).expect("well formed");
-        [(header::COOKIE, value)].into_iter().collect()
-    }
-
     #[test]
-    fn only_the_cookie_of_this_start_is_accepted() {
-        let start = || Session::new(Login::Everybody, "0123456789abcdef".into(), false);
+    fn only_the_session_of_this_start_is_accepted() {
+        let request = |id: &str| Request::builder().header(HEADER, id).body(Body::empty()).unwrap();
+        let start = || Session::new(Login::Everybody, "0123456789abcdef".into());
         let session = start();
-        let valid = format!("a=b; {COOKIE}={}; c=d", session.cookie);
-        assert!(session.has_cookie(&cookies(&valid)));
-        assert!(!start().has_cookie(&cookies(&valid)));
-        let short = &valid[..valid.len() - 8];
-        for invalid in ["", "a=b", COOKIE, &format!("{COOKIE}="), short] {
-            assert!(!session.has_cookie(&cookies(invalid)), "{invalid}");
+        assert!(session.is_authorized(&request(&session.id)));
+        for invalid in ["", &session.id[..8], &start().id] {
+            assert!(!session.is_authorized(&request(invalid)), "{invalid}");
         }
         assert!(!session.is_authorized(&Request::default()));
     }

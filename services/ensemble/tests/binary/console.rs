@@ -140,6 +140,16 @@ impl Console {
             (response["complete"] == true).then_some(())
         });
     }
+
+    /// Logs in, and returns the header line with the session.
+    fn log_in(&self, token: &str) -> String {
+        let login = json!({ "token": token }).to_string();
+        let (_, head, body) =
+            self.request("POST", "/login", "content-type: application/json\r\n", &login);
+        assert!(!head.contains("set-cookie"), "a cookie would reach every port: {head}");
+        let response: Value = serde_json::from_str(&body).expect(&body);
+        format!("ensemble-session: {}\r\n", response["session"].as_str().expect(&body))
+    }
 }
 
 /// Asserts that A's log shows the lost connection to B, and that the log filters work.
@@ -274,14 +284,8 @@ fn console_rejects_malformed_and_unauthorised_requests() {
         let login = json!({ "token": "x".repeat(length) }).to_string();
         assert_eq!(console.request("POST", "/login", json_body, &login).0, expected);
     }
-    let login = json!({ "token": token }).to_string();
-    let (status, head, _) = console.request("POST", "/login", json_body, &login);
-    assert_eq!(status, 200, "{head}");
-    let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: "));
-    let cookie = cookie.expect("a cookie");
-    assert!(cookie.contains("httponly") && cookie.contains("samesite=strict"), "{cookie}");
-    let value = cookie.split(';').next().expect("its value");
-    let session_headers = format!("{json_body}cookie: {value}\r\n");
+    let session = console.log_in(token);
+    let session_headers = format!("{json_body}{session}");
     let request = |path: &str, headers: &str, body: &str| {
         let (status, _, response) =
             console.request("POST", path, &format!("{session_headers}{headers}"), body);
@@ -321,7 +325,7 @@ fn console_rejects_malformed_and_unauthorised_requests() {
         let (status, _, response) = console.request("GET", path, &session_headers, "");
         assert!(status == expected && response.contains(words), "{path}: {status} {response}");
     }
-    let plain = console.request("POST", "/faults", &format!("cookie: {value}\r\n"), &kill_a);
+    let plain = console.request("POST", "/faults", &session, &kill_a);
     assert_eq!(plain.0, 415, "forms of other sites cannot send JSON");
 }
 
@@ -403,13 +407,9 @@ fn browsers_without_certificate_reach_only_the_page() {
     assert_eq!(console.get("/events").0, 401);
     let log = sandbox.succeed(&["logs", "console"]);
     let token = &log.split_once("#token=").expect("a link with the token").1[..32];
-    let json_body = "content-type: application/json\r\n";
-    let login = json!({ "token": token });
-    let (_, head, _) = console.request("POST", "/login", json_body, &login.to_string());
-    let cookie = head.split("set-").find(|it| it.starts_with("cookie: ")).expect("a cookie");
-    let cookie = format!("{}\r\n", cookie.split(';').next().expect("its value"));
+    let session = console.log_in(token);
     eventually("the console observes A", || {
-        console.request("GET", "/history", &cookie, "").2.contains("overlay/A").then_some(())
+        console.request("GET", "/history", &session, "").2.contains("overlay/A").then_some(())
     });
     // Everything else needs a certificate.
     for path in ["/metrics", "/grpc.health.v1.Health/Check"] {

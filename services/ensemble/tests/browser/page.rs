@@ -57,7 +57,6 @@ impl Page {
     /// Opens the page at an address, after removing the state of earlier scenarios.
     pub(crate) fn open(&mut self, address: &str) {
         self.post("/url", &json!({ "url": "about:blank" }));
-        self.chromium("Network.clearBrowserCookies", &json!({}));
         self.chromium("Emulation.clearDeviceMetricsOverride", &json!({}));
         self.chromium("Emulation.setEmulatedMedia", &json!({ "features": [] }));
         for file in fs::read_dir(self.downloads()).expect("a directory").flatten() {

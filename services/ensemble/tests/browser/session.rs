@@ -36,6 +36,11 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.expect_text("#fault-note", "ENSEMBLE_FAULTS=on");
     page.expect_gone("#fault-menu");
     page.expect_gone("#fault-heal");
+    // Downloads need the session too.
+    page.run("location.hash = '#/traces';", &[]);
+    page.click("#traces-export");
+    let (_, traces) = page.downloaded("traces", ".json");
+    assert!(traces.contains("resourceSpans"), "{traces}");
     // A restarted console needs a new login.
     page.allowed_errors.push("net::ERR_");
     cluster.console.kill();

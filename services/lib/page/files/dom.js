@@ -189,6 +189,13 @@ export function field(label, input) {
   return element("label.field", element("span.field-label", label), input);
 }
 
+/** Saves a blob among the user's downloads. */
+export function saveFile(name, blob) {
+  const href = URL.createObjectURL(blob);
+  element("a", { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}
+
 /** Adds a style sheet to the page once, and waits until it applies. */
 export function loadStyle(href) {
   if ([...document.styleSheets].some((sheet) => sheet.href?.endsWith(href))) return null;

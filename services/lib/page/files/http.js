@@ -2,7 +2,30 @@
 
 import { record, text } from "./values.js";
 
+/** The name of the header with the session id, and its key in the browser's storage. */
+const SESSION = "ensemble-session";
+
 let locked = () => {};
+/** The session id, if the browser does not let the page store it. */
+let unstoredSession = "";
+
+/** Logs in. Unlike a cookie, local storage is not shared with the host's other ports. */
+export async function logIn(token) {
+  const { session } = await postJson("/login", { token });
+  try {
+    localStorage.setItem(SESSION, session);
+  } catch {
+    unstoredSession = session;
+  }
+}
+
+function sessionId() {
+  try {
+    return unstoredSession || localStorage.getItem(SESSION);
+  } catch {
+    return null;
+  }
+}
 
 /** Sets the function that is called when the console requires the token. */
 export const onLocked = (handler) => {
@@ -34,8 +57,12 @@ async function parse(response) {
   throw response.status >= 500 ? new NoResponseError(message) : new Error(message);
 }
 
-const request = (path, options) =>
-  receive(fetch(path, { credentials: "same-origin", cache: "no-store", ...options }));
+function request(path, options = {}) {
+  const headers = new Headers(options.headers);
+  const session = sessionId();
+  if (session) headers.set(SESSION, session);
+  return receive(fetch(path, { cache: "no-store", ...options, headers }));
+}
 
 const post = (body, headers) => ({
   method: "POST",
@@ -45,6 +72,12 @@ const post = (body, headers) => ({
 
 /** GETs JSON. */
 export const fetchJson = async (path, signal) => parse(await request(path, { signal }));
+
+/** GETs a file. A plain link would not send the session. */
+export async function fetchBlob(path) {
+  const response = await request(path);
+  return response.ok ? receive(response.blob()) : parse(response);
+}
 
 /** POSTs JSON and returns the JSON of the response. */
 export const postJson = async (path, body, headers) =>
@@ -71,6 +104,22 @@ export async function atMostOnce(send) {
  */
 export async function stream(path, body, { headers, signal }, onLine) {
   const response = await request(path, { ...post(body, headers), signal });
+  return readLines(response, signal, (line) => onLine(JSON.parse(line)));
+}
+
+/**
+ * Reads server-sent events, each with one line of JSON, until the connection ends. The browser's
+ * `EventSource` cannot send the session header.
+ */
+export async function events(path, signal, onEvent) {
+  let kind = "";
+  await readLines(await request(path, { signal }), signal, (line) => {
+    if (line.startsWith("event: ")) kind = line.slice("event: ".length);
+    if (line.startsWith("data: ")) onEvent(kind, JSON.parse(line.slice("data: ".length)));
+  });
+}
+
+async function readLines(response, signal, onLine) {
   if (!response.ok) return parse(response);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
@@ -80,6 +129,6 @@ export async function stream(path, body, { headers, signal }, onLine) {
     if (done) return null;
     const lines = (rest + value).split("\n");
     rest = lines.pop();
-    for (const line of lines) onLine(JSON.parse(line));
+    for (const line of lines) onLine(line);
   }
 }

@@ -1,6 +1,6 @@
 // Writes one HTML file that replays a run without a server: the page, its modules and the events.
 
-import { element } from "/page/dom.js";
+import { saveFile } from "/page/dom.js";
 
 const IMPORT = /(from\s+)"([./][^"]+)"/g;
 /** A run without an end is exported up to this many events after the present one and its script. */
@@ -65,7 +65,6 @@ new App(${embed({ ...simulation, lessons: [] })}, drawing).replay(${embed(export
 `;
   const page = await download("/simulator/index.html");
   const html = page.replace(/<link rel="icon"[^]*(?=<\/head>)/, () => head);
-  const href = URL.createObjectURL(new Blob([html], { type: "text/html" }));
-  element("a", { href, download: `${simulation.system}-${lesson?.name || "run"}.html` }).click();
-  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  const name = `${simulation.system}-${lesson?.name || "run"}.html`;
+  saveFile(name, new Blob([html], { type: "text/html" }));
 }
