@@ -43,6 +43,8 @@ COPY --from=programs /libraries /
 ARG ROLE=named-by-build-arg-ROLE
 COPY --from=programs /roles/${ROLE} /role
 USER 65532:65532
+# A container has no other users, and many Kubernetes volumes are writable by everyone.
+ENV ENSEMBLE_CHECK_PATHS=off
 ENTRYPOINT ["/role"]
 ARG VERSION=unreleased
 ARG REVISION=unknown

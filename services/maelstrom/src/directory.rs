@@ -10,8 +10,6 @@ use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf, absolute};
 use std::time::SystemTime;
 
-use chassis::platform::make_private;
-
 /// An entry of the user's directory is copied up to this size, in bytes.
 const ENTRY_BYTES: u64 = 4 << 20;
 /// The maximum size of all copies, in bytes.
@@ -58,8 +56,7 @@ impl WorkingDirectory {
             nodes: nodes.to_vec(),
             created: Vec::new(),
         };
-        fs::create_dir_all(&directory.path)?;
-        make_private(&root)?;
+        chassis::trust::create_directory(&directory.path, 0o700)?;
         for entry in original.ancestors().skip(1).flat_map(entries) {
             link(&entry, &mirror(&entry));
         }

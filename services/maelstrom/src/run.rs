@@ -2,10 +2,10 @@
 
 use std::future::pending;
 use std::io::{self, Write as _};
+use std::mem;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use std::{fs, mem};
 
 use anyhow::{Context as _, Result, bail};
 use chassis::platform::StopSignal;
@@ -65,7 +65,7 @@ pub async fn run(
 ) -> Result<TestRun> {
     let host = Host::new(options, seed);
     let cannot_write = || format!("cannot write to {}", directory.display());
-    fs::create_dir_all(directory).with_context(cannot_write)?;
+    chassis::trust::create_directory(directory, 0o755).with_context(cannot_write)?;
     let working = WorkingDirectory::create(Path::new("."), directory, &host.names.nodes);
     let working = working.with_context(cannot_write)?;
     if let Some(path) = working.leftovers.first() {

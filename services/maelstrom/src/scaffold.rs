@@ -1,7 +1,7 @@
 //! Writes a first node, which passes the echo workload: `ensemble maelstrom new`.
 
 use std::env::consts::EXE_SUFFIX;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -83,7 +83,7 @@ pub fn create(directory: &Path, language: Language) -> anyhow::Result<String> {
 
 fn write_new(path: &Path, content: &str) -> io::Result<()> {
     if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent)?;
+        chassis::trust::create_possibly_shared_directory(parent, 0o755)?;
     }
     let mut file = File::create_new(path)?;
     if content.starts_with("#!") {
@@ -104,6 +104,8 @@ fn shell_word(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

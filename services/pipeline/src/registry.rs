@@ -77,7 +77,7 @@ impl Registry {
         shutdown: Shutdown,
         network: NetworkFaults,
     ) -> anyhow::Result<Self> {
-        fs::create_dir_all(directory)
+        chassis::trust::create_directory(directory.as_ref(), 0o700)
             .with_context(|| format!("cannot create the directory {directory}"))?;
         let file = PathBuf::from(directory).join("registry.json");
         let lock = fs::File::options().create(true).append(true).read(true).clone();

@@ -71,6 +71,7 @@ impl TokenSource {
 
 /// Writes a token that only this user can read. If two masters do so at once, the first one wins.
 fn generate(file: &Path) -> std::io::Result<()> {
+    let file = &chassis::trust::resolve_file(file)?;
     let mut temporary = NamedTempFile::new_in(file.parent().unwrap_or(file))?;
     writeln!(temporary, "{}", chassis::secret())?;
     temporary.as_file().sync_all()?;

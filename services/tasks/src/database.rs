@@ -2,7 +2,7 @@
 
 pub(crate) mod state;
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -290,8 +290,8 @@ impl Database {
 /// Locks the file beside the database, and creates its directory and the database.
 async fn lock_file(path: &Path) -> anyhow::Result<File> {
     if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory)
-            .with_context(|| format!("creating {}", directory.display()))?;
+        chassis::trust::create_directory(directory, 0o700)
+            .context("cannot use the database's directory")?;
     }
     // Commands and output may contain secrets. SQLite gives its other files the same mode.
     let open = |path: &Path| {
@@ -376,7 +376,7 @@ mod tests {
         let database = Database::open(path).await.unwrap();
         let newer = "UPDATE version SET number = 99";
         sqlx::query(newer).execute(&mut database.connect().await.unwrap()).await.unwrap();
-        assert!(fs::exists(path).unwrap());
+        assert!(std::fs::exists(path).unwrap());
         drop(database);
         let error = format!("{:#}", Database::open(path).await.unwrap_err());
         assert!(error.contains("version 99"), "{error}");

@@ -29,7 +29,8 @@ impl Storage {
         name: &str,
         machines: &str,
     ) -> anyhow::Result<(Self, Option<Record>)> {
-        fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+        chassis::trust::create_directory(directory, 0o700)
+            .with_context(|| directory.display().to_string())?;
         let path = directory.join(format!("{name}.round"));
         let read = fs::read_to_string(&path).or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {

@@ -3,14 +3,13 @@
 //! A name is a relative path with `/` between its parts. It cannot lead out of the directory: it
 //! has no `..`, and links are never followed. An error omits the name, which its caller adds.
 
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use chassis::platform::{
-    DirBuilderExt as _, file_mode, free_space, is_own, no_follow, open_directory, set_file_mode,
-};
+use chassis::platform::{file_mode, free_space, is_own, no_follow, open_directory, set_file_mode};
+use chassis::trust::create_possibly_shared_directory;
 use serde::{Deserialize, Serialize};
 use transfer_protocol::Attributes;
 
@@ -59,7 +58,7 @@ pub struct Entry {
 impl RootDirectory {
     /// Opens a directory, and creates it if it is missing.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        fs::create_dir_all(path)?;
+        create_possibly_shared_directory(path, 0o755)?;
         Ok(Self(path.to_owned()))
     }
 
@@ -150,17 +149,16 @@ pub(crate) fn set_attributes(file: &File, mode: u32, modified_ns: Option<i64>) -
 }
 
 /// Creates a directory, or updates one. An existing one never becomes more readable, and its owner
-/// can always write to it, because its files are written next.
+/// can always write to it, because its files are written next. A new one is never writable by
+/// other users, who could redirect those files with a link.
 pub(crate) fn make_directory(path: &Path, attributes: Attributes) -> io::Result<()> {
-    let is_new = match DirBuilder::new().mode(0o700).create(path) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
-        created => created.map(|()| true)?,
-    };
+    let is_new = !path.exists();
+    create_possibly_shared_directory(path, 0o700)?;
     let metadata = path.metadata()?;
     if !is_new && !is_own(&metadata) {
         return Ok(());
     }
-    let mode = attributes.mode & if is_new { 0o777 } else { file_mode(&metadata) };
+    let mode = attributes.mode & if is_new { 0o755 } else { file_mode(&metadata) };
     set_attributes(&open_directory(path)?, mode | 0o700, Some(attributes.modified_ns))
 }
 

@@ -181,7 +181,7 @@ impl Partial {
         let Self { target, hidden } = self;
         let (path, old) = target.check()?;
         let parent = path.parent().unwrap_or(&path);
-        fs::create_dir_all(parent)?;
+        chassis::trust::create_possibly_shared_directory(parent, 0o755)?;
         if let Some(attributes) = target.attributes.filter(|attributes| attributes.is_directory) {
             make_directory(&path, attributes)?;
             return open_directory(parent)?.sync_all();

@@ -63,7 +63,7 @@ pub(crate) fn has_true_size(file: &File) -> io::Result<bool> {
 
 /// Copies a stream to a private temporary file, because a transfer begins with the size.
 pub(crate) fn spool(stream: impl Read) -> io::Result<File> {
-    let directory = std::env::temp_dir();
+    let directory = chassis::trust::resolve_file(&std::env::temp_dir())?;
     let mut file = tempfile::NamedTempFile::new_in(&directory)?.into_file();
     // An endless stream must not fill the disk.
     let limit = free_space(&directory)? / 10 * 9;

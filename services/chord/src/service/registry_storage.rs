@@ -29,7 +29,7 @@ pub(crate) struct RegistryStorage {
 impl RegistryStorage {
     /// The file of the registry at this address. Each m has its own, because it is another ring.
     pub(crate) fn open(directory: &Path, address: &str, id_space: IdSpace) -> anyhow::Result<Self> {
-        let create = fs::create_dir_all(directory);
+        let create = chassis::trust::create_directory(directory, 0o700);
         create.with_context(|| format!("cannot create {}", directory.display()))?;
         let address = address.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
         let path = directory.join(format!("{address}-m{}.ids", id_space.bits()));

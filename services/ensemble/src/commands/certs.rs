@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _, replace_file};
+use chassis::platform::{OpenOptionsExt as _, replace_file};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
@@ -69,6 +69,7 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
             directory.certs()
         }
     };
+    create_directory(&out)?;
     let existed = out.join("ca.crt").exists() && !arguments.force;
     let existing = existed.then(|| Authority::read(&out)).transpose()?;
     let mut services: Vec<&str> = topology.role_services().collect();
@@ -157,7 +158,6 @@ impl Authority {
         let mut params = authority_params()?;
         set_validity(&mut params, AUTHORITY_DAYS);
         let pem = params.self_signed(&key)?.pem();
-        create_directory(out)?;
         write(&out.join("ca.key"), &key.serialize_pem(), PRIVATE)?;
         write(&out.join("ca.crt"), &pem, PUBLIC)?;
         Ok(Self { pem, issuer: Issuer::new(params, key) })
@@ -224,11 +224,8 @@ fn set_validity(params: &mut CertificateParams, days: u64) {
 }
 
 fn create_directory(path: &Path) -> Result<()> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o755)
-        .create(path)
-        .with_context(|| format!("cannot create the directory {}", path.display()))
+    chassis::trust::create_directory(path, 0o755)
+        .with_context(|| format!("cannot write to {}", path.display()))
 }
 
 /// The mode of a file that everyone may read.

@@ -200,7 +200,7 @@ impl Test {
 fn claim(output: &Output) -> Result<File> {
     let directory = output.report().with_file_name(LOGS);
     let cannot_write = || format!("cannot write to {}", directory.display());
-    fs::create_dir_all(&directory).with_context(cannot_write)?;
+    chassis::trust::create_directory(&directory, 0o755).with_context(cannot_write)?;
     let lock = File::create(directory.join("lock")).with_context(cannot_write)?;
     ensure!(
         !matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)),

@@ -19,7 +19,7 @@ pub(crate) fn write_mounted(directory: &Path) -> Result<()> {
             continue;
         }
         let parent = path.parent().unwrap_or(directory);
-        fs::create_dir_all(parent)
+        chassis::trust::create_directory(parent, 0o700)
             .and_then(|()| fs::write(&path, text))
             .with_context(|| format!("cannot write {}", path.display()))?;
     }

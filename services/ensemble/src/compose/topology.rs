@@ -2,14 +2,13 @@
 //! and returns them as a [`Plan`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use chassis::Environment;
 use chassis::client::channel::is_loopback;
-use chassis::platform::DirBuilderExt as _;
 use serde_json::Value;
 
 use crate::compose::dotenv;
@@ -310,8 +309,8 @@ impl Topology {
         }
         // Roles read their configuration files to find their addresses.
         let directory =
-            std::env::temp_dir().join(format!("ensemble-preview-{}", std::process::id()));
-        let created = DirBuilder::new().mode(0o700).create(&directory);
+            std::env::temp_dir().join(format!("ensemble-preview-{}", chassis::secret()));
+        let created = chassis::trust::create_directory(&directory, 0o700);
         created.with_context(|| format!("cannot create the directory {}", directory.display()))?;
         let topology = Self { directory: directory.clone(), ..self.clone() };
         let plan = topology.write_if_embedded().and_then(|()| topology.plan(selection));

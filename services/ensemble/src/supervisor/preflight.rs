@@ -2,7 +2,6 @@
 //! remedy.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
@@ -99,7 +98,7 @@ async fn wait_until_free(unit: &Unit, address: SocketAddr, started: Instant) -> 
 fn prepare_mount(MountedPath { path, is_volume }: &MountedPath) -> Result<()> {
     let shown = path.display();
     if *is_volume {
-        return fs::create_dir_all(path)
+        return chassis::trust::create_directory(path, 0o700)
             .with_context(|| format!("cannot create the volume {shown}"));
     }
     ensure!(path.exists(), "its volume {shown} does not exist");

@@ -4,7 +4,7 @@
 //! and each other one in `clusters/NAME` below that.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf, absolute};
@@ -13,7 +13,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use chassis::Environment;
 use chassis::disk::write_durably;
-use chassis::platform::{self, DirBuilderExt as _, file_mode, is_own, make_private, replace_file};
+use chassis::platform::{self, make_private, replace_file};
+use chassis::trust::{create_directory, reserve_directory};
 use command::{Node, has_role};
 use serde::{Deserialize, Serialize};
 
@@ -186,8 +187,8 @@ impl StateDirectory {
     ///
     /// # Errors
     ///
-    /// The name is invalid, or the directory belongs to another user or to all. They could
-    /// otherwise make this one run their commands, or send data to their nodes.
+    /// The name is invalid, or another user controls the directory. That user could otherwise make
+    /// this one delete files, run their commands, or send data to their nodes.
     pub(crate) fn of_user(environment: &Environment) -> Result<Self> {
         let usual = || Some(platform::state_directory(environment)?.join("ensemble"));
         let home = environment.get(HOME).map(PathBuf::from).or_else(usual);
@@ -201,7 +202,10 @@ impl StateDirectory {
             "{name}: not a name for a cluster; use up to {NAME_LIMIT} letters, digits, `-` and `_`"
         );
         let directory = Self::at(&home).named(name);
-        directory.check_owner()?;
+        for path in [&home, &directory.path, &directory.logs(), &directory.volumes()] {
+            let unusable = || format!("cannot use {} as {HOME}", home.display());
+            reserve_directory(path, 0o700).with_context(unusable)?;
+        }
         Ok(directory)
     }
 
@@ -214,19 +218,6 @@ impl StateDirectory {
         let home = self.home.clone();
         let path = if name == DEFAULT_NAME { home.clone() } else { home.join(CLUSTERS).join(name) };
         Self { home, name: name.to_owned(), path }
-    }
-
-    pub(crate) fn check_owner(&self) -> Result<()> {
-        for path in [&self.home, &self.path] {
-            let Ok(directory) = fs::metadata(path) else { continue };
-            let path = path.display();
-            ensure!(is_own(&directory), "{path} belongs to another user; {CHOOSE_HOME}");
-            ensure!(
-                file_mode(&directory) & 0o002 == 0,
-                "every user can write to {path}; run `chmod o-w` on it, or {CHOOSE_HOME}"
-            );
-        }
-        Ok(())
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -268,12 +259,10 @@ impl StateDirectory {
     /// Creates the directory. Only this user can read the logs and the volumes.
     pub(crate) fn create(&self) -> Result<()> {
         let unwritable = || format!("cannot write to {}; {CHOOSE_HOME}", self.path.display());
-        let create = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
-        create(&self.path).with_context(unwritable)?;
-        // Another user may have been faster.
-        self.check_owner()?;
         for private in [self.logs(), self.volumes()] {
-            create(&private).and_then(|()| make_private(&private)).with_context(unwritable)?;
+            create_directory(&private, 0o700)
+                .and_then(|()| make_private(&private))
+                .with_context(unwritable)?;
         }
         open_lock(&self.path.join(LOCK_FILE)).map(drop).with_context(unwritable)
     }

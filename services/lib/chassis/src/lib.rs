@@ -7,6 +7,7 @@
 //! - [`server`]: ports, gRPC services, health and observation.
 //! - [`client`]: connections to other processes, retries and backoff.
 //! - [`disk`]: durable files, and the injected faults of a disk.
+//! - [`trust`]: the check that no other user controls a path that we write to.
 //! - `driver`: the event loop that runs a protocol.
 //! - [`peers`]: the links between the nodes of a system.
 //! - [`telemetry`]: logs, metrics and traces.
@@ -20,6 +21,7 @@ pub mod platform;
 pub mod process;
 pub mod server;
 pub mod telemetry;
+pub mod trust;
 
 pub use self::driver::event_loop::{EffectHandler, drive};
 pub use self::driver::faults::{Delivery, Flow, InjectedFaults, NetworkFaults};

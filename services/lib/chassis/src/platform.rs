@@ -41,6 +41,20 @@ pub enum StopSignal {
     Terminate,
 }
 
+/// Who controls a file, a link or a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(windows, allow(dead_code, reason = "owners are not checked on Windows"))]
+pub(crate) enum Control {
+    /// This user or root.
+    Own,
+    /// Other users can add entries to this directory, but cannot replace ours, as in `/tmp`.
+    Shared,
+    /// Other users can replace any entry of this directory.
+    OtherWriters,
+    /// It belongs to another user.
+    OtherOwner,
+}
+
 /// Whether `SO_REUSEADDR` is safe to set. On Windows it lets a socket take over a port in use.
 pub(crate) const CAN_REUSE_ADDRESS: bool = cfg!(unix);
 

@@ -1,13 +1,13 @@
 //! The files of a data directory, and the errors about them.
 
 use std::fmt::Display;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
 use chassis::disk;
-use chassis::platform::{DirBuilderExt as _, OpenOptionsExt as _};
+use chassis::platform::OpenOptionsExt as _;
 
 const UNFINISHED_SUFFIX: &str = ".new";
 const LOCK_FILE: &str = "LOCK";
@@ -32,8 +32,9 @@ impl Drop for Directory {
 impl Directory {
     pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
         let failed = || format!("data directory {}: cannot be opened", path.display());
-        if !path.is_dir() {
-            DirBuilder::new().recursive(true).mode(0o700).create(path).with_context(failed)?;
+        let is_new = !path.is_dir();
+        chassis::trust::create_directory(path, 0o700).with_context(failed)?;
+        if is_new {
             let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
             let parent = disk::Directory::open(parent.unwrap_or(Path::new(".")));
             parent.and_then(|parent| parent.sync()).with_context(failed)?;

@@ -22,6 +22,7 @@ pub(super) struct SessionFile(File);
 impl SessionFile {
     /// Opens and locks the file. Returns the last session too, if there was one.
     pub(super) async fn open(path: &Path) -> io::Result<(Self, Option<String>)> {
+        chassis::trust::resolve_file(path)?;
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
         // In a shared directory, the name could be a symbolic link to another file.

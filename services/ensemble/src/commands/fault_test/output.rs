@@ -1,11 +1,11 @@
 //! The directory in which a fault test writes its report, its history and its results.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context as _, Result, ensure};
-use chassis::platform::DirBuilderExt as _;
+use chassis::trust::create_directory;
 use fault_test::{History, TestRun};
 use serde_json::json;
 
@@ -49,12 +49,9 @@ impl Output {
         if directory == own {
             state.create()?;
         } else {
-            fs::create_dir_all(&directory).with_context(unwritable)?;
-            let created = DirBuilder::new().recursive(true).mode(0o700).create(state.path());
-            created.with_context(unwritable)?;
-            state.check_owner().with_context(unwritable)?;
+            create_directory(&directory, 0o755).with_context(unwritable)?;
         }
-        fs::create_dir_all(&directory).with_context(unwritable)?;
+        create_directory(&own, 0o700).with_context(unwritable)?;
         Ok(Self { directory, own })
     }
 

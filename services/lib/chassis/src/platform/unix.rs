@@ -11,12 +11,12 @@ use std::process::{Command, ExitStatus};
 
 use rustix::fs::OFlags;
 use rustix::process::{
-    Pid, Resource, Signal as SignalNumber, getrlimit, getuid, kill_process, setrlimit,
+    Pid, Resource, Signal as SignalNumber, getgid, getrlimit, getuid, kill_process, setrlimit,
 };
 use tokio::net::TcpSocket;
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 
-use super::{Signal, StopSignal};
+use super::{Control, Signal, StopSignal};
 use crate::process::settings::Environment;
 
 /// Receives the requests to stop this process.
@@ -143,6 +143,45 @@ pub(super) fn is_own_user(id: u32) -> bool {
 /// Whether a file belongs to this user.
 pub fn is_own(file: &Metadata) -> bool {
     is_own_user(file.uid())
+}
+
+/// Returns who controls a file, going by its owner and its permission bits.
+pub(crate) fn control(file: &Metadata) -> Control {
+    const STICKY: u32 = 0o1000;
+    let has = |bit: u32| file.mode() & bit != 0;
+    let has_other_writers = || has(0o002) || (has(0o020) && !is_private_group(file.gid()));
+    if !is_trusted_user(file.uid()) {
+        Control::OtherOwner
+    } else if !file.is_dir() || !has_other_writers() {
+        Control::Own
+    } else if has(STICKY) {
+        Control::Shared
+    } else {
+        Control::OtherWriters
+    }
+}
+
+/// Whether a user could act as this one anyway.
+fn is_trusted_user(id: u32) -> bool {
+    // Inside a user namespace, root's files appear under another id.
+    let owns_root = || std::fs::metadata("/").is_ok_and(|root| root.uid() == id);
+    let ran_sudo = || Environment::of_process().get("SUDO_UID") == Some(&id.to_string());
+    id == 0 || is_own_user(id) || owns_root() || (is_own_user(0) && ran_sudo())
+}
+
+/// Whether this user is alone in a group. Many distributions create such a group for each user, and
+/// then make new directories group-writable.
+fn is_private_group(id: u32) -> bool {
+    let user = own_user_name().unwrap_or_default();
+    let groups = std::fs::read_to_string("/etc/group").unwrap_or_default();
+    let is_listed_as_private = groups.lines().find_map(|line| {
+        let [name, _, number, members] = line.split(':').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        (number.parse() == Ok(id)).then(|| name == user && (members.is_empty() || members == user))
+    });
+    // Groups from LDAP are not in the file. There, a private group has its user's id.
+    id == getgid().as_raw() && is_listed_as_private.unwrap_or_else(|| is_own_user(id))
 }
 
 /// The directory in which this user's programs keep data between their runs.

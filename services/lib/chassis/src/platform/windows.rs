@@ -17,7 +17,7 @@ use tokio::signal::windows::{
 use win32job::{ExtendedLimitInfo, Job};
 use winsafe::{HPROCESS, co};
 
-use super::{Signal, StopSignal};
+use super::{Control, Signal, StopSignal};
 use crate::process::settings::Environment;
 
 /// The exit code of a killed process, as after SIGKILL on Linux.
@@ -146,6 +146,11 @@ pub(super) fn is_own_user(_: u32) -> bool {
 /// Always true, because the directories in a user's profile are private.
 pub fn is_own(_: &Metadata) -> bool {
     true
+}
+
+/// Always [`Control::Own`], for the same reason as [`is_own`].
+pub(crate) fn control(_: &Metadata) -> Control {
+    Control::Own
 }
 
 /// The directory in which this user's programs keep data between their runs.

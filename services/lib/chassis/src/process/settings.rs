@@ -110,6 +110,8 @@ settings! {
         /// `on` runs the paper's algorithm without the additions that make it robust, in the
         /// systems that have such a version. All nodes of a system need the same value.
         textbook: Switch = "off",
+        /// `off` allows writing through directories and links that other users control.
+        check_paths: Switch = "on",
         /// Time for open requests to finish at shutdown, in milliseconds.
         grace_ms: u64 = "5000",
         /// The maximum number of concurrent connections; further clients get an error.

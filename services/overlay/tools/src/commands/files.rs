@@ -1,9 +1,10 @@
 //! `ensemble overlay lint` and `graph`: work on a configuration file.
 
 use std::fs;
-use std::io::{ErrorKind, Write as _};
-use std::path::PathBuf;
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
 
+use chassis::platform::no_follow;
 use clap::Args;
 use command::{Failure, Session};
 use overlay::config::Config;
@@ -51,13 +52,24 @@ impl Lint {
 }
 
 impl Graph {
+    fn create(&self, path: &Path) -> io::Result<fs::File> {
+        let resolved = chassis::trust::resolve_file(path)?;
+        // In a shared directory, another user could still add a link with this name.
+        no_follow(&mut fs::File::options())
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .create_new(!self.force)
+            .open(resolved)
+    }
+
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let svg = graph(&Config::read(self.file.as_deref())?);
         let Some(path) = &self.out else {
             session.respond(svg.trim_end(), json!({ "svg": svg })).await;
             return Ok(());
         };
-        let file = if self.force { fs::File::create(path) } else { fs::File::create_new(path) };
+        let file = self.create(path);
         let name = path.display().to_string();
         file.and_then(|mut file| file.write_all(svg.as_bytes())).map_err(|error| {
             let exists = error.kind() == ErrorKind::AlreadyExists;

@@ -36,11 +36,10 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn create(path: &Path) -> Result<Self> {
         // The rename would otherwise replace a symbolic link or a device.
-        let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+        let path = chassis::trust::resolve_file(path)?;
         let is_special = fs::symlink_metadata(&path).is_ok_and(|metadata| !metadata.is_file());
         ensure!(!is_special, "it is not a regular file; name a file");
         let directory = path.parent().context("it is not a file")?;
-        ensure!(directory.is_dir(), "there is no directory {}", directory.display());
         let file = tempfile::Builder::new().prefix(".backup-").tempfile_in(directory)?;
         Ok(Self { file, path })
     }

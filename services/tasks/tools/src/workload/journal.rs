@@ -11,7 +11,7 @@ use tasks::task::Spec;
 /// The command of each task. The first attempt of a long task runs for `TICKS` quarters of a
 /// second, or until the test ends. It does so in a child, which must be killed with its parent.
 const COMMAND: &str = r#"
-    journal=$DIRECTORY/journal; [ -d "$DIRECTORY" ] || journal=/dev/null
+    journal=$DIRECTORY/journal; [ -O "$DIRECTORY" ] || journal=/dev/null
     log() { echo "$NAME $1 $TASK_ATTEMPT" >> "$journal"; }
     log start; echo "attempt $TASK_ATTEMPT"
     if [ "$TASK_ATTEMPT" = 1 ] && [ "$TICKS" != 0 ]; then
@@ -31,7 +31,7 @@ const CMD_COMMAND: &str = concat!(
 );
 /// The command of a task for all workers, whose line has the name of its worker.
 const BROADCAST: &str =
-    r#"[ ! -d "$DIRECTORY" ] || echo "$NAME $TASK_WORKER" >> "$DIRECTORY/journal""#;
+    r#"[ ! -O "$DIRECTORY" ] || echo "$NAME $TASK_WORKER" >> "$DIRECTORY/journal""#;
 const CMD_BROADCAST: &str = r#"(echo %NAME% %TASK_WORKER%)>>"%DIRECTORY%\%NAME%-%TASK_WORKER%""#;
 
 /// The directory with the journal of one run. Workers in containers cannot reach it.
@@ -40,7 +40,7 @@ pub(super) struct Journal(PathBuf);
 impl Journal {
     pub(super) fn open(run: &str) -> io::Result<Self> {
         let directory = env::temp_dir().join(format!("ensemble-test-tasks-{run}"));
-        fs::create_dir_all(&directory)?;
+        chassis::trust::create_directory(&directory, 0o700)?;
         Ok(Self(directory))
     }
 
