@@ -109,6 +109,22 @@ def test_another_user_can_use_neither_the_console_nor_the_master_of_tasks(new_us
 
 
 @pytest.mark.smoke
+def test_no_command_follows_another_users_link(new_user):
+    owner, other = new_user(0), new_user(1)
+    shared = owner.home.parent / "shared"
+    shared.mkdir()
+    shared.chmod(0o1777)
+    owner.run("mkdir -p data/volumes/raft-1; echo mine >file")
+    other.run(f"ln -s {owner.home}/data {owner.home}/file {shared}")
+    for command in [
+        f"ENSEMBLE_HOME={shared}/data ensemble down --volumes",
+        f"ensemble overlay graph --force --out {shared}/file",
+    ]:
+        assert "belongs to another user" in owner.run(f"! {command} 2>&1")
+    assert owner.run("ls data/volumes; cat file").split() == ["raft-1", "mine"]
+
+
+@pytest.mark.smoke
 def test_nobody_talks_to_another_user_who_has_taken_the_port_of_the_master(new_user):
     owner, other = new_user(0), new_user(1)
     owner.run("ensemble up tasks --detach; ensemble stop tasks-master")

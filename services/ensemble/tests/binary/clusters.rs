@@ -1,6 +1,7 @@
 //! A cluster belongs to a user and has a name. The current directory means nothing.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use crate::sandbox::{Sandbox, eventually, is_alive};
 
@@ -90,6 +91,39 @@ fn unusable_home_or_name_is_an_error_with_a_remedy() {
     sandbox.write("file", "");
     sandbox.variables.push(("ENSEMBLE_HOME".to_owned(), "file/home".to_owned()));
     assert!(sandbox.fail(&["up"], 1).contains("set ENSEMBLE_HOME to a directory of your own"));
+}
+
+#[test]
+fn nothing_is_written_or_deleted_below_a_directory_that_others_can_change() {
+    let sandbox = Sandbox::empty();
+    let open = sandbox.path().join("open");
+    fs::create_dir_all(open.join("home/volumes/raft-1")).expect("created");
+    sandbox.write("open/home/volumes/raft-1/meta", "");
+    fs::set_permissions(&open, fs::Permissions::from_mode(0o777)).expect("set");
+    let command = |line: &str| sandbox.command(&line.split(' ').collect::<Vec<_>>());
+    let with = |name: &str, value: &str, line: &str| {
+        let mut command = command(line);
+        command.env(name, value);
+        command
+    };
+    for mut command in [
+        with("ENSEMBLE_HOME", "open/home", "down --volumes"),
+        with("CHORD_DIRECTORY", "open/new", "role chord-registry"),
+        with("PIPELINE_DIRECTORY", "open/new", "role pipeline-registry"),
+        with("TASKS_DATABASE", "open/new", "role task-master"),
+        command("certs --out open/new"),
+        command("test text --output open/new"),
+        command("maelstrom new open/new"),
+        command("overlay graph --force --out open/new"),
+        command("raft recover open/home/volumes/raft-1"),
+    ] {
+        let error = command.output().expect("started");
+        let error = String::from_utf8_lossy(&[error.stdout, error.stderr].concat()).into_owned();
+        assert!(error.contains("/open is writable by other users"), "{command:?}: {error}");
+    }
+    assert!(open.join("home/volumes/raft-1").exists() && !open.join("new").exists());
+    let trusting = with("ENSEMBLE_CHECK_PATHS", "off", "maelstrom new open/new").output();
+    assert!(trusting.expect("started").status.success());
 }
 
 #[test]

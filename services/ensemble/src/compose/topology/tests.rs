@@ -445,3 +445,19 @@ fn missing_dependency_is_rejected() {
     let error = order(&topology).expect_err("nobody").to_string();
     assert_eq!(error, "compose.yaml: service a depends on nobody, which is not in its profile");
 }
+
+#[test]
+fn security_policy_lists_every_published_port() {
+    let policy = fs::read_to_string(repository().join("SECURITY.md")).unwrap();
+    let range = |word: &str| {
+        let (first, last) = word.split_once('–').unwrap_or((word, word));
+        Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
+    };
+    let listed: Vec<_> = policy.split([' ', ',', ';']).filter_map(range).flatten().collect();
+    let published: Vec<_> = embedded::COMPOSE.split("\"127.0.0.1:${").skip(1).collect();
+    assert!(!published.is_empty());
+    for mapping in published {
+        let (variable, port) = mapping.split('}').next().unwrap().split_once(":-").unwrap();
+        assert!(listed.contains(&port.parse().unwrap()), "add {variable} ({port}) to SECURITY.md");
+    }
+}
