@@ -46,7 +46,7 @@ chassis::settings! {
         token: Option<String> = "",
         /// Memory for the history, in mebibytes. It covers at most the last ten minutes.
         history_mib: usize = "8",
-        /// The control file of `ensemble up`, which sets this. With it, the page can start, stop
+        /// The control socket of `ensemble up`, which sets this. With it, the page can start, stop
         /// and kill processes.
         supervisor: Option<String> = "",
     }
@@ -199,8 +199,8 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
         config.supervisor.clone(),
     );
     let (statuses, received) = mpsc::channel(1);
-    if let Some(file) = config.supervisor {
-        tokio::spawn(watch_supervisor(file, statuses));
+    if let Some(socket) = config.supervisor {
+        tokio::spawn(watch_supervisor(socket, statuses));
     }
     let mut services = Services::default().with_pages(web::pages(&console));
     if login == Login::OtherUsers {
@@ -227,10 +227,10 @@ fn page_url(address: SocketAddr, secure: bool) -> String {
     }
 }
 
-async fn watch_supervisor(file: PathBuf, statuses: mpsc::Sender<Status>) {
+async fn watch_supervisor(socket: PathBuf, statuses: mpsc::Sender<Status>) {
     let mut after = 0;
     loop {
-        match supervisor::send::<Status>(&file, Request::Status { after }).await {
+        match supervisor::send::<Status>(&socket, Request::Status { after }).await {
             Ok(status) => {
                 after = status.events.last().map_or(after, |event| event.number);
                 // An error means that the console is shutting down.

@@ -1,21 +1,23 @@
-//! The console's side of the control port of `ensemble up`. Through it the page starts, stops and
-//! kills processes, and learns why a process has ended.
+//! The console's side of the control socket of `ensemble up`. Through it the page starts, stops
+//! and kills processes, and learns why a process has ended.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context as _;
-use chassis::client::channel::connect_one;
+use anyhow::{Context as _, anyhow};
+use chassis::clock::timeout;
+use chassis::platform::local_socket;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
-/// The setting of a console that names the file with the port and its secret.
+/// The console setting that names the control socket's directory.
 pub const VARIABLE: &str = "CONSOLE_SUPERVISOR";
 /// How long [`Verb::Up`] waits for healthy services.
 pub const UP_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the supervisor may take to accept a request, and to respond to most of them.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request of the console to its supervisor.
 #[derive(Debug, Serialize, Deserialize)]
@@ -108,30 +110,41 @@ pub struct Event {
     pub text: String,
 }
 
-/// Sends one request to the control port that `file` names. Returns the response, or the reason for
-/// which the supervisor has rejected the request.
+/// Sends one request to the control socket and returns the response. Dropping the future cancels
+/// the request, unless the supervisor has already accepted it.
 ///
 /// # Errors
 ///
-/// The file cannot be read, or the supervisor does not respond within `timeout`.
+/// The supervisor does not accept the request, rejects it, or does not respond within `limit`.
 pub async fn exchange<T: DeserializeOwned>(
-    file: &Path,
+    socket: &Path,
     request: &(impl Serialize + Sync),
-    timeout: Duration,
+    limit: Duration,
 ) -> anyhow::Result<T> {
-    let exchange = async {
-        let file = fs::read_to_string(file)?;
-        let (address, secret) = file.split_once(' ').context("the control file is not complete")?;
-        let mut stream = connect_one(address.parse::<SocketAddr>()?).await?;
-        stream.write_all(&[secret.as_bytes(), &serde_json::to_vec(request)?].concat()).await?;
-        stream.shutdown().await?;
-        let mut response = Vec::new();
-        stream.read_to_end(&mut response).await?;
-        Ok(serde_json::from_slice::<Result<T, Rejection>>(&response)?)
+    let line = serde_json::to_string(request)? + "\n";
+    let submit = async {
+        let mut stream = BufReader::new(local_socket::connect(socket).await?);
+        stream.write_all(line.as_bytes()).await?;
+        // The supervisor accepts a request by sending one byte.
+        stream.read_u8().await?;
+        Ok(stream)
     };
-    let response = tokio::time::timeout(timeout, exchange).await.context("the request timed out");
-    let remedy = "the supervisor does not respond; stop it with `ensemble down`";
-    Ok(response.flatten().context(remedy)??)
+    let accepted = timeout(REQUEST_TIMEOUT, submit).await.context("timed out").flatten();
+    // Only the cause's text is kept, or a broken pipe would pass for a closed standard output.
+    let mut stream = accepted.map_err(|cause| {
+        anyhow!(
+            "the supervisor does not respond ({cause}), so the request was canceled; resume the \
+             supervisor if it is suspended, or stop it with `ensemble down`"
+        )
+    })?;
+    let receive = async {
+        let mut response = String::new();
+        stream.read_line(&mut response).await?;
+        Ok(serde_json::from_str::<Result<T, Rejection>>(&response)?)
+    };
+    let response = timeout(limit, receive).await.context("timed out").flatten();
+    let unknown = "the supervisor accepted the request but reported no result; see `ensemble ps`";
+    Ok(response.context(unknown)??)
 }
 
 /// The error in a response of the supervisor.
@@ -140,7 +153,10 @@ pub async fn exchange<T: DeserializeOwned>(
 pub struct Rejection(pub String);
 
 /// Sends a request of the console.
-pub(crate) async fn send<T: DeserializeOwned>(file: &Path, request: Request) -> anyhow::Result<T> {
+pub(crate) async fn send<T: DeserializeOwned>(
+    socket: &Path,
+    request: Request,
+) -> anyhow::Result<T> {
     let request = serde_json::json!({ "Console": request });
-    exchange(file, &request, UP_TIMEOUT + Duration::from_secs(20)).await
+    exchange(socket, &request, UP_TIMEOUT + Duration::from_secs(20)).await
 }

@@ -1,5 +1,5 @@
 //! Runs all services of a plan, each with its own runner, and records their state. Other commands
-//! can add, stop and start services through the control port.
+//! can add, stop and start services through the control socket.
 
 pub(crate) mod child;
 mod console_requests;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use chassis::platform::{self, Signal, StopSignals};
+use chassis::platform::{self, Signal, StopSignals, local_socket};
 use command::Colour;
 use command::watch::now;
 use serde_json::json;
@@ -73,6 +73,7 @@ impl Supervisor {
     /// second kills them.
     pub(crate) async fn run(mut self, mut signals: mpsc::Receiver<()>) -> Result<ExitCode> {
         platform::end_children_with_this_process();
+        platform::raise_file_limit();
         let requests = control::listen(&self.directory);
         let screen = (!self.background).then(|| Screen::start(self.palette));
         let handle = || screen.as_ref().map(Screen::handle);
@@ -134,6 +135,8 @@ fn reserve(unit: &Unit) -> Vec<TcpSocket> {
 struct Services {
     directory: StateDirectory,
     state: State,
+    /// Whether the last attempt to write the state file failed.
+    is_state_unsaved: bool,
     /// The phase of each service, which its dependants watch.
     phases: Vec<watch::Sender<Phase>>,
     units: BTreeMap<String, Unit>,
@@ -187,6 +190,7 @@ impl Services {
                 keeps_console: plan.units.iter().all(|it| it.role.name == console::CONSOLE.name),
                 services: Vec::new(),
             },
+            is_state_unsaved: false,
             phases: Vec::new(),
             units: BTreeMap::new(),
             claims: std::mem::replace(claims, Claims::new(directory.path())),
@@ -272,8 +276,8 @@ impl Services {
     /// Adds what only the supervisor knows to the environment of a service.
     fn complete(&self, unit: &mut Unit) {
         if unit.role.name == console::CONSOLE.name {
-            let file = self.directory.path().join(control::FILE).display().to_string();
-            unit.environment.insert(console::supervisor::VARIABLE.to_owned(), file);
+            let socket = self.directory.control_socket().display().to_string();
+            unit.environment.insert(console::supervisor::VARIABLE.to_owned(), socket);
         }
         if let Some(original) = unit.copy_of.as_ref().and_then(|name| self.units.get(name)) {
             let own = std::mem::replace(&mut unit.environment, original.environment.clone());
@@ -323,7 +327,7 @@ impl Services {
     }
 
     /// Keeps the runner of a service that has ended, and starts it again if a user has asked.
-    fn on_ended(&mut self, runner: ServiceRunner) -> Result<()> {
+    fn on_ended(&mut self, runner: ServiceRunner) {
         let name = runner.unit.service.clone();
         self.ended.push(runner);
         if self.pending_starts.remove(&name)
@@ -331,9 +335,8 @@ impl Services {
             && let Some(position) = self.position(&name)
         {
             self.start(position);
-            self.write_state()?;
+            self.save_state();
         }
-        Ok(())
     }
 
     /// Stops a service until a user starts it again.
@@ -382,7 +385,8 @@ impl Services {
         let systems = self.state.systems();
         let remains = |name: &String| roles::system_of(name).is_none_or(|it| systems.contains(it));
         self.state.profiles.retain(remains);
-        self.write_state()
+        self.save_state();
+        Ok(())
     }
 
     fn signal(&self, name: &str, signal: Signal) -> Result<()> {
@@ -439,6 +443,8 @@ impl Services {
     fn serve(&mut self, request: Request, responder: Responder) {
         if let Request::AssignPorts(wanted) = request {
             respond(responder, self.assign_ports(wanted));
+        } else if let Request::UnsavedState = request {
+            respond(responder, Ok(self.is_state_unsaved.then_some(&self.state)));
         } else if let Request::Console(request) = request {
             self.serve_console(request, responder);
         } else {
@@ -450,6 +456,8 @@ impl Services {
         ensure!(self.stopping == StopMode::No, "all services are stopping");
         let (verb, names, action): (_, _, fn(&mut Self, usize)) = match request {
             Request::Add { profiles, units } => {
+                // Clients could not find services that are missing from the state file.
+                self.write_state()?;
                 let names: Vec<_> = units.iter().map(|unit| unit.service.as_str()).collect();
                 self.log("INFO", format!("adding {}", names.join(", ")));
                 self.started = Instant::now();
@@ -464,7 +472,7 @@ impl Services {
             Request::Kill { names, downtime } => return self.kill(&names, downtime),
             Request::Pause(name) => return self.pause(&name),
             Request::Resume(name) => return self.resume(&name),
-            Request::AssignPorts(_) | Request::Console(_) => {
+            Request::AssignPorts(_) | Request::UnsavedState | Request::Console(_) => {
                 unreachable!("`serve` responds to these")
             }
             Request::Down => {
@@ -478,7 +486,8 @@ impl Services {
             action(self, position);
         }
         self.continue_stopping();
-        self.write_state()
+        self.save_state();
+        Ok(())
     }
 
     /// Handles reports and requests until all services have ended.
@@ -488,7 +497,7 @@ impl Services {
         signals: &mut mpsc::Receiver<()>,
         requests: &mut mpsc::Receiver<PendingRequest>,
     ) -> Result<()> {
-        let health_timeout = tokio::time::sleep_until(self.started + HEALTH_TIMEOUT);
+        let health_timeout = chassis::clock::sleep(HEALTH_TIMEOUT);
         tokio::pin!(health_timeout);
         let mut waiting_for_health = true;
         let mut directory_checks = tokio::time::interval(DIRECTORY_CHECK_INTERVAL);
@@ -501,13 +510,19 @@ impl Services {
                     self.continue_stopping();
                 }
                 Some(runner) = self.runners.join_next() => {
-                    self.on_ended(runner.context("a service runner failed")?)?;
+                    self.on_ended(runner.context("a service runner failed")?);
                 }
                 Some(()) = signals.recv() => self.request_stop(),
-                Some((request, responder)) = requests.recv() => self.serve(request, responder),
+                Some(pending) = requests.recv() => {
+                    if let Some((request, responder)) = pending.accept().await {
+                        self.serve(request, responder);
+                    }
+                }
                 _ = directory_checks.tick(), if self.stopping == StopMode::No => {
                     if self.directory.has_lost_this_process() {
                         self.stop_without_directory();
+                    } else if self.is_state_unsaved {
+                        self.save_state();
                     }
                 }
                 () = &mut health_timeout, if waiting_for_health => {
@@ -548,18 +563,30 @@ impl Services {
     }
 
     /// Writes the state, unless the directory has been deleted. Another supervisor may have it now.
-    fn write_state(&self) -> Result<()> {
+    fn write_state(&mut self) -> Result<()> {
         if self.directory.has_lost_this_process() {
             return Ok(());
         }
-        self.directory.write(&self.state)
+        let written = self.directory.write(&self.state);
+        self.is_state_unsaved = written.is_err();
+        written
+    }
+
+    /// Writes the state if possible. A full disk must not keep services from starting or stopping.
+    fn save_state(&mut self) {
+        let has_failed_before = self.is_state_unsaved;
+        if let Err(error) = self.write_state()
+            && !has_failed_before
+        {
+            self.log("ERROR", format!("{error:#}"));
+        }
     }
 
     fn handle_report(&mut self, Report { service: name, change }: Report) {
         let position = self.position(&name).expect("only ended services are removed");
         self.record_change(&name, &change);
         let service = &mut self.state.services[position];
-        if matches!(change, Change::Ended { .. } | Change::Stopped { .. }) {
+        if matches!(change, Change::Started { .. } | Change::Stopped { .. }) {
             service.waiting = None;
         }
         let log_line = match change {
@@ -584,6 +611,7 @@ impl Services {
                 Some(("WARN", format!("{name} is not healthy: {reason}")))
             }
             Change::Ended { reason, success, restart_delay } => {
+                service.waiting = (!success).then(|| reason.clone());
                 service.pid = None;
                 service.started_unix_ms = None;
                 match restart_delay {
@@ -614,9 +642,7 @@ impl Services {
         if let Some((level, message)) = log_line {
             self.log(level, message);
         }
-        if let Err(error) = self.write_state() {
-            self.log("ERROR", format!("{error:#}"));
-        }
+        self.save_state();
         self.show_summary_when_healthy();
     }
 
@@ -653,7 +679,7 @@ impl Services {
     /// Reports the final result after all runners have ended.
     fn finish(&self) -> Result<ExitCode> {
         if !self.directory.has_lost_this_process() {
-            control::close(&self.directory);
+            local_socket::remove(&self.directory.control_socket());
             self.directory.remove_state();
         }
         if self.stopping != StopMode::No {

@@ -50,7 +50,7 @@ pub(super) async fn control(
     State(console): State<Console>,
     Json(control): Json<Control>,
 ) -> Response {
-    let Some(file) = &console.0.supervisor else {
+    let Some(socket) = &console.0.supervisor else {
         let reason = "only a console that `ensemble up` has started can start and stop processes";
         return reject(StatusCode::NOT_IMPLEMENTED, reason);
     };
@@ -60,7 +60,7 @@ pub(super) async fn control(
     let Ok(_permit) = console.0.commands.try_acquire() else {
         return reject(StatusCode::TOO_MANY_REQUESTS, "too many commands are running; retry soon");
     };
-    match supervisor::send(file, Request::Control(control)).await {
+    match supervisor::send(socket, Request::Control(control)).await {
         Ok(()) => json_response(&json!({ "ok": true })),
         Err(reason) => reject(StatusCode::BAD_GATEWAY, &format!("{reason:#}")),
     }

@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use chassis::clock::Stopwatch;
 use chassis::platform::{Signal, send_signal};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::up::temporary;
 use super::{Context, containers, services, sizes};
@@ -77,7 +78,8 @@ async fn stop(
         stop_all(directory, pid, arguments.timeout).await?;
         return Ok(Vec::new());
     }
-    let mut state = directory.running()?.context("the cluster is starting; try again")?;
+    let mut state =
+        control::state(directory).await?.context("the cluster is starting; try again")?;
     let mut present = Vec::new();
     for (name, target) in arguments.targets.iter().zip(targets) {
         if systems().any(|system| system == name && !state.systems().contains(system)) {
@@ -108,7 +110,7 @@ async fn delete_data(
     context: &Context,
     directory: &StateDirectory,
 ) -> Result<()> {
-    let running = directory.running()?;
+    let running = control::state(directory).await?;
     // Without a supervisor, the lock keeps `up` from starting on a part of the data.
     let can_start = running.is_none() && directory.path().exists();
     let _lock = if can_start { Some(directory.lock().await?) } else { None };
@@ -143,10 +145,10 @@ async fn delete_data(
 
 /// Stops the supervisor `pid` and all its services, within `timeout` seconds.
 async fn stop_all(directory: &StateDirectory, pid: u32, timeout: u64) -> Result<()> {
-    let started = Instant::now();
+    let started = Stopwatch::start();
     // Ctrl-Z may have suspended it.
     let _ = send_signal(pid, Signal::Continue);
-    if let Ok(Some(state)) = directory.running() {
+    if let Ok(Some(state)) = control::state(directory).await {
         services::resume(&state);
     }
     if control::send(directory, &Request::Down).await.is_err() {

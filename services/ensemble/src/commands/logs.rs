@@ -55,6 +55,7 @@ fn tail(text: &str) -> Result<usize> {
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let directory = context.directory()?;
+    directory.warn_if_unwritable();
     let state = directory.running()?;
     let names = select(&directory, state.as_ref(), &arguments.targets).await;
     let is_running = |name: &String| state.as_ref().is_some_and(|it| it.service(name).is_some());

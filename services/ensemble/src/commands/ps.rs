@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::health::{Health, check_all};
 use super::{Context, containers, services};
+use crate::supervisor::control;
 use crate::supervisor::state::{Phase, ServiceState, State};
 use crate::terminal::time::{rfc3339, short};
 
@@ -31,8 +32,9 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let mut out = io::stdout();
     let directory = context.directory()?;
+    directory.warn_if_unwritable();
     let state = match &arguments.targets[..] {
-        [] => directory.running()?,
+        [] => control::state(&directory).await?,
         targets => Some(services::select(context, &directory, "ps", targets).await?),
     };
     let Some(mut state) = state else {

@@ -5,8 +5,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use chassis::clock::Stopwatch;
 use chassis::platform::{Signal, send_signal};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::targets::Candidates;
 use super::up::detach;
@@ -75,7 +76,7 @@ pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<Exi
     let request = Request::Kill { names: target.names.clone(), downtime: Duration::ZERO };
     control::send(&target.directory, &request).await?;
     for (name, pid) in killed {
-        while target.state()?.service(name).is_some_and(|now| now.pid == Some(pid)) {
+        while target.state().await?.service(name).is_some_and(|now| now.pid == Some(pid)) {
             target.sleep_or_fail(|| format!("{name} is still running")).await?;
         }
     }
@@ -91,7 +92,8 @@ pub(super) async fn select(
     targets: &[String],
 ) -> Result<State> {
     let selected = async {
-        let state = directory.running()?.with_context(|| context.nothing_runs_message())?;
+        let state =
+            control::state(directory).await?.with_context(|| context.nothing_runs_message())?;
         let names = Candidates::of(Some(&state))?.resolve(targets).await?;
         Ok(state.only(&names))
     };
@@ -126,24 +128,25 @@ struct Target {
     names: Vec<String>,
     /// The state when the command started.
     state: State,
-    started: Instant,
+    started: Stopwatch,
     timeout: u64,
 }
 
 impl Target {
     async fn new(verb: &str, arguments: &Arguments, context: &Context) -> Result<Self> {
         let directory = context.directory()?;
+        directory.warn_if_unwritable();
         let state = select(context, &directory, verb, &arguments.targets).await?;
         Ok(Self::of(directory, state, arguments.timeout))
     }
 
     fn of(directory: StateDirectory, state: State, timeout: u64) -> Self {
-        Self { directory, names: state.names(), state, started: Instant::now(), timeout }
+        Self { directory, names: state.names(), state, started: Stopwatch::start(), timeout }
     }
 
     async fn stop(&self) -> Result<()> {
-        resume(&self.state);
         control::send(&self.directory, &Request::Stop(self.names.clone())).await?;
+        resume(&self.state);
         self.wait(Phase::is_over, |_| "still stopping".to_owned()).await
     }
 
@@ -161,7 +164,7 @@ impl Target {
     ) -> Result<()> {
         let mut explanations = detach::Explanations::default();
         loop {
-            let state = self.state()?;
+            let state = self.state().await?;
             let Some(service) = state.services.iter().find(|it| !is_expected(it.state)) else {
                 return Ok(());
             };
@@ -171,8 +174,8 @@ impl Target {
         }
     }
 
-    fn state(&self) -> Result<State> {
-        let state = self.directory.running()?.context("the cluster has stopped")?;
+    async fn state(&self) -> Result<State> {
+        let state = control::state(&self.directory).await?.context("the cluster has stopped")?;
         Ok(state.only(&self.names))
     }
 

@@ -103,6 +103,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         return add::run(&arguments, context, topology, &directory, selection).await;
     }
     directory.create()?;
+    directory.check_writable()?;
     let lock = directory.lock().await?;
     let temporary = Temporary::mark(&directory, &lock, arguments.is_temporary)?;
     if let Some(number) = arguments.host {

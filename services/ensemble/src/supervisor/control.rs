@@ -1,35 +1,34 @@
-//! The control port, by which other commands and the console add, start and stop services.
+//! The control socket, through which other commands and the console add, start and stop services.
 //!
-//! It is a TCP port on loopback, which works on every operating system. A connection carries one
-//! request and one response in JSON. The request begins with a secret, which only the user who
-//! started the supervisor can read.
+//! Only the user who started the supervisor can use it. A connection carries one request and one
+//! response, each a line of JSON.
+//!
+//! A request can wait in the socket for a long time, for example while the supervisor is suspended.
+//! So the supervisor *accepts* it right before carrying it out, by writing one byte. On a local
+//! socket, that write fails at once if the client has timed out or was interrupted, and the request
+//! is then dropped.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::net::{Ipv4Addr, TcpListener as Listener};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use chassis::platform::OpenOptionsExt as _;
-use console::supervisor::Rejection;
+use anyhow::{Context as _, Result};
+use chassis::clock::timeout;
+use chassis::platform::local_socket::{self, Accept as _, Stream};
+use console::supervisor::{REQUEST_TIMEOUT, Rejection, exchange};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use crate::compose::plan::{Ports, Unit};
-use crate::supervisor::state::StateDirectory;
+use crate::supervisor::state::{State, StateDirectory};
 
-/// The file with the port and the secret.
-pub(super) const FILE: &str = "control";
 /// In bytes. Enough for the environments of hundreds of services.
 const REQUEST_LIMIT: u64 = 4 << 20;
 const QUEUE_LIMIT: usize = 16;
-/// Timeout of a request and its response.
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long [`state`] waits for the supervisor before it settles for the state file.
+const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 const OTHER_VERSION: &str = "another version has started the cluster; stop it with `ensemble down`";
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -55,6 +54,8 @@ pub(crate) enum Request {
     Pause(String),
     /// Resumes a service with SIGCONT.
     Resume(String),
+    /// Returns the [`State`] if the state file is out of date, and `None` otherwise.
+    UnsavedState,
     /// A request of the console.
     Console(console::supervisor::Request),
     /// Stops all services and the supervisor.
@@ -69,30 +70,49 @@ pub(crate) struct Setting {
     pub(crate) value: String,
 }
 
-/// The channel for the response to a request.
-pub(crate) type Responder = oneshot::Sender<Result<Value, Rejection>>;
-
-pub(crate) type PendingRequest = (Request, Responder);
-
-pub(crate) fn respond(responder: Responder, result: Result<impl Serialize>) {
-    // The other command may have been interrupted.
-    let _ =
-        responder.send(result.map(|it| json!(it)).map_err(|error| Rejection(format!("{error:#}"))));
+/// A request whose client may have stopped waiting.
+pub(crate) struct PendingRequest {
+    line: String,
+    stream: Stream,
 }
 
-/// Opens the port and returns the incoming requests.
+impl PendingRequest {
+    /// Returns the request if it is valid and its client is still waiting. This does not wait for
+    /// the client, because a new connection always has room for one byte.
+    pub(crate) async fn accept(mut self) -> Option<(Request, Responder)> {
+        let request = serde_json::from_str(&self.line);
+        self.stream.write_all(b"\n").await.ok()?;
+        let responder = Responder(self.stream);
+        match request {
+            Ok(request) => Some((request, responder)),
+            // The binary may have been rebuilt while the cluster was running.
+            Err(error) => {
+                respond(responder, Err::<(), _>(error).context(OTHER_VERSION));
+                None
+            }
+        }
+    }
+}
+
+/// The connection of an accepted request.
+pub(crate) struct Responder(Stream);
+
+pub(crate) fn respond(Responder(mut stream): Responder, result: Result<impl Serialize>) {
+    let response = result.map_err(|error| Rejection(format!("{error:#}")));
+    let line = format!("{}\n", json!(response));
+    tokio::spawn(async move { timeout(REQUEST_TIMEOUT, stream.write_all(line.as_bytes())).await });
+}
+
+/// Opens the socket and returns the incoming requests. The caller must hold the directory's lock.
 pub(crate) fn listen(directory: &StateDirectory) -> Result<mpsc::Receiver<PendingRequest>> {
-    let secret = chassis::secret();
-    let listener = open(directory, &secret).context("cannot open the control port")?;
+    let socket = directory.control_socket();
+    let listener = local_socket::listen(&socket)
+        .with_context(|| format!("cannot create the control socket in {}", socket.display()))?;
     let (requests, receiver) = mpsc::channel(QUEUE_LIMIT);
     tokio::spawn(async move {
         loop {
             match listener.accept().await {
-                // Requests are read sequentially, so a hanging client delays the others until
-                // this timeout.
-                Ok((stream, _)) => {
-                    _ = timeout(EXCHANGE_TIMEOUT, serve(stream, &secret, &requests)).await;
-                }
+                Ok(stream) => drop(tokio::spawn(receive(stream, requests.clone()))),
                 Err(_) => sleep(ACCEPT_RETRY_INTERVAL).await,
             }
         }
@@ -100,45 +120,23 @@ pub(crate) fn listen(directory: &StateDirectory) -> Result<mpsc::Receiver<Pendin
     Ok(receiver)
 }
 
-fn open(directory: &StateDirectory, secret: &str) -> io::Result<TcpListener> {
-    let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    listener.set_nonblocking(true)?;
-    // A killed supervisor leaves its file behind.
-    close(directory);
-    let mut options = OpenOptions::new();
-    let file = options.create_new(true).write(true).mode(0o600).open(directory.path().join(FILE));
-    // One write, so that a reader never sees a part of it.
-    file?.write_all(format!("{} {secret}", listener.local_addr()?).as_bytes())?;
-    TcpListener::from_std(listener)
+async fn receive(mut stream: Stream, requests: mpsc::Sender<PendingRequest>) -> Result<()> {
+    let mut line = String::new();
+    let mut reader = BufReader::new(&mut stream).take(REQUEST_LIMIT);
+    timeout(REQUEST_TIMEOUT, reader.read_line(&mut line)).await??;
+    Ok(requests.send(PendingRequest { line, stream }).await?)
 }
 
-pub(crate) fn close(directory: &StateDirectory) {
-    let _ = fs::remove_file(directory.path().join(FILE));
-}
-
-async fn serve(
-    mut stream: TcpStream,
-    secret: &str,
-    requests: &mpsc::Sender<PendingRequest>,
-) -> Result<()> {
-    let mut received = vec![0; secret.len()];
-    stream.read_exact(&mut received).await?;
-    ensure!(received == secret.as_bytes(), "another user has connected");
-    let mut text = Vec::new();
-    (&mut stream).take(REQUEST_LIMIT).read_to_end(&mut text).await?;
-    let (responder, response) = oneshot::channel();
-    match serde_json::from_slice(&text) {
-        Ok(request) => requests.send((request, responder)).await?,
-        // The binary may have been rebuilt while the topology was running.
-        Err(error) => respond(responder, Err::<(), _>(anyhow!("{OTHER_VERSION} ({error})"))),
+/// Returns the running supervisor's current state, even if a full or read-only disk keeps it from
+/// updating the state file.
+pub(crate) async fn state(directory: &StateDirectory) -> Result<Option<State>> {
+    if directory.holder()?.is_none() {
+        return Ok(None);
     }
-    // A response may depend on later requests.
-    tokio::spawn(async move {
-        stream.write_all(&serde_json::to_vec(&response.await?)?).await?;
-        // Closing is not enough: on Windows, a new service may have inherited the socket.
-        anyhow::Ok(stream.shutdown().await?)
-    });
-    Ok(())
+    match timeout(STATE_TIMEOUT, call(directory, &Request::UnsavedState)).await {
+        Ok(Ok(Some(state))) => Ok(Some(state)),
+        Ok(Ok(None) | Err(_)) | Err(_) => directory.running(),
+    }
 }
 
 /// Sends a request to the running supervisor and waits until it is accepted.
@@ -151,6 +149,43 @@ pub(crate) async fn call<T: DeserializeOwned>(
     directory: &StateDirectory,
     request: &Request,
 ) -> Result<T> {
-    let file = directory.path().join(FILE);
-    console::supervisor::exchange(&file, request, 2 * EXCHANGE_TIMEOUT).await
+    exchange(&directory.control_socket(), request, REQUEST_TIMEOUT).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn request_is_dropped_once_its_client_has_given_up() {
+        let home = tempfile::tempdir().unwrap();
+        let directory = StateDirectory::at(home.path());
+        let mut requests = listen(&directory).unwrap();
+        let pending = tokio::select! {
+            result = send(&directory, &Request::Down) => panic!("{result:?}"),
+            pending = requests.recv() => pending.unwrap(),
+        };
+        assert!(pending.accept().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn request_is_served_despite_long_path_stale_socket_and_idle_clients() {
+        let home = tempfile::tempdir().unwrap();
+        let directory = StateDirectory::at(&home.path().join("long".repeat(30)));
+        directory.create().unwrap();
+        let socket = directory.control_socket();
+        drop(local_socket::listen(&socket).unwrap());
+        let mut requests = listen(&directory).unwrap();
+        #[cfg(unix)]
+        assert_eq!(chassis::platform::file_mode(&socket.metadata().unwrap()), 0o700);
+        let mut idle = Vec::new();
+        for _ in 0..2 * QUEUE_LIMIT {
+            idle.push(local_socket::connect(&socket).await.unwrap());
+        }
+        tokio::spawn(async move {
+            let (_, responder) = requests.recv().await.unwrap().accept().await.unwrap();
+            respond(responder, Ok(()));
+        });
+        send(&directory, &Request::Down).await.unwrap();
+    }
 }

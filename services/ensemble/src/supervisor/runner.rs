@@ -10,9 +10,10 @@ use std::time::Duration;
 use chassis::client::Backoff;
 use chassis::client::channel::connect_one;
 use chassis::client::health::{self, Status};
+use chassis::clock::timeout;
 use chassis::platform::{PortOwner, exit_signal};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::compose::file::{Condition, Restart};
 use crate::compose::plan::Unit;

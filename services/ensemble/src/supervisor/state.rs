@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
@@ -84,7 +84,7 @@ pub(crate) struct ServiceState {
     pub(crate) started_unix_ms: Option<u64>,
     pub(crate) restarts: u32,
     pub(crate) state: Phase,
-    /// What it waits for, and how to end the wait.
+    /// What it waits for and how to end the wait, or why its process has just failed.
     #[serde(default)]
     pub(crate) waiting: Option<String>,
     /// The warnings that `ensemble up` prints about it.
@@ -267,6 +267,32 @@ impl StateDirectory {
         open_lock(&self.path.join(LOCK_FILE)).map(drop).with_context(unwritable)
     }
 
+    /// Fails if the directory exists but cannot store data, for example because its disk is full.
+    pub(crate) fn check_writable(&self) -> Result<()> {
+        let probe = tempfile::tempfile_in(&self.path).and_then(|mut it| it.write_all(&[0; 4096]));
+        let Err(error) = probe else { return Ok(()) };
+        let remedy =
+            if is_disk_full(&error) { "free up space on its disk" } else { "make it writable" };
+        ensure!(
+            error.kind() == ErrorKind::NotFound,
+            "cannot write to {}: {error}; {remedy}",
+            self.path.display()
+        );
+        Ok(())
+    }
+
+    /// Tells the user about an unwritable directory, because the logs cannot.
+    pub(crate) fn warn_if_unwritable(&self) {
+        if let Err(error) = self.check_writable() {
+            eprintln!("ensemble: logs and data may not be saved: {error}");
+        }
+    }
+
+    /// Returns the directory that contains the supervisor's control socket.
+    pub(crate) fn control_socket(&self) -> PathBuf {
+        self.path.join("supervisor")
+    }
+
     pub(crate) fn volumes(&self) -> PathBuf {
         self.path.join("volumes")
     }
@@ -348,7 +374,12 @@ impl StateDirectory {
                 }
             }
         }
-        fs::write(self.path.join(PID_FILE), std::process::id().to_string())?;
+        let path = self.path.join(PID_FILE);
+        match fs::write(&path, std::process::id().to_string()) {
+            // `ensemble down --volumes` needs the lock to free up space.
+            Err(error) if is_disk_full(&error) => (),
+            written => written.with_context(|| format!("cannot write {}", path.display()))?,
+        }
         Ok(file)
     }
 
@@ -407,7 +438,8 @@ impl StateDirectory {
         Ok(Some(state.with_context(|| format!("cannot parse {}", path.display()))?))
     }
 
-    /// Returns the state of the running supervisor.
+    /// Returns the state that the running supervisor last saved. That is enough to find services,
+    /// but use [`control::state`](super::control::state) for their phases and process ids.
     pub(crate) fn running(&self) -> Result<Option<State>> {
         let Some(pid) = self.holder()? else {
             return Ok(None);
@@ -430,6 +462,10 @@ impl StateDirectory {
         // If this fails, the lock still shows that no supervisor is running.
         let _ = fs::remove_file(self.path.join(STATE_FILE));
     }
+}
+
+fn is_disk_full(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 fn open_lock(path: &Path) -> Result<File> {

@@ -28,6 +28,26 @@ fn two_profiles() -> Sandbox {
 }
 
 #[test]
+fn services_are_controlled_while_the_state_file_cannot_be_written() {
+    let mut sandbox = two_profiles();
+    sandbox.up(&["one"]);
+    let before = sandbox.pids();
+    // This fails every write as a full disk would, and needs no privileges.
+    let obstacle = sandbox.home().join("state.json.new");
+    eventually("no write is in progress", || fs::create_dir(&obstacle).ok());
+    sandbox.succeed(&["kill", "green"]);
+    sandbox.succeed(&["restart", "green"]);
+    eventually("`ps` shows the new process", || (sandbox.pids() != before).then_some(()));
+    assert!(sandbox.fail(&["up", "two", "--detach"], 1).contains("cannot write"));
+    sandbox.succeed(&["stop", "green"]);
+    fs::remove_dir(obstacle).expect("deleted");
+    eventually("the state file has caught up", || {
+        let state = fs::read_to_string(sandbox.home().join("state.json")).ok()?;
+        (state.contains("stopped") && !state.contains("pink")).then_some(())
+    });
+}
+
+#[test]
 fn stopped_service_stays_down_until_start() {
     let mut sandbox = two_profiles();
     sandbox.up(&["one", "two"]);

@@ -6,6 +6,7 @@
 //! - [`process`]: roles, settings, start and shutdown.
 //! - [`server`]: ports, gRPC services, health and observation.
 //! - [`client`]: connections to other processes, retries and backoff.
+//! - [`clock`]: timeouts that do not count the time during which this process was suspended.
 //! - [`disk`]: durable files, and the injected faults of a disk.
 //! - [`trust`]: the check that no other user controls a path that we write to.
 //! - `driver`: the event loop that runs a protocol.
@@ -14,6 +15,7 @@
 //! - [`platform`]: the code that differs between operating systems.
 
 pub mod client;
+pub mod clock;
 pub mod disk;
 mod driver;
 pub mod peers;

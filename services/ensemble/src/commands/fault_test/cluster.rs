@@ -85,7 +85,8 @@ pub(super) async fn with_topology<T>(
     };
     let (stop, stop_requests) = mpsc::channel(1);
     let work = async {
-        let healthy = wait_until_healthy(started, DEFAULT_TIMEOUT_S, || directory.read());
+        let healthy =
+            wait_until_healthy(DEFAULT_TIMEOUT_S, async || control::state(&directory).await);
         let result = match healthy.await {
             Ok(_) => work(context, volumes).await,
             Err(error) => Err(error),

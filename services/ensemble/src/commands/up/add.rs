@@ -6,9 +6,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use chassis::clock::Stopwatch;
 use chassis::platform::StopSignals;
 use chassis::{CommonSettings, Settings as _};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{Arguments, detach};
 use crate::commands::{Context, logs, sizes, textbook};
@@ -59,6 +60,7 @@ pub(crate) async fn run(
         return Ok(ExitCode::SUCCESS);
     }
     textbook::explain(&mut plan.units, arguments.textbook)?;
+    directory.check_writable()?;
     preflight::check(&plan, running_certs).await?;
     sizes::store(&topology, directory, Some(&state), &sizes)?;
     let signals = stop_signals()?;
@@ -97,9 +99,9 @@ async fn check_settings(
 
 /// Waits for the state of a supervisor that may have just started.
 async fn wait_for_state(directory: &StateDirectory) -> Result<State> {
-    let started = Instant::now();
+    let started = Stopwatch::start();
     loop {
-        if let Some(state) = directory.running()? {
+        if let Some(state) = control::state(directory).await? {
             return Ok(state);
         }
         ensure!(
@@ -116,7 +118,7 @@ pub(crate) struct AddedServices<'a> {
     profiles: Vec<String>,
     names: Vec<String>,
     context: &'a Context,
-    started: Instant,
+    started: Stopwatch,
 }
 
 impl<'a> AddedServices<'a> {
@@ -128,13 +130,15 @@ impl<'a> AddedServices<'a> {
         let Plan { profiles, units, .. } = plan;
         let names = units.iter().map(|unit| unit.service.clone()).collect();
         control::send(directory, &Request::Add { profiles: profiles.clone(), units }).await?;
-        Ok(Self { directory, profiles, names, context, started: Instant::now() })
+        Ok(Self { directory, profiles, names, context, started: Stopwatch::start() })
     }
 
     /// Returns the state of the services, or `None` if the supervisor has exited.
-    fn state(&self) -> Result<Option<State>> {
+    async fn state(&self) -> Result<Option<State>> {
         let profiles = self.profiles.clone();
-        Ok(self.directory.running()?.map(|state| State { profiles, ..state.only(&self.names) }))
+        Ok(control::state(self.directory)
+            .await?
+            .map(|state| State { profiles, ..state.only(&self.names) }))
     }
 
     fn print_summary(&self, state: &State) -> io::Result<()> {
@@ -144,8 +148,8 @@ impl<'a> AddedServices<'a> {
 
     /// Waits for at most so many seconds until the services are healthy, and returns their state.
     async fn until_healthy(&self, seconds: u64) -> Result<State> {
-        let state = || self.state()?.context("the cluster has stopped").map(Some);
-        detach::wait_until_healthy(self.started, seconds, state).await
+        let state = async || self.state().await?.context("the cluster has stopped").map(Some);
+        detach::wait_until_healthy(seconds, state).await
     }
 
     async fn wait(&self, seconds: u64) -> Result<ExitCode> {
@@ -172,7 +176,7 @@ impl<'a> AddedServices<'a> {
             for log in &mut logs {
                 logs::show(log.read_new_labelled()?, false, palette)?;
             }
-            let Some(state) = self.state()? else {
+            let Some(state) = self.state().await? else {
                 eprintln!("ensemble: the cluster has stopped, including these services");
                 return Ok(ExitCode::SUCCESS);
             };

@@ -7,16 +7,17 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use chassis::clock::Stopwatch;
 use chassis::platform;
 use tokio::process::Command;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::Arguments;
 use crate::commands::Context;
-use crate::supervisor::SUPERVISOR_NAME;
 use crate::supervisor::output::LogFile;
 use crate::supervisor::state::{State, StateDirectory};
 use crate::supervisor::summary::summary;
+use crate::supervisor::{SUPERVISOR_NAME, control};
 
 /// The default of `--timeout` in seconds.
 pub(crate) const DEFAULT_TIMEOUT_S: u64 = 60;
@@ -31,7 +32,7 @@ pub(crate) async fn run(
     context: &Context,
     directory: &StateDirectory,
 ) -> Result<ExitCode> {
-    let started = Instant::now();
+    let started = Stopwatch::start();
     let log = directory.log(SUPERVISOR_NAME);
     drop(LogFile::open(log.clone())?);
     let output = OpenOptions::new().append(true).open(&log)?;
@@ -46,36 +47,38 @@ pub(crate) async fn run(
         .stderr(output)
         .spawn()
         .context("cannot start the supervisor")?;
-    let state = || {
+    let state = async || {
         if let Some(status) = child.try_wait()? {
+            // On a full disk, the supervisor could not log why it exited.
+            directory.check_writable()?;
             let log = fs::read(&log).unwrap_or_default();
             let printed = log.get(usize::try_from(log_offset)?..).unwrap_or_default();
             bail!(reason(&String::from_utf8_lossy(printed)).unwrap_or_else(|| status.to_string()));
         }
-        // The state file may be from the previous supervisor.
-        let state = directory.read()?.filter(|state| Some(state.pid) == child.id());
+        // Another `ensemble up` may have been faster.
+        let state = control::state(directory).await?.filter(|state| Some(state.pid) == child.id());
         let is_late = started.elapsed() >= Duration::from_secs(arguments.timeout);
         ensure!(state.is_some() || !is_late, "the supervisor did not start; see {}", log.display());
         Ok(state)
     };
-    let state = wait_until_healthy(started, arguments.timeout, state).await?;
+    let state = wait_until_healthy(arguments.timeout, state).await?;
     let text = context.palette.apply(summary(&state, started.elapsed(), directory));
     let hint = directory.address_commands("stop it with `ensemble down`");
     writeln!(io::stdout(), "{text}\n{hint}")?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Waits until all services are healthy, for at most `seconds` after `started`. `state` returns
-/// `None` until the supervisor has written its state.
+/// Waits until all services are healthy, for at most `seconds`. `state` returns `None` until the
+/// supervisor has written its state.
 pub(crate) async fn wait_until_healthy(
-    started: Instant,
     seconds: u64,
-    mut state: impl FnMut() -> Result<Option<State>>,
+    mut state: impl AsyncFnMut() -> Result<Option<State>>,
 ) -> Result<State> {
+    let started = Stopwatch::start();
     let mut explanations = Explanations::default();
     loop {
         let is_late = started.elapsed() >= Duration::from_secs(seconds);
-        let state = state()?;
+        let state = state().await?;
         if let Some(state) = &state {
             explanations.print_new(state, started);
         }
@@ -99,7 +102,7 @@ pub(crate) struct Explanations {
 }
 
 impl Explanations {
-    pub(crate) fn print_new(&mut self, state: &State, started: Instant) {
+    pub(crate) fn print_new(&mut self, state: &State, started: Stopwatch) {
         if started.elapsed() < USUAL_START_TIME {
             return;
         }

@@ -126,6 +126,7 @@ impl InjectedFaults {
     /// Pauses the protocol for a while, as if the process were disconnected.
     pub fn pause(&self, period: Duration) {
         warn!(?period, "fault: paused");
+        crate::clock::pause_for(period);
         self.state().paused_until = Some(Instant::now() + period);
         self.changed.notify_waiters();
     }
@@ -190,6 +191,7 @@ impl InjectedFaults {
 
     /// Removes all faults, and returns how many messages they have affected.
     pub(crate) fn heal(&self) -> u64 {
+        crate::clock::pause_for(Duration::ZERO);
         let healed = std::mem::take(&mut *self.state());
         self.changed.notify_waiters();
         healed.affected_messages

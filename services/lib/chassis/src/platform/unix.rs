@@ -8,11 +8,13 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 use rustix::fs::OFlags;
 use rustix::process::{
     Pid, Resource, Signal as SignalNumber, getgid, getrlimit, getuid, kill_process, setrlimit,
 };
+use rustix::time::{ClockId, clock_gettime};
 use tokio::net::TcpSocket;
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 
@@ -106,6 +108,16 @@ pub fn raise_file_limit() {
     limit.current = limit.maximum.or(limit.current.map(|current| current.max(10_240)));
     // If this fails, the old limit remains and the acceptor handles the errors.
     let _ = setrlimit(Resource::Nofile, limit);
+}
+
+/// Reads a clock that never goes back, and keeps running while the machine sleeps.
+pub(crate) fn continuous_time() -> Duration {
+    #[cfg(target_os = "linux")]
+    let clock = ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    let clock = ClockId::Monotonic;
+    let now = clock_gettime(clock);
+    Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
 /// Why a process may not listen on a free port.

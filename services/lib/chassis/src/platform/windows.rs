@@ -7,7 +7,7 @@ use std::os::windows::fs::{FileExt as _, OpenOptionsExt as _};
 use std::os::windows::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::net::TcpSocket;
 use tokio::signal::windows::{
@@ -123,6 +123,12 @@ pub fn exit_signal(_: ExitStatus) -> Option<i32> {
 
 /// Does nothing, because the limit on open files is already high.
 pub fn raise_file_limit() {}
+
+/// Reads a clock that never goes back, and keeps running while the machine sleeps.
+pub(crate) fn continuous_time() -> Duration {
+    static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
+    START.elapsed()
+}
 
 /// Why a process may not listen on a free port.
 pub const RESERVED_PORTS: &str =

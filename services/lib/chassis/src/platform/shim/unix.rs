@@ -24,7 +24,6 @@ use rustix::process::{
     Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, getrlimit,
     kill_process, kill_process_group, setrlimit, setsid, test_kill_process_group, waitid, waitpgid,
 };
-use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 use tokio::signal::unix::{SignalKind, signal};
@@ -156,12 +155,7 @@ pub fn share_lock(file: &fs::File) -> io::Result<()> {
 /// Milliseconds on a clock that never goes back, keeps running while the machine sleeps, and is the
 /// same for all processes.
 pub fn clock_ms() -> u64 {
-    #[cfg(target_os = "linux")]
-    let clock = ClockId::Boottime;
-    #[cfg(not(target_os = "linux"))]
-    let clock = ClockId::Monotonic;
-    let now = clock_gettime(clock);
-    now.tv_sec as u64 * 1_000 + now.tv_nsec as u64 / 1_000_000
+    crate::platform::continuous_time().as_millis() as u64
 }
 
 /// Kills all children of this process that are not listed, and their descendants. Only Linux makes
