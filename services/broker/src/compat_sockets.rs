@@ -8,8 +8,8 @@ use std::fmt;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use chassis::clock::timeout;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tokio_stream::{Stream, StreamExt as _};
 use zeromq::{Socket, SocketEvent, SocketRecv, SocketSend, SubSocket, ZmqMessage};
 

@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chassis::clock::Stopwatch;
 use chassis::server::body_limits::{BUFFER_LIMIT, BufferPool};
 use chassis::{Chassis, NetworkFaults, Shutdown};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::outbox::Outbox;
 use crate::queue::{Limits, PeerId};
@@ -32,7 +33,7 @@ pub(crate) struct Broker {
     limits: Limits,
     /// The memory for incomplete messages.
     buffers: BufferPool,
-    started: Instant,
+    started: Stopwatch,
     shutdown: Shutdown,
     network: NetworkFaults,
 }
@@ -43,7 +44,7 @@ impl Broker {
         let shutdown = chassis.shutdown.clone();
         let network = chassis.faults.network();
         let buffers = BufferPool::new(BUFFER_LIMIT.max(2 * limits.max_message_bytes));
-        Self { router, limits, buffers, started: Instant::now(), shutdown, network }
+        Self { router, limits, buffers, started: Stopwatch::start(), shutdown, network }
     }
 
     fn router(&self) -> MutexGuard<'_, Router> {

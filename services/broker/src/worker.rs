@@ -8,13 +8,13 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use chassis::client::Backoff;
+use chassis::clock::timeout;
 use chassis::{Flow, Shutdown};
 use num_bigint::BigInt;
 use num_integer::Integer as _;
 use num_prime::PrimalityTestConfig;
 use serde::Serialize;
 use tokio::sync::watch;
-use tokio::time::timeout;
 use zeromq::PubSocket;
 
 use crate::compat_sockets::CompatSocket;

@@ -14,12 +14,14 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use chassis::client::channel::connect_tcp;
+use chassis::clock::timeout;
 use chassis::server::body_limits::{INCOMPLETE_TIMEOUT, Reservation};
 use chassis::{Delivery, Flow, NetworkFaults};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The highest limit that a broker can have for a message, in bytes.
 pub(crate) const MESSAGE_LIMIT: usize = 1 << 30;
@@ -467,7 +469,8 @@ impl Connection {
         Options { heartbeat_interval, network }: Options,
     ) -> io::Result<Self> {
         let opening = async {
-            let stream = TcpStream::connect(address).await?;
+            // TCP keepalive covers servers that are too old for heartbeats.
+            let stream = connect_tcp(address).await?;
             let mut handshake = greeting().to_vec();
             write_ready(&mut handshake, socket);
             let (peer, input, output) =

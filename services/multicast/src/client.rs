@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use chassis::client::{AnyNode, CallError, request, within};
+use chassis::clock::timeout;
 pub use proto::ensemble::multicast::v1 as pb;
 use proto::ensemble::multicast::v1::multicast_service_client::MulticastServiceClient;
-use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The maximum size of the texts in one request, in bytes.

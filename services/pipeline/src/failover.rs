@@ -62,7 +62,7 @@ impl Failover {
     /// id.
     ///
     /// Only a master with steady heartbeats can take over. If both had a gap, the registry itself
-    /// was probably paused or partitioned, and the active master gets time to send its next one.
+    /// was probably partitioned, and the active master gets time to send its next one.
     pub(crate) fn elect(&mut self, members: &Members) -> Option<&str> {
         let active = (self.active.id.as_str(), self.active.registration);
         if members.masters().any(|master| master == active) {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn pause_of_the_registry_replaces_only_a_master_that_stays_silent() {
+    fn partition_of_the_registry_replaces_only_a_master_that_stays_silent() {
         for is_active_alive in [true, false] {
             let mut members = Members::default();
             let mut failover = Failover::default();
@@ -188,6 +188,21 @@ mod tests {
             }
             assert_eq!(failover.active(), if is_active_alive { "a" } else { "b" });
         }
+    }
+
+    #[test]
+    fn suspended_registry_waits_for_a_master_that_backs_off_but_not_forever() {
+        let mut members = Members::default();
+        let start = Instant::now();
+        let at = |second| start + Duration::from_secs(second);
+        let registration = register(&mut members, "a", start);
+        members.discount_suspension(Duration::from_secs(60), at(60));
+        assert_eq!(members.detect_failures(at(60)), []);
+        // This heartbeat was queued, and the master has given up on its response.
+        members.renew("a", registration, at(60));
+        assert_eq!(members.detect_failures(at(65)), []);
+        members.detect_failures(at(68));
+        assert_eq!(members.masters().count(), 0);
     }
 
     #[test]

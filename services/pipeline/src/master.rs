@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chassis::client::CallError;
+use chassis::clock::timeout;
 use chassis::telemetry::Telemetry;
 use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, Traffic};
 use num_bigint::BigInt;
@@ -13,7 +14,7 @@ use serde::Serialize;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
 use crate::client::Client;

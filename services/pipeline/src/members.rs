@@ -75,6 +75,9 @@ struct Entry {
     /// When its heartbeats resumed after a gap, until they have been regular for half of its TTL.
     #[serde(skip)]
     resumed: Option<Instant>,
+    /// How much longer than usual it may stay silent, because the registry was suspended.
+    #[serde(skip)]
+    grace: Duration,
 }
 
 impl Members {
@@ -100,7 +103,13 @@ impl Members {
         let registration = self.registrations;
         self.entries.insert(
             member.id.clone(),
-            Entry { member, registration, last_heartbeat: now, resumed: None },
+            Entry {
+                member,
+                registration,
+                last_heartbeat: now,
+                resumed: None,
+                grace: Duration::ZERO,
+            },
         );
         Ok(registration)
     }
@@ -115,8 +124,21 @@ impl Members {
         } else {
             Some(now)
         };
+        // A heartbeat that was queued during the suspension must not end the grace period.
+        entry.grace = entry.grace.saturating_sub(now - entry.last_heartbeat);
         entry.last_heartbeat = now;
         true
+    }
+
+    /// Does not hold the time during which the registry was suspended against the members.
+    pub(crate) fn discount_suspension(&mut self, duration: Duration, now: Instant) {
+        for entry in self.entries.values_mut().filter(|it| it.member.state != State::Failed) {
+            entry.last_heartbeat = now.min(entry.last_heartbeat + duration);
+            if entry.member.role == "master" && entry.member.state == State::Alive {
+                // After an unanswered heartbeat, a master is silent on purpose (`heartbeats.rs`).
+                entry.grace = Duration::from_millis(entry.member.ttl_ms.into()) * 3 / 2;
+            }
+        }
     }
 
     /// Records a heartbeat of a legacy node, which is identified by its address.
@@ -145,8 +167,8 @@ impl Members {
     /// has changed.
     pub(crate) fn detect_failures(&mut self, now: Instant) -> Vec<Member> {
         let mut changed = Vec::new();
-        self.entries.retain(|_, Entry { member, last_heartbeat, .. }| {
-            let elapsed = now.saturating_duration_since(*last_heartbeat);
+        self.entries.retain(|_, Entry { member, last_heartbeat, grace, .. }| {
+            let elapsed = now.saturating_duration_since(*last_heartbeat + *grace);
             let ttl = Duration::from_millis(member.ttl_ms.into());
             let state = match elapsed {
                 _ if elapsed >= ttl => State::Failed,

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::Context as _;
+use chassis::clock::{Stopwatch, timeout};
 use chassis::disk::write_durably;
 use chassis::{Events, Flow, NetworkFaults, Shutdown};
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use tracing::{error, warn};
 
 use crate::IO_TIMEOUT;
@@ -34,6 +34,9 @@ const HEARTBEAT: &[u8] = b"Heartbeat";
 pub(crate) struct RegistryState {
     pub(crate) members: Members,
     pub(crate) failover: Failover,
+    /// How much suspended time the members have been excused for.
+    #[serde(skip)]
+    suspended: Duration,
 }
 
 /// The state in memory, and its serialized form on disk.
@@ -57,6 +60,7 @@ pub(crate) struct Registry {
     pub(crate) shutdown: Shutdown,
     pub(crate) network: NetworkFaults,
     events: Events,
+    started: Stopwatch,
 }
 
 /// The state that observers see.
@@ -107,6 +111,7 @@ impl Registry {
             shutdown,
             network,
             events,
+            started: Stopwatch::start(),
         })
     }
 
@@ -136,6 +141,11 @@ impl Registry {
     ) -> anyhow::Result<A> {
         let mut next = self.read(RegistryState::clone);
         let now = Instant::now();
+        let suspended = self.started.read().suspended;
+        if next.suspended < suspended {
+            next.members.discount_suspension(suspended - next.suspended, now);
+            next.suspended = suspended;
+        }
         let result = change(&mut next, now);
         let mut events = Vec::new();
         for Member { id, state, ttl_ms, .. } in next.members.detect_failures(now) {
@@ -205,7 +215,7 @@ impl Registry {
     }
 
     pub(crate) fn view(&self) -> View {
-        self.read(|RegistryState { members, failover }| View {
+        self.read(|RegistryState { members, failover, .. }| View {
             epoch: failover.epoch,
             active: failover.active().to_owned(),
             reported: failover.last(),

@@ -49,7 +49,7 @@ impl Registry {
     }
 
     fn members(&self) -> Vec<Member> {
-        self.read(|RegistryState { members, failover }| {
+        self.read(|RegistryState { members, failover, .. }| {
             let members = members.all().cloned().map(|mut member| {
                 member.epoch = if member.id == failover.active() { failover.epoch } else { 0 };
                 member.into()

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use chassis::clock::timeout;
 use chassis::{Flow, NetworkFaults};
 use num_bigint::BigInt;
 use rustls::ServerConfig;
@@ -13,7 +14,6 @@ use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::timeout;
 use tracing::debug;
 
 use crate::{IO_TIMEOUT, tls};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use chassis::clock::timeout;
 use chassis::{Flow, NetworkFaults};
 use num_bigint::BigInt;
 use serde::Serialize;
@@ -10,7 +11,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 
 use crate::IO_TIMEOUT;
 

@@ -18,11 +18,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::Events;
+use chassis::clock::{Stopwatch, timeout};
 use serde::Serialize;
 use sqlx::{AnyConnection, Connection as _};
 use tasks_protocol::FailureDetector;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
 use self::clock::Clock;
@@ -188,7 +189,7 @@ pub(crate) struct Writer {
     names: BTreeMap<String, String>,
     events: Events,
     /// The start of the detector's clock.
-    started: Instant,
+    started: Stopwatch,
     clock: Clock,
     config: Config,
     next_check: Instant,
@@ -223,7 +224,7 @@ impl Master {
             detector: FailureDetector::default(),
             names: BTreeMap::new(),
             events,
-            started,
+            started: Stopwatch::start(),
             clock: Clock::new(started, now_ms()),
             config,
             next_check: started,

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use chassis::client::Backoff;
+use chassis::clock::Stopwatch;
 use chassis::platform::shim::clock_ms;
 use chassis::{Chassis, Events, NetworkFaults, Shutdown, Traffic};
 use serde::Serialize;
@@ -283,6 +284,7 @@ impl Worker {
         // The first message must contain a heartbeat.
         let mut is_heartbeat_due = true;
         let mut next_reports = Instant::now();
+        let mut silence = Stopwatch::start();
         loop {
             let drain_end = self.drain_end.unwrap_or_else(Instant::now);
             // Further reports are batched while the master commits the previous ones.
@@ -298,6 +300,7 @@ impl Worker {
             tokio::select! {
                 message = messages.next() => {
                     let message = message.context("the master has closed the connection")??;
+                    silence = Stopwatch::start();
                     if self.handle(message).await? {
                         heartbeat = tokio::time::interval(self.lease.interval());
                         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -311,8 +314,13 @@ impl Worker {
                 }
                 _ = heartbeat.tick() => is_heartbeat_due = true,
                 () = sleep(failover_delay.unwrap_or_default()), if failover_delay.is_some() => {
-                    self.lease.fail_over();
-                    bail!("the master does not respond to heartbeats");
+                    if silence.read().suspended.is_zero() {
+                        self.lease.fail_over();
+                        bail!("the master does not respond to heartbeats");
+                    }
+                    // This worker was suspended, so the response may be waiting to be read.
+                    self.lease.on_message(now());
+                    silence = Stopwatch::start();
                 }
                 permit = sender.reserve(), if has_message => {
                     permit?.send(self.next_message(has_heartbeat));

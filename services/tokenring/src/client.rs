@@ -23,12 +23,13 @@ use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector, TransportError, reason, transport_error};
 use chassis::client::{AnyNode, CallError, request, within};
+use chassis::clock::timeout;
 use chassis::telemetry::Span;
 use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_client::LockServiceClient;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Response, Status};
 use tonic_types::StatusExt as _;
 

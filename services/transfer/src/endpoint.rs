@@ -7,8 +7,9 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use chassis::clock::Stopwatch;
 use protocol::{Input, NodeId};
 use transfer_protocol::{Message, Packet, Request};
 
@@ -60,7 +61,7 @@ pub(crate) struct Endpoint {
     pub(crate) incoming: Vec<Incoming>,
     /// Datagrams that could not be read: their sender and their first bytes.
     pub(crate) dropped: Vec<(SocketAddr, Vec<u8>)>,
-    started: Instant,
+    started: Stopwatch,
     pub(crate) waker: Waker,
     stored_sender: mpsc::SyncSender<StoreResult>,
     stored_receiver: mpsc::Receiver<StoreResult>,
@@ -76,7 +77,7 @@ impl Endpoint {
             connections: BTreeMap::new(),
             incoming: Vec::new(),
             dropped: Vec::new(),
-            started: Instant::now(),
+            started: Stopwatch::start(),
             waker: Waker::new()?,
             stored_sender,
             stored_receiver,

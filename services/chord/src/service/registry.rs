@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chassis::clock::Stopwatch;
 use chassis::{Chassis, Events, Flow, NetworkFaults};
 use chord_protocol::{Id, IdSpace, Peer};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::registry_service_server::{RegistryService, RegistryServiceServer};
 use serde_json::{Value, json};
-use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 use super::error::status_with_reason;
@@ -28,7 +28,7 @@ pub(crate) struct Registry(Arc<Shared>);
 struct Shared {
     id_space: IdSpace,
     lease: Duration,
-    started: Instant,
+    started: Stopwatch,
     events: Events,
     network: NetworkFaults,
     table: Mutex<NodeTable>,
@@ -45,7 +45,7 @@ impl Registry {
     ) -> Self {
         let id_space = table.id_space;
         let lease = table.lease;
-        let started = Instant::now();
+        let started = Stopwatch::start();
         let table = Mutex::new(table);
         let events = chassis.events.clone();
         let network = chassis.faults.network();

@@ -63,6 +63,10 @@ impl Cluster {
         self.nodes.insert(id, Process::start(command.env("ENSEMBLE_LOG", "error")));
     }
 
+    pub(crate) fn pid(&self, id: usize) -> u32 {
+        self.nodes[&id].0.id()
+    }
+
     pub(crate) fn kill(&mut self, id: usize) {
         self.nodes.remove(&id).expect("it runs");
     }

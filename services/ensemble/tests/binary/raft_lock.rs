@@ -1,5 +1,7 @@
 //! `ensemble raft lock` with real nodes.
 
+use std::time::{Duration, Instant};
+
 use rustix::process::Signal;
 
 use crate::raft_cluster::{Cluster, Process};
@@ -16,6 +18,23 @@ fn lock(cluster: &Cluster, ttl: &str, script: &str) -> Process {
 
 fn wait_for_contenders(cluster: &Cluster, count: usize) {
     eventually("contenders", || (cluster.json(&["range", "job/"]).len() == count).then_some(()));
+}
+
+#[test]
+fn lease_does_not_run_out_while_the_leader_is_suspended() {
+    let ttl = Duration::from_secs(3);
+    let cluster = Cluster::start(1);
+    let started = Instant::now();
+    cluster.succeed(&["lease", "grant", &ttl.as_secs().to_string()]);
+    send(cluster.pid(1), Signal::STOP);
+    let stopped = Instant::now();
+    eventually("the suspension outlasts the lease", || (stopped.elapsed() > ttl).then_some(()));
+    let suspended = stopped.elapsed();
+    send(cluster.pid(1), Signal::CONT);
+    eventually("the lease expires", || cluster.json(&["lease", "list"]).is_empty().then_some(()));
+    // A busy machine can only make this longer.
+    let lifetime = started.elapsed() - suspended;
+    assert!(lifetime > ttl * 2 / 3, "the lease lasted only {lifetime:?}");
 }
 
 #[test]

@@ -73,6 +73,15 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// `out` in the order in which they must be performed.
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>);
 
+    /// Reports, before the next step, that this process was suspended for `duration` since the last
+    /// one. It could not hear its peers meanwhile, so their silence says nothing about them.
+    ///
+    /// The driver postpones all timers by `duration`. It does not stop `now`, because a lease that
+    /// this node holds must still expire on time. A failure detector that compares `now` with when
+    /// it last heard from a peer should therefore move that time forward here. This is only a hint,
+    /// and safety must not depend on it.
+    fn on_resume(&mut self, _duration: Duration) {}
+
     /// Returns the current view.
     fn view(&self) -> Self::View;
 

@@ -167,6 +167,16 @@ impl Multicast {
         self.peers.retain(|node, peer| now < peer.forget_at || self.configuration.contains(*node));
     }
 
+    /// Does not hold the time during which this node was suspended against its peers.
+    pub(crate) fn discount_suspension(&mut self, duration: Duration) {
+        self.view_change_deadline += duration;
+        for peer in self.peers.values_mut() {
+            peer.received_at = peer.received_at.map(|at| at + duration);
+            peer.promised.1 += duration;
+            peer.forget_at += duration;
+        }
+    }
+
     /// Suspects a node whose connection has failed.
     pub(crate) fn suspect(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {

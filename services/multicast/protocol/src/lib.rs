@@ -298,6 +298,10 @@ impl Protocol for Multicast {
         }
     }
 
+    fn on_resume(&mut self, duration: Duration) {
+        self.discount_suspension(duration);
+    }
+
     fn view(&self) -> Status {
         self.status()
     }

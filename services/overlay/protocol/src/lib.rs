@@ -233,6 +233,12 @@ impl Protocol for Overlay {
         self.assert_invariants();
     }
 
+    fn on_resume(&mut self, duration: Duration) {
+        for neighbour in self.neighbours.values_mut() {
+            neighbour.last_heard += duration;
+        }
+    }
+
     fn view(&self) -> View {
         let info = self.topology.process(self.config.me);
         View {

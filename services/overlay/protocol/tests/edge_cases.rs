@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use overlay_protocol::{
-    Config, Message, Notification, Operation, Overlay, Part, ProcessInfo, Report, Request, Role,
-    Task, Team, Teams, Topology,
+    Config, Event, Message, Notification, Operation, Overlay, Part, ProcessInfo, Report, Request,
+    Role, Task, Team, Teams, Timer, Topology,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId, Trace};
 use rand::SeedableRng;
@@ -38,6 +38,20 @@ fn step(process: &mut Overlay, input: Input<Overlay>) -> Vec<Effect<Overlay>> {
     let mut out = Outbox::default();
     process.step(ms(1_000), input, &mut out);
     out.drain().collect()
+}
+
+#[test]
+fn silence_counts_only_while_the_process_runs() {
+    let mut leader = process(A, Topology::two_hosts());
+    step(&mut leader, Input::Message(B, Message::Heartbeat { two_way: true }));
+    leader.on_resume(ms(60_000));
+    for (now, is_down) in [(ms(62_500), false), (ms(63_500), true)] {
+        let mut out = Outbox::default();
+        leader.step(now, Input::Timeout(Timer::Heartbeat), &mut out);
+        let reports_down =
+            out.drain().any(|it| matches!(it, Effect::Notify(Notification::Event(Event::Down(B)))));
+        assert_eq!(reports_down, is_down, "at {now:?}");
+    }
 }
 
 #[test]

@@ -25,6 +25,7 @@
 //! | `strict_reconfiguration.rs` | removing a live voter while another is dead stops the cluster |
 //! | `keep_alive.rs` | a long message looks like a dead server |
 //! | `clock.rs` | servers disagree about when a lease expires |
+//! | `suspension.rs` | a leader that was suspended expires the leases of live clients |
 //! | `validation.rs` | a corrupt message stops a server, or uses up its terms |
 
 pub(crate) mod background_writes;
@@ -42,4 +43,5 @@ pub(crate) mod pipelining;
 mod pre_vote;
 mod strict_reconfiguration;
 mod successor;
+mod suspension;
 pub(crate) mod validation;

@@ -28,6 +28,10 @@ impl<S: StateMachine> Protocol for Raft<S> {
         }
     }
 
+    fn on_resume(&mut self, duration: Duration) {
+        self.discount_suspension(duration);
+    }
+
     fn view(&self) -> Self::View {
         self.view_at(self.now)
     }

@@ -6,8 +6,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use chassis::clock::timeout;
 use raft_store::replicated::Record;
-use tokio::time::timeout;
 
 use super::Service;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::client::CallError;
+use chassis::clock::timeout;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use crate::task::Spec;

@@ -4,8 +4,8 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use chassis::clock::Stopwatch;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 /// The scheduler runs five times per second. Without a run for this long, the master is not ready.
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -21,12 +21,12 @@ struct State {
     /// The error of the last transaction, if it failed.
     database_error: Option<String>,
     /// When a transaction of the scheduler was last committed, or else when the master started.
-    scheduler_ran_at: Instant,
+    scheduler_ran_at: Stopwatch,
 }
 
 impl Default for Health {
     fn default() -> Self {
-        let state = State { database_error: None, scheduler_ran_at: Instant::now() };
+        let state = State { database_error: None, scheduler_ran_at: Stopwatch::start() };
         Self { state: Mutex::new(state), ready: watch::Sender::new(true) }
     }
 }
@@ -42,7 +42,7 @@ impl Health {
     }
 
     pub(super) fn on_scheduler_run(&self) {
-        self.state().scheduler_ran_at = Instant::now();
+        self.state().scheduler_ran_at = Stopwatch::start();
         self.update_readiness();
     }
 

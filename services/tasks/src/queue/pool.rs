@@ -6,9 +6,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use chassis::clock::timeout;
 use sqlx::AnyPool;
 use sqlx::any::AnyRow;
-use tokio::time::timeout;
 use tracing::warn;
 
 use super::{Error, Query, Result};

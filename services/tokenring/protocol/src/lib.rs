@@ -136,6 +136,12 @@ impl Protocol for TokenRing {
         }
     }
 
+    fn on_resume(&mut self, duration: Duration) {
+        if let Self::Robust(node) = self {
+            node.discount_suspension(duration);
+        }
+    }
+
     fn view(&self) -> View {
         match self {
             Self::Textbook(node) => node.view(),

@@ -236,6 +236,18 @@ impl RobustLock {
         }
     }
 
+    /// Does not hold the time during which this node was suspended against its peers. Its lease is
+    /// not extended, so it cannot use the token until a majority has confirmed it again.
+    pub(crate) fn discount_suspension(&mut self, duration: Duration) {
+        self.ready_until += duration;
+        for heard_at in self.changes.heard_at.values_mut() {
+            *heard_at += duration;
+        }
+        if let Some(state) = &mut self.token {
+            state.received_at += duration;
+        }
+    }
+
     pub(crate) fn step(
         &mut self,
         now: Duration,

@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::ensure;
-use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 use crate::client::backoff::Backoff;
 use crate::client::channel::{Channel, Connector, is_address, reason, transport_error};
+use crate::clock::{Stopwatch, timeout};
 
 /// Limits one connection attempt, so that there is time for other nodes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -123,14 +123,14 @@ impl AnyNode {
     /// and not for each request of each system.
     fn retry<'a>(&'a self, send: &'a SendFn<'a>) -> Boxed<'a, Result<(), CallError>> {
         Box::pin(async move {
-            let expires_at = Instant::now() + self.deadline;
+            let stopwatch = Stopwatch::start();
             let mut problem = "the deadline is too short".to_owned();
             let mut attempts = 0;
             // An error from a node is more informative than the timeouts of the others.
             let mut backoff = BACKOFF;
             let mut rejection = None;
             loop {
-                let remaining = expires_at.saturating_duration_since(Instant::now());
+                let remaining = self.deadline.saturating_sub(stopwatch.elapsed());
                 if remaining.is_zero() {
                     return Err(CallError::Unreachable(rejection.unwrap_or(problem)));
                 }
@@ -145,7 +145,7 @@ impl AnyNode {
                 self.fail_over(node);
                 attempts += 1;
                 if attempts % self.addresses.len() == 0 {
-                    let remaining = expires_at.saturating_duration_since(Instant::now());
+                    let remaining = self.deadline.saturating_sub(stopwatch.elapsed());
                     tokio::time::sleep(backoff.next_delay().min(remaining)).await;
                 }
             }
@@ -174,7 +174,7 @@ impl AnyNode {
                 channel
             }
         };
-        match tokio::time::timeout(remaining, send(channel, remaining)).await {
+        match timeout(remaining, send(channel, remaining)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(status)) if transport_error(&status).is_some() => {
                 Err(CallError::Unreachable(format!("{address}: {}", reason(&status))))
@@ -206,7 +206,7 @@ pub async fn within<T>(
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
     let timed_out = |_| Status::unavailable(format!("no response within {limit:?}"));
-    tokio::time::timeout(limit, call).await.map_err(timed_out)?
+    timeout(limit, call).await.map_err(timed_out)?
 }
 
 /// Creates a request with a timeout.

@@ -281,6 +281,12 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     }
 }
 
+/// Opens a TCP connection to `host:port`. Unlike a plain one, it fails rather than staying idle
+/// forever when the peer's machine loses power.
+pub async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
+    connect_any(lookup_host(address).await?.collect()).await
+}
+
 /// Opens a TCP connection. The kernel may give it the port of a service that starts later, so
 /// `SO_REUSEADDR` lets that service listen at once.
 pub async fn connect_one(address: SocketAddr) -> io::Result<TcpStream> {

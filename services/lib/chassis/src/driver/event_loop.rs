@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::trace;
 
+use crate::clock::Stopwatch;
 use crate::driver::faults::Delivery;
 use crate::driver::inbox::Item;
 use crate::driver::timers::Timers;
@@ -68,13 +69,13 @@ pub async fn drive<P: Protocol, H: EffectHandler<P>>(
     receiver: InboxReceiver<P>,
     faults: InjectedFaults,
 ) -> anyhow::Result<Infallible> {
-    let started = Instant::now();
     let driver = Driver {
         node,
         protocol,
         handler,
         faults,
-        started,
+        clock: Stopwatch::start(),
+        suspended: Duration::ZERO,
         out: Outbox::default(),
         timers: Timers::new(),
         delayed: BTreeMap::new(),
@@ -101,10 +102,13 @@ struct Driver<P: Protocol, H> {
     protocol: P,
     handler: H,
     faults: InjectedFaults,
-    started: Instant,
+    /// Timers and delays count only the time during which this process runs.
+    clock: Stopwatch,
+    /// How much suspended time the protocol has been told about.
+    suspended: Duration,
     out: Outbox<P>,
     timers: Timers<P::Timer>,
-    delayed: BTreeMap<(Instant, u64), (NodeId, P::Message)>,
+    delayed: BTreeMap<(Duration, u64), (NodeId, P::Message)>,
     writes: WriteQueue<P>,
     sequence: u64,
     trace: bool,
@@ -124,7 +128,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
         loop {
             let next = self.next_wakeup();
             if let Some(at) = next {
-                wakeup.as_mut().reset(at);
+                wakeup.as_mut().reset(Instant::now() + at.saturating_sub(self.clock.elapsed()));
             }
             let has_room = self.writes.backlog() < BACKLOG_LIMIT;
             let mut is_synced = false;
@@ -144,7 +148,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
                 sync = None;
                 self.end_sync();
             }
-            if self.timers.next().is_some_and(|at| at + OVERDUE_THRESHOLD <= Instant::now()) {
+            if self.timers.next().is_some_and(|at| at + OVERDUE_THRESHOLD <= self.clock.elapsed()) {
                 receive_waiting(&mut inbox, &mut batch).await;
             }
             for item in batch.drain(..) {
@@ -153,7 +157,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
                     Item::Input(input) => self.step(input),
                     // The caller may have stopped waiting.
                     Item::View(response) => {
-                        let now = Instant::now() - self.started;
+                        let now = self.clock.read().total;
                         drop(response.send(self.protocol.view_at(now)));
                     }
                 }
@@ -163,7 +167,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
         }
     }
 
-    fn next_wakeup(&self) -> Option<Instant> {
+    fn next_wakeup(&self) -> Option<Duration> {
         let delayed = self.delayed.first_key_value().map(|(&(at, _), _)| at);
         self.timers.next().into_iter().chain(delayed).min()
     }
@@ -173,7 +177,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
             Delivery::Deliver => self.step(Input::Message(from, message)),
             Delivery::Delay(wait) if self.delayed.len() < DELAYED_LIMIT => {
                 self.sequence += 1;
-                self.delayed.insert((Instant::now() + wait, self.sequence), (from, message));
+                self.delayed.insert((self.clock.elapsed() + wait, self.sequence), (from, message));
             }
             Delivery::Delay(_) | Delivery::Drop => (),
         }
@@ -183,13 +187,13 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
     /// so that a timer with a zero delay fires before the next sync begins. The number of timers is
     /// limited, so that a protocol that always arms such a timer cannot block its own records.
     fn fire_timers(&mut self) {
-        let now = Instant::now();
+        let now = self.clock.elapsed();
         while let Some(entry) = self.delayed.first_entry().filter(|entry| entry.key().0 <= now) {
             let (from, message) = entry.remove();
             self.step(Input::Message(from, message));
         }
         for _ in 0..BATCH_LIMIT {
-            let Some(timer) = self.timers.take_due(Instant::now()) else { break };
+            let Some(timer) = self.timers.take_due(self.clock.elapsed()) else { break };
             self.step(Input::Timeout(timer));
         }
     }
@@ -201,8 +205,12 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
         {
             return;
         }
-        let now = Instant::now();
-        let elapsed = now - self.started;
+        let reading = self.clock.read();
+        if self.suspended < reading.suspended {
+            self.protocol.on_resume(reading.suspended - self.suspended);
+            self.suspended = reading.suspended;
+        }
+        let elapsed = reading.total;
         if self.trace {
             trace!(target: "protocol", "{}", trace_line::input(elapsed, self.node, &input));
         }
@@ -213,13 +221,13 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
                 trace!(target: "protocol", "{}", trace_line::effect(elapsed, self.node, &effect));
             }
             if let Some(effect) = self.writes.push(effect) {
-                self.perform(effect, now);
+                self.perform(effect, reading.running());
             }
         }
         self.out = out;
     }
 
-    fn perform(&mut self, effect: Effect<P>, now: Instant) {
+    fn perform(&mut self, effect: Effect<P>, now: Duration) {
         match effect {
             Effect::Arm(timer, after) => self.timers.arm(timer, now + after),
             Effect::Disarm(timer) => self.timers.disarm(timer),
@@ -241,7 +249,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
 
     fn end_sync(&mut self) {
         let (effects, writes) = self.writes.end_sync();
-        let now = Instant::now();
+        let now = self.clock.elapsed();
         effects.into_iter().for_each(|effect| self.perform(effect, now));
         if 0 < writes {
             self.step(Input::Synced(writes));

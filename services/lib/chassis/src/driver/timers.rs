@@ -1,13 +1,12 @@
 //! The armed timers of a protocol.
 
 use std::collections::BTreeMap;
-
-use tokio::time::Instant;
+use std::time::Duration;
 
 /// Timers by name and by time.
 pub(super) struct Timers<T> {
-    at: BTreeMap<T, Instant>,
-    order: BTreeMap<(Instant, T), ()>,
+    at: BTreeMap<T, Duration>,
+    order: BTreeMap<(Duration, T), ()>,
 }
 
 impl<T: Copy + Ord> Timers<T> {
@@ -15,7 +14,7 @@ impl<T: Copy + Ord> Timers<T> {
         Self { at: BTreeMap::new(), order: BTreeMap::new() }
     }
 
-    pub(super) fn arm(&mut self, timer: T, at: Instant) {
+    pub(super) fn arm(&mut self, timer: T, at: Duration) {
         self.disarm(timer);
         self.at.insert(timer, at);
         self.order.insert((at, timer), ());
@@ -27,11 +26,11 @@ impl<T: Copy + Ord> Timers<T> {
         }
     }
 
-    pub(super) fn next(&self) -> Option<Instant> {
+    pub(super) fn next(&self) -> Option<Duration> {
         self.order.first_key_value().map(|(&(at, _), ())| at)
     }
 
-    pub(super) fn take_due(&mut self, now: Instant) -> Option<T> {
+    pub(super) fn take_due(&mut self, now: Duration) -> Option<T> {
         let (&(at, timer), ()) = self.order.first_key_value()?;
         (at <= now).then(|| {
             self.disarm(timer);
@@ -42,20 +41,17 @@ impl<T: Copy + Ord> Timers<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
     fn rearmed_timer_fires_once_at_the_new_time() {
         let mut timers = Timers::new();
-        let start = Instant::now();
-        timers.arm("a", start + Duration::from_secs(1));
-        timers.arm("a", start + Duration::from_secs(3));
-        timers.arm("b", start + Duration::from_secs(2));
-        assert_eq!(timers.take_due(start + Duration::from_secs(2)), Some("b"));
-        assert_eq!(timers.take_due(start + Duration::from_secs(2)), None);
-        assert_eq!(timers.take_due(start + Duration::from_secs(3)), Some("a"));
+        timers.arm("a", Duration::from_secs(1));
+        timers.arm("a", Duration::from_secs(3));
+        timers.arm("b", Duration::from_secs(2));
+        assert_eq!(timers.take_due(Duration::from_secs(2)), Some("b"));
+        assert_eq!(timers.take_due(Duration::from_secs(2)), None);
+        assert_eq!(timers.take_due(Duration::from_secs(3)), Some("a"));
         assert_eq!(timers.next(), None);
     }
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use hyper::body::{Body, Frame};
-use tokio::time::Sleep;
 use tonic::Status;
 
 /// Time without new data after which an incomplete request is rejected.
@@ -128,7 +127,7 @@ pub(crate) struct LimitedBody<B> {
     /// The size of the largest message, because gRPC keeps its buffer until the stream ends.
     reservation: Reservation,
     /// Runs while the body waits for data.
-    idle: Option<Pin<Box<Sleep>>>,
+    idle: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 impl<B> LimitedBody<B> {
@@ -160,8 +159,9 @@ impl<B> LimitedBody<B> {
     /// Fails if the body holds memory for too long without using it.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<Status> {
         while self.is_incomplete() || SMALL_BYTES < self.reservation.bytes {
-            let sleep = || Box::pin(tokio::time::sleep(INCOMPLETE_TIMEOUT));
-            ready!(self.idle.get_or_insert_with(sleep).as_mut().poll(context));
+            let idle =
+                self.idle.get_or_insert_with(|| Box::pin(crate::clock::sleep(INCOMPLETE_TIMEOUT)));
+            ready!(idle.as_mut().poll(context));
             self.idle = None;
             if self.is_incomplete() {
                 return Poll::Ready(Status::deadline_exceeded(format!(

@@ -20,6 +20,7 @@ use tonic::body::Body;
 use tracing::{debug, warn};
 
 use crate::client::channel::Stream;
+use crate::clock;
 use crate::platform::PeerUser;
 use crate::server::authority::LenientAuthority;
 use crate::server::health;
@@ -47,7 +48,7 @@ const WINDOW: u32 = 1 << 20;
 /// 8446, 5.1).
 async fn begins_in_clear_text(stream: &TcpStream) -> bool {
     let mut first = [0];
-    let peeked = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, stream.peek(&mut first)).await;
+    let peeked = clock::timeout(FIRST_REQUEST_TIMEOUT, stream.peek(&mut first)).await;
     matches!(peeked, Ok(Ok(1))) && first != [22]
 }
 
@@ -100,7 +101,7 @@ impl Port {
                 let accepting = TlsAcceptor::from(config).accept(stream);
                 let mut shutdown = self.shutdown.clone();
                 let accepted = tokio::select! {
-                    accepted = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, accepting) => accepted,
+                    accepted = clock::timeout(FIRST_REQUEST_TIMEOUT, accepting) => accepted,
                     () = shutdown.requested() => return,
                 };
                 match accepted {
@@ -167,7 +168,7 @@ impl Port {
             }
         });
         let no_request = async {
-            tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
+            clock::sleep(FIRST_REQUEST_TIMEOUT).await;
             if has_request.load(Ordering::Relaxed) {
                 std::future::pending::<()>().await;
             }

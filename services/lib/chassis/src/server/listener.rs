@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use crate::client::channel::keep_alive;
+use crate::clock::Stopwatch;
 use crate::server::clear_text::{reject_clear_text, reject_public_address};
 use crate::server::overload::{PortKind, Rejections};
 use crate::{Chassis, Shutdown, platform};
@@ -117,7 +118,7 @@ pub(super) async fn listen(
 /// the host's network was replaced, and only a restart joins the new one.
 pub(super) async fn watch_address(address: SocketAddr) -> anyhow::Error {
     let mut interval = tokio::time::interval(ADDRESS_CHECK_INTERVAL);
-    let mut last_seen = Instant::now();
+    let mut last_seen = Stopwatch::start();
     loop {
         interval.tick().await;
         if address.ip().is_loopback() || address.ip().is_unspecified() {
@@ -125,7 +126,7 @@ pub(super) async fn watch_address(address: SocketAddr) -> anyhow::Error {
         }
         match UdpSocket::bind((address.ip(), 0)) {
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => (),
-            Ok(_) | Err(_) => last_seen = Instant::now(),
+            Ok(_) | Err(_) => last_seen = Stopwatch::start(),
         }
         if last_seen.elapsed() >= ADDRESS_TIMEOUT {
             return anyhow::anyhow!(

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chassis::clock::timeout;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
@@ -24,7 +25,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_server::Watch;
 use raft_store::{Changes, Event, KeyRange, Query, Revision, Store};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::MetadataMap;

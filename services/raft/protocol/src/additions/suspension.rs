@@ -1,0 +1,22 @@
+//! Without this addition, a server that was suspended blames others for what it has missed.
+//!
+//! A leader would expire the leases of clients whose renewals it could not receive, and a follower
+//! would help to depose a leader whose heartbeats it could not hear. So these periods leave out the
+//! suspension. The leader's own read lease does not, because its followers may have kept counting.
+
+use std::time::Duration;
+
+use crate::{Raft, Role, StateMachine};
+
+impl<S: StateMachine> Raft<S> {
+    pub(crate) fn discount_suspension(&mut self, duration: Duration) {
+        self.election_timer.armed_at += duration;
+        self.last_heard = self.last_heard.map(|at| at + duration);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.clock.started_at += duration;
+            for progress in leader.progress.values_mut() {
+                progress.last_heard += duration;
+            }
+        }
+    }
+}
