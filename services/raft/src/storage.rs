@@ -99,7 +99,7 @@ impl Storage {
     }
 
     /// Reads the log and the snapshot, and starts the writer.
-    fn load(directory: Directory, meta: Meta) -> anyhow::Result<(Self, Vec<Record>)> {
+    fn load(directory: Directory, mut meta: Meta) -> anyhow::Result<(Self, Vec<Record>)> {
         let failed = |error| directory.io_error("open", &error);
         directory.clear_unfinished(is_data_file).map_err(failed)?;
         let origin = Origin { node: meta.node.0, identity: meta.identity };
@@ -115,6 +115,7 @@ impl Storage {
         }
         let records = recovered_records(&directory, origin, &mut replayed)?;
         remove_obsolete_files(&directory, &mut replayed)?;
+        recovery::resolve(&directory, &mut meta, replayed.state.snapshot).map_err(failed)?;
 
         let snapshot = replayed.state.snapshot.index;
         let (progress_sender, progress) = watch::channel(Progress { snapshot, failure: None });

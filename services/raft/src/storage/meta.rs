@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Write as _};
 
 use anyhow::{Context as _, bail};
 use protocol::NodeId;
+use raft_protocol::EntryId;
 use serde::{Deserialize, Serialize};
 
 use super::Owner;
@@ -25,6 +26,9 @@ pub(super) struct Meta {
     /// The identity that peers see instead, since the last recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) recovered_identity: Option<u64>,
+    /// The last entry of the snapshot that a recovery was about to install.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) pending_recovery: Option<EntryId>,
     pub(super) initial_members: BTreeSet<NodeId>,
     pub(super) peers: BTreeMap<NodeId, u64>,
     /// Whether this node may form a new cluster; none until that is decided.
@@ -42,6 +46,7 @@ impl Meta {
             node: owner.node,
             identity: chassis::seed(),
             recovered_identity: None,
+            pending_recovery: None,
             initial_members: owner.initial_members.clone(),
             peers: BTreeMap::new(),
             bootstrap: None,

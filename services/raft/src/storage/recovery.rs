@@ -1,9 +1,14 @@
 //! Makes a cluster of one from the directory of a node whose cluster has lost its majority.
 //!
 //! The node keeps every entry of its log, also those that were not committed. Writes that only the
-//! lost nodes had are gone. The directory first gets a new identity, so that the old members reject
-//! it, and then a snapshot that replaces its log. After a crash in between, a second run finishes.
+//! lost nodes had are gone.
+//!
+//! Two things must change together: a snapshot replaces the log, and the directory gets a new
+//! identity, so that the old members reject it. So a recovery first notes its snapshot in `meta`,
+//! and then installs it, which is the commit point. The next start changes the identity only if it
+//! finds that snapshot. A recovery that fails earlier leaves an ordinary member of the old cluster.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -73,13 +78,6 @@ async fn replace_log(
     term: Term,
     Snapshot { last, time, configuration, mut state }: Snapshot,
 ) -> anyhow::Result<Recovered> {
-    let mut meta = storage.meta.lock().await;
-    let mut updated = meta.clone();
-    updated.recovered_identity = Some(chassis::seed());
-    updated.peers.clear();
-    updated.announced_address = None;
-    storage.write_meta(&mut meta, updated).await?;
-
     state.skip_to(crate::revision_after_disaster(state.revision()));
     let recovered = Recovered {
         node,
@@ -94,9 +92,23 @@ async fn replace_log(
     let last = EntryId { index: last.index.next(), term };
     let snapshot =
         Snapshot { last, time, configuration: Arc::new(Configuration { members }), state };
+    let mut meta = storage.meta.lock().await;
+    let updated = Meta { pending_recovery: Some(last), ..meta.clone() };
+    storage.write_meta(&mut meta, updated).await?;
     let records = vec![Record::HardState(term, None), Record::Install(Arc::new(snapshot))];
     storage.persist(records).await?;
     Ok(recovered)
+}
+
+/// Completes a pending recovery if the log has its snapshot, and forgets it otherwise.
+pub(super) fn resolve(directory: &Directory, meta: &mut Meta, snapshot: EntryId) -> io::Result<()> {
+    let Some(expected) = meta.pending_recovery.take() else { return Ok(()) };
+    if snapshot == expected {
+        meta.recovered_identity = Some(chassis::seed());
+        meta.peers.clear();
+        meta.announced_address = None;
+    }
+    meta.write(directory)
 }
 
 fn no_data(path: &Path) -> anyhow::Error {

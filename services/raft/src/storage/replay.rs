@@ -12,6 +12,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use bytes::Bytes;
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;
@@ -201,8 +202,8 @@ struct Reader<'a> {
     directory: &'a Directory,
     origin: Origin,
     state: LogState,
-    /// The last segment with frames, and the offset at which they end.
-    current: Option<(Header, u64)>,
+    /// The last segment with frames, and its content up to the end of the last one.
+    current: Option<(Header, Bytes)>,
     /// Later segments, which were prepared in advance.
     unused: Vec<u64>,
     torn: Option<TornFrame>,
@@ -253,13 +254,13 @@ impl Reader<'_> {
             let applied = self.state.apply_frame(frame, number == 0);
             applied.map_err(|reason| self.damage_error(sequence, frame.offset, &reason))?;
         }
-        self.current = Some((header, scan.end as u64));
+        self.current = Some((header, bytes.slice(..scan.end)));
         Ok(())
     }
 
     /// Opens the current segment, truncates an incomplete frame, and removes unneeded segments.
     fn finish(mut self, stale: Vec<u64>) -> anyhow::Result<ReplayedLog> {
-        let Some((header, end)) = self.current else {
+        let Some((header, valid)) = self.current.take() else {
             return Err(self.directory.damage_error(&segment::name(1), "it is missing"));
         };
         let name = segment::name(header.name[0]);
@@ -267,12 +268,7 @@ impl Reader<'_> {
             .apply_snapshot()
             .map_err(|reason| self.directory.damage_error(&name, &reason))?;
         let failed = |error| self.directory.io_error("open the log", &error);
-        let mut current = Segment::open(self.directory, header, end).map_err(failed)?;
-        if let Some(torn) = self.torn
-            && torn.sequence == current.sequence
-        {
-            current.erase_until(torn.until).map_err(failed)?;
-        }
+        let current = Segment::open(self.directory, header, &valid).map_err(failed)?;
         let unneeded = self.unused.iter().rev().chain(&stale);
         for &sequence in unneeded {
             self.directory.remove(&segment::name(sequence)).map_err(failed)?;
@@ -304,7 +300,6 @@ pub(super) fn read(directory: &Directory, origin: Origin) -> anyhow::Result<Repl
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use raft_protocol::Time;
     use raft_store::replicated::Payload;
 

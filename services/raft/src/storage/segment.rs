@@ -48,15 +48,21 @@ impl Segment {
         Ok(Self { sequence, header, file, size: size.max(end), end })
     }
 
-    /// Opens a segment whose next frame is written at `end`.
-    pub(super) fn open(directory: &Directory, header: Header, end: u64) -> io::Result<Self> {
+    /// Opens a segment that begins with these `valid` bytes, and erases whatever follows them.
+    ///
+    /// The bytes were read from the page cache, so the disk may not have them, and a sync alone
+    /// does not fix that. After a failed sync, Linux keeps the pages but marks them as clean
+    /// (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020). The next reboot
+    /// would then leave a hole in front of acknowledged frames, so we write every page again.
+    pub(super) fn open(directory: &Directory, header: Header, valid: &[u8]) -> io::Result<Self> {
         let sequence = header.name[0];
         let path = directory.path.join(name(sequence));
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let size = file.metadata()?.len();
-        let file = File::new(file);
-        // A killed process may have written its last frame without syncing it. This process has
-        // read the frame from the page cache, and will acknowledge its entries.
+        let end = valid.len() as u64;
+        let mut file = File::new(file);
+        file.write_all(valid)?;
+        io::copy(&mut io::repeat(0).take(size.saturating_sub(end)), &mut file)?;
         file.sync_data()?;
         Ok(Self { sequence, header, file, size, end })
     }
@@ -71,12 +77,6 @@ impl Segment {
         self.end += frame.len() as u64;
         self.size = self.size.max(self.end);
         Ok(())
-    }
-
-    pub(super) fn erase_until(&mut self, until: u64) -> io::Result<()> {
-        let torn = usize::try_from(until.saturating_sub(self.end)).expect("it was read to memory");
-        self.file.write_all_at(&vec![0; torn], self.end)?;
-        self.file.sync_data()
     }
 }
 

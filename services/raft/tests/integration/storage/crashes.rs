@@ -1,6 +1,7 @@
 //! Recovery from every state that a crash can leave behind.
 
 use std::fs;
+use std::time::UNIX_EPOCH;
 
 use raft_protocol::Index;
 use raft_store::replicated::Record;
@@ -141,4 +142,19 @@ async fn crash_during_initialization_is_recovered() {
     let (storage, recovered) = open(directory.path());
     assert_eq!(recovered.last(), Index(0));
     storage.close().await.unwrap();
+}
+
+/// A sync can only be made to fail with root privileges, so this checks the remedy instead.
+#[tokio::test]
+async fn intact_log_is_written_again_because_its_last_sync_may_have_failed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (storage, _) = open(directory.path());
+    storage.persist(vec![Record::Append(vec![put(1, 1, b"v")])]).await.unwrap();
+    storage.close().await.unwrap();
+    let log = &files(directory.path(), "log-")[0];
+    let before = fs::read(log).unwrap();
+    fs::File::options().write(true).open(log).unwrap().set_modified(UNIX_EPOCH).unwrap();
+    open(directory.path()).0.close().await.unwrap();
+    assert_ne!(fs::metadata(log).unwrap().modified().unwrap(), UNIX_EPOCH);
+    assert!(fs::read(log).unwrap() == before);
 }

@@ -21,6 +21,7 @@ fn fill_disks(path: &Path) {
         // The signal SIGXFSZ would kill the process at the limit.
         let _signal = signal(SignalKind::from_raw(25)).unwrap();
         full_log(&path.join("log")).await;
+        full_recovery(&path.join("recovered")).await;
         full_snapshot(&path.join("taken"), false).await;
         full_snapshot(&path.join("received"), true).await;
     });
@@ -79,6 +80,26 @@ async fn full_snapshot(path: &Path, received: bool) {
     let (storage, recovered) = open(path);
     assert_eq!((recovered.snapshot.index.0, recovered.last().0), (0, 10));
     storage.close().await.unwrap();
+}
+
+async fn full_recovery(path: &Path) {
+    let (storage, _) = open(path);
+    for index in 1..=7 {
+        storage
+            .persist(vec![Record::Append(vec![put(index, 1, &vec![7; 100_000])])])
+            .await
+            .unwrap();
+    }
+    storage.close().await.unwrap();
+    // The segments are within this limit, but a snapshot of their entries is not.
+    limit_file_size(Some(600 << 10));
+    let failure = raft::storage::recover(path).await.unwrap_err();
+    assert!(failure.to_string().contains("write a snapshot"), "{failure:#}");
+    limit_file_size(None);
+    let (reopened, _) = open(path);
+    assert_eq!(reopened.identity(), storage.identity(), "its peers would reject it");
+    reopened.close().await.unwrap();
+    assert_eq!(raft::storage::recover(path).await.unwrap().keys, 7);
 }
 
 #[test]
