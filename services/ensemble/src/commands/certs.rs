@@ -1,5 +1,6 @@
 //! `ensemble certs`: creates a certificate authority and a certificate for each service.
 
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chassis::platform::{OpenOptionsExt as _, replace_file};
+use chassis::platform::{OpenOptionsExt as _, open_directory, replace_file};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
@@ -77,12 +78,14 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     if !arguments.force {
         check_replaceable(&out, &services, existing.as_ref())?;
     }
-    let authority = existing.map_or_else(|| Authority::create(&out), Ok)?;
+    let mut files = StagedFiles::default();
+    let authority = existing.map_or_else(|| Authority::create(&out, &mut files), Ok)?;
     for service in &services {
         let names = names_of(service, &topology, &arguments.hosts);
-        let issued = authority.issue(&out.join(service), names, arguments.days);
+        let issued = authority.issue(&out.join(service), names, arguments.days, &mut files);
         issued.with_context(|| format!("certificate of {service}"))?;
     }
+    files.commit()?;
     let count = services.len();
     let days = arguments.days;
     let out = out.display();
@@ -103,8 +106,11 @@ pub(crate) fn issue_missing(directory: &Path, topology: &Topology, plan: &Plan) 
         // The checks before the start report the missing certificate.
         let Ok(authority) = Authority::read(directory) else { break };
         let names = names_of(service, topology, &[]);
-        let issued = authority.issue(&directory.join(service), names, DEFAULT_DAYS);
-        issued.with_context(|| format!("certificate of {service}"))?;
+        let mut files = StagedFiles::default();
+        let issued = authority.issue(&directory.join(service), names, DEFAULT_DAYS, &mut files);
+        issued
+            .and_then(|()| files.commit())
+            .with_context(|| format!("certificate of {service}"))?;
     }
     Ok(())
 }
@@ -135,7 +141,10 @@ fn check_replaceable(out: &Path, services: &[&str], authority: Option<&Authority
         services.iter().map(|service| out.join(service)).filter(|it| !is_same_issuer(it));
     let files =
         directories.flat_map(|it| ["ca.crt", "tls.key", "tls.crt"].map(|name| it.join(name)));
-    let mut files = files.chain(authority.is_none().then(|| out.join("ca.key")));
+    // A first run that was killed between two renames has left a key that nothing depends on.
+    let was_interrupted = staged_path(&out.join("ca.crt")).exists();
+    let mut files =
+        files.chain((authority.is_none() && !was_interrupted).then(|| out.join("ca.key")));
     match files.find(|file| fs::symlink_metadata(file).is_ok()) {
         Some(file) => bail!(
             "{} exists, and belongs to another authority: choose another directory with --out, or \
@@ -152,14 +161,14 @@ struct Authority {
 }
 
 impl Authority {
-    /// Creates a new authority and writes its files.
-    fn create(out: &Path) -> Result<Self> {
+    /// Creates a new authority and stages its files.
+    fn create(out: &Path, files: &mut StagedFiles) -> Result<Self> {
         let key = KeyPair::generate()?;
         let mut params = authority_params()?;
         set_validity(&mut params, AUTHORITY_DAYS);
         let pem = params.self_signed(&key)?.pem();
-        write(&out.join("ca.key"), &key.serialize_pem(), PRIVATE)?;
-        write(&out.join("ca.crt"), &pem, PUBLIC)?;
+        files.add(&out.join("ca.key"), &key.serialize_pem(), PRIVATE)?;
+        files.add(&out.join("ca.crt"), &pem, PUBLIC)?;
         Ok(Self { pem, issuer: Issuer::new(params, key) })
     }
 
@@ -183,7 +192,13 @@ impl Authority {
         Ok(Self { pem, issuer: Issuer::new(authority_params()?, key) })
     }
 
-    fn issue(&self, directory: &Path, names: Vec<String>, days: u64) -> Result<()> {
+    fn issue(
+        &self,
+        directory: &Path,
+        names: Vec<String>,
+        days: u64,
+        files: &mut StagedFiles,
+    ) -> Result<()> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(names)?;
         let name =
@@ -197,9 +212,9 @@ impl Authority {
         set_validity(&mut params, days);
         let pem = params.signed_by(&key, &self.issuer)?.pem();
         create_directory(directory)?;
-        write(&directory.join("ca.crt"), &self.pem, PUBLIC)?;
-        write(&directory.join("tls.key"), &key.serialize_pem(), PRIVATE)?;
-        write(&directory.join("tls.crt"), &pem, PUBLIC)
+        files.add(&directory.join("ca.crt"), &self.pem, PUBLIC)?;
+        files.add(&directory.join("tls.key"), &key.serialize_pem(), PRIVATE)?;
+        files.add(&directory.join("tls.crt"), &pem, PUBLIC)
     }
 }
 
@@ -232,18 +247,52 @@ fn create_directory(path: &Path) -> Result<()> {
 const PUBLIC: u32 = 0o644;
 const PRIVATE: u32 = 0o600;
 
-/// Replaces a file atomically.
-fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
-    let temporary = path.with_added_extension("new");
-    let write = || {
-        // A file from an interrupted run may have other permissions.
-        let _ = fs::remove_file(&temporary);
-        let mut file =
-            OpenOptions::new().create_new(true).write(true).mode(mode).open(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        replace_file(&temporary, path)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
+/// New files under temporary names. No old file is replaced until all new ones are on disk, so an
+/// invalid name or a full disk leaves the old certificates usable.
+#[derive(Default)]
+struct StagedFiles(Vec<PathBuf>);
+
+impl StagedFiles {
+    fn add(&mut self, path: &Path, text: &str, mode: u32) -> Result<()> {
+        self.0.push(path.to_owned());
+        let staged = staged_path(path);
+        let write = || {
+            // A file from an interrupted run may have other permissions.
+            let _ = fs::remove_file(&staged);
+            let mut file =
+                OpenOptions::new().create_new(true).write(true).mode(mode).open(&staged)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()
+        };
+        write().with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    fn commit(self) -> Result<()> {
+        let failed =
+            |path: &Path| format!("cannot update {}; run this command again", path.display());
+        // The renames follow each other without a sync, because a key and its certificate do not
+        // match in between.
+        for path in &self.0 {
+            replace_file(&staged_path(path), path).with_context(|| failed(path))?;
+        }
+        let directories: BTreeSet<_> = self.0.iter().filter_map(|path| path.parent()).collect();
+        for path in directories {
+            open_directory(path).and_then(|it| it.sync_all()).with_context(|| failed(path))?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for StagedFiles {
+    fn drop(&mut self) {
+        for path in &self.0 {
+            let _ = fs::remove_file(staged_path(path));
+        }
+    }
+}
+
+fn staged_path(path: &Path) -> PathBuf {
+    path.with_added_extension("new")
 }
 
 #[cfg(test)]
@@ -252,14 +301,38 @@ mod tests {
 
     use super::*;
 
+    fn create_authority(out: &Path) -> Authority {
+        let mut files = StagedFiles::default();
+        let authority = Authority::create(out, &mut files).expect("created");
+        files.commit().expect("renamed");
+        authority
+    }
+
+    #[test]
+    fn failed_replacement_keeps_the_old_authority() {
+        let out = tempfile::tempdir().expect("a directory");
+        let old = create_authority(out.path());
+        let mut files = StagedFiles::default();
+        let new = Authority::create(out.path(), &mut files).expect("created");
+        new.issue(&out.path().join("a"), vec!["bücher".to_owned()], 1, &mut files)
+            .expect_err("not ASCII");
+        drop(files);
+        assert_eq!(Authority::read(out.path()).expect("read").pem, old.pem);
+        assert_eq!(fs::read_dir(out.path()).expect("listed").count(), 2);
+    }
+
     #[test]
     fn existing_authority_is_reused() {
         let out = tempfile::tempdir().expect("a directory");
-        let authority = Authority::create(out.path()).expect("created");
+        let authority = create_authority(out.path());
         let again = Authority::read(out.path()).expect("read");
         assert_eq!(authority.pem, again.pem);
         let directory = out.path().join("a");
-        again.issue(&directory, vec!["a".to_owned(), "127.0.0.1".to_owned()], 1).expect("a leaf");
+        let mut files = StagedFiles::default();
+        again
+            .issue(&directory, vec!["a".to_owned(), "127.0.0.1".to_owned()], 1, &mut files)
+            .expect("a leaf");
+        files.commit().expect("renamed");
         assert_eq!(fs::read_to_string(directory.join("ca.crt")).expect("there"), authority.pem);
         let mode = |name: &str| {
             let metadata = fs::metadata(directory.join(name)).expect("there");
@@ -274,8 +347,8 @@ mod tests {
         let other = tempfile::tempdir();
         let one = one.expect("a directory");
         let other = other.expect("a directory");
-        Authority::create(one.path()).expect("created");
-        Authority::create(other.path()).expect("created");
+        create_authority(one.path());
+        create_authority(other.path());
         fs::copy(other.path().join("ca.key"), one.path().join("ca.key")).expect("copied");
         let error = Authority::read(one.path()).err().expect("an error").to_string();
         assert!(error.starts_with("ca.key does not belong to "), "{error}");
