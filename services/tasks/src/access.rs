@@ -72,12 +72,14 @@ impl TokenSource {
 /// Writes a token that only this user can read. If two masters do so at once, the first one wins.
 fn generate(file: &Path) -> std::io::Result<()> {
     let file = &chassis::trust::resolve_file(file)?;
-    let mut temporary = NamedTempFile::new_in(file.parent().unwrap_or(file))?;
+    let directory = file.parent().unwrap_or(file);
+    let mut temporary = NamedTempFile::new_in(directory)?;
     writeln!(temporary, "{}", chassis::secret())?;
     temporary.as_file().sync_all()?;
     match temporary.persist_noclobber(file) {
         Err(failed) if failed.error.kind() != ErrorKind::AlreadyExists => Err(failed.error),
-        Ok(_) | Err(_) => Ok(()),
+        // Clients keep the token, so a power loss must not lead to a new one.
+        Ok(_) | Err(_) => chassis::disk::Directory::open(directory)?.sync(),
     }
 }
 

@@ -258,6 +258,13 @@ impl Database {
             }
         };
         migrate(&mut connection, is_shared, known).await?;
+        // If the last process saw a sync fail, part of the write-ahead log exists only in the page
+        // cache, and a reboot would discard every transaction after it. So we start a new log. A
+        // full disk can prevent that, but should not keep the master from serving reads.
+        let checkpoint = sqlx::raw_sql("PRAGMA wal_checkpoint(TRUNCATE)");
+        if !is_shared && let Err(error) = checkpoint.execute(&mut connection).await {
+            tracing::warn!(%error, "cannot checkpoint the database; check its disk");
+        }
         Ok(database)
     }
 

@@ -16,7 +16,7 @@ use prost::Message as _;
 use proto::ensemble::tasks::v1 as pb;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::{AttemptState, Worker};
@@ -26,6 +26,7 @@ use crate::task::{Report, ReportKind};
 
 /// How long a result may wait for its acknowledgement before it is written.
 const SPOOL_DELAY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The file with the results. Its content is a message to a master: the reports, and the sessions
 /// to which they may belong.
@@ -45,6 +46,11 @@ async fn write_changes(path: PathBuf, mut content: watch::Receiver<pb::WorkReque
         let file = path.clone();
         if let Ok(Err(error)) = spawn_blocking(move || write_durably(&file, bytes)).await {
             warn!(file = %path.display(), %error, "cannot keep results for a master");
+            // The disk may recover before the results change again. A stopping worker gives up.
+            if content.has_changed().is_ok() {
+                sleep(RETRY_INTERVAL).await;
+                content.mark_changed();
+            }
         }
     }
 }
@@ -149,5 +155,32 @@ impl Worker {
             spool.content.send_replace(pb::WorkRequest { heartbeat, reports, last_report: 0 });
             spool.last_written = last;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn wait_for_file(path: &Path) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !path.is_file() {
+            assert!(Instant::now() < deadline, "{} was not written", path.display());
+            sleep(SPOOL_DELAY).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn failed_write_is_retried() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("results");
+        // A directory with the file's name makes the last step of the write fail.
+        std::fs::create_dir(&path).unwrap();
+        let (content, receiver) = watch::channel(pb::WorkRequest::default());
+        tokio::spawn(write_changes(path.clone(), receiver));
+        content.send_replace(pb::WorkRequest::default());
+        wait_for_file(&path.with_extension("new")).await;
+        std::fs::remove_dir(&path).unwrap();
+        wait_for_file(&path).await;
     }
 }

@@ -169,6 +169,15 @@ pub(super) async fn make_all(
     if dry_run || changes.is_empty() {
         return Ok(());
     }
+    // Removals come last, so that a failure cannot lose a schedule that was only renamed.
+    let (removals, updates) = changes.into_iter().partition(|it| matches!(it, Change::Remove(_)));
+    make_concurrently(updates, client).await?;
+    make_concurrently(removals, client).await?;
+    session.progress("all changes were made").await;
+    Ok(())
+}
+
+async fn make_concurrently(changes: Vec<Change>, client: &Client) -> anyhow::Result<()> {
     let mut changes = changes.into_iter();
     let mut in_flight = JoinSet::new();
     loop {
@@ -179,7 +188,6 @@ pub(super) async fn make_all(
         let made = made.context("a change was interrupted")?;
         made.context("not all changes were made; repeat this command")?;
     }
-    session.progress("all changes were made").await;
     Ok(())
 }
 
