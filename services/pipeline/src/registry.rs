@@ -12,7 +12,7 @@ use std::{fs, io};
 
 use anyhow::Context as _;
 use chassis::clock::{Stopwatch, timeout};
-use chassis::disk::write_durably;
+use chassis::disk::{Directory, write_durably};
 use chassis::{Events, Flow, NetworkFaults, Shutdown};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -90,6 +90,11 @@ impl Registry {
         lock.try_lock().with_context(|| {
             format!("{directory}: another registry uses it; set another PIPELINE_DIRECTORY")
         })?;
+        // The last process may have renamed the file without syncing the directory. This one serves
+        // the epoch that it reads, so a power loss must not bring back an older one.
+        Directory::open(directory.as_ref())
+            .and_then(|entries| entries.sync())
+            .with_context(|| format!("cannot sync the directory {directory}"))?;
         let text = match fs::read_to_string(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             text => text.with_context(|| format!("cannot read {}", file.display()))?,

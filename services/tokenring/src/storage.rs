@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context as _, ensure};
-use chassis::disk::write_durably;
+use chassis::disk::{Directory, write_durably};
 use serde::{Deserialize, Serialize};
 use tokenring_protocol::Record;
 
@@ -29,7 +29,10 @@ impl Storage {
         name: &str,
         machines: &str,
     ) -> anyhow::Result<(Self, Option<Record>)> {
+        // The last process may have renamed the file without syncing the directory. This one acts
+        // on the round that it reads, so a power loss must not bring back an older one.
         chassis::trust::create_directory(directory, 0o700)
+            .and_then(|()| Directory::open(directory)?.sync())
             .with_context(|| directory.display().to_string())?;
         let path = directory.join(format!("{name}.round"));
         let read = fs::read_to_string(&path).or_else(|error| {
