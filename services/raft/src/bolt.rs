@@ -35,6 +35,29 @@ const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
 const META: u16 = 4;
 const COMPACTED: &[u8] = b"finishedCompactRev";
+/// Far above any real revision, and far below an overflow.
+pub(crate) const REVISION_LIMIT: i64 = 1 << 62;
+/// The largest key and value that a restore accepts, in bytes, because they must fit one request.
+const ITEM_LIMIT: usize = 3 << 20;
+
+/// Checks that the store can load a key from a backup.
+///
+/// # Errors
+///
+/// The key is empty, is too large, or has an impossible revision.
+pub fn check_key(pair: &KeyValue) -> Result<()> {
+    ensure!(!pair.key.is_empty(), "a key is empty");
+    let name = pair.key[..pair.key.len().min(100)].escape_ascii();
+    let numbers = [pair.create_revision, pair.mod_revision, pair.version];
+    let is_possible = numbers.iter().all(|number| (1..REVISION_LIMIT).contains(number));
+    ensure!(is_possible, "the key '{name}' has an impossible revision or version");
+    let bytes = pair.key.len() + pair.value.len();
+    ensure!(
+        bytes <= ITEM_LIMIT,
+        "the key '{name}' and its value have {bytes} bytes, but the limit is {ITEM_LIMIT}"
+    );
+    Ok(())
+}
 
 /// The keys and leases of one revision.
 #[derive(Debug, Default, PartialEq)]
@@ -132,6 +155,10 @@ impl Backup {
         let mut keys = BTreeMap::new();
         for (mut position, value) in bucket("key")? {
             revision = revision.max(position.try_get_i64().ok()?);
+            // `etcdutl snapshot restore --bump-revision` records its revision as an empty change.
+            if value.is_empty() {
+                continue;
+            }
             let pair = KeyValue::decode(value).ok()?;
             let is_deletion = position.get(9) == Some(&b't');
             keys.insert(pair.key.clone(), (!is_deletion).then_some(pair));
@@ -282,6 +309,18 @@ impl<'a> Reader<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn empty_change_from_a_revision_bump_is_not_a_key() {
+        let mut file = Vec::new();
+        Backup { revision: 9, leases: Vec::new(), keys: vec![KeyValue::default()] }.write(
+            |part, _| {
+                file.extend(part);
+                Some(())
+            },
+        );
+        assert_eq!(Backup::read(&file.into()).unwrap().keys, []);
+    }
 
     #[test]
     fn backup_is_read_as_written_unless_it_is_damaged() {

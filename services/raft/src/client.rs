@@ -235,7 +235,7 @@ impl Client {
         if self.leader_of(address).await?.is_none() {
             return Ok(None);
         }
-        // A leader serves reads only while a majority follows it. This one works during a restore.
+        // A leader serves reads only while a majority follows it.
         let read = MemberListRequest { linearizable: true };
         match self.send_to(address, read).await {
             // A node rejects the read if lab servers, which have no store, prevent it.

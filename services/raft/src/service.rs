@@ -6,12 +6,14 @@
 //! | `store.rs` | how a request reaches the store; sessions |
 //! | `cluster.rs`, `backup.rs` | the state of a node, snapshots, backup and restore |
 //! | `peers.rs` | the links to the other members, and when a blank node may vote |
+//! | `catch_up.rs` | when a restarted node may serve its own copy again |
 //! | `slow_disk.rs` | notices a disk that has stalled |
 //! | `rights.rs` | what each certificate allows |
 //! | `raft.rs`, `peer.rs`, `compat.rs` | the calls of the course document |
 //! | `lab.rs` | elections with the servers of students, in textbook mode |
 
 mod backup;
+mod catch_up;
 mod cluster;
 mod compat;
 mod error;
@@ -27,7 +29,6 @@ mod spans;
 mod store;
 
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -120,7 +121,9 @@ struct Shared {
     /// The response is `None` for a request that is not for the store.
     pending_requests: PendingRequests<Raft, Result<Option<StoreResponse>, Error>>,
     leadership: watch::Sender<Leadership>,
-    has_data: AtomicBool,
+    /// Whether an earlier process with this data directory took part in the cluster.
+    has_restarted: bool,
+    has_caught_up: watch::Sender<bool>,
     is_ready: watch::Sender<bool>,
     /// Whether this node cannot confirm that it is up to date. Each watch stream subscribes.
     is_cut_off: watch::Sender<bool>,
@@ -147,7 +150,7 @@ impl Service {
         let node = Arc::new(node);
         let stats = raft.stats();
         // A textbook leader appends no entry of its own, so a complete log may be empty.
-        let has_data = node.is_textbook || Index(0) < stats.applied;
+        let has_caught_up = node.is_textbook && stats.last == Index(0);
         let membership = Membership::new(node.clone(), stats.last).await;
         Self(Arc::new(Shared {
             peers: membership.open_links(chassis, inbox.clone()),
@@ -169,7 +172,8 @@ impl Service {
             pending_requests: PendingRequests::new(inbox.clone(), Request::Cancel),
             inbox,
             leadership: watch::Sender::new(Leadership { term: stats.term, leader: None }),
-            has_data: AtomicBool::new(has_data),
+            has_restarted: Term(0) < stats.term,
+            has_caught_up: watch::Sender::new(has_caught_up),
             is_ready: watch::Sender::new(false),
             is_cut_off: watch::Sender::new(false),
         }))
@@ -217,7 +221,7 @@ impl Service {
             let has_disk = !*is_disk_stalled.borrow_and_update();
             let has_leader = leadership.borrow_and_update().leader.is_some();
             let can_serve = has_disk && has_leader && self.lab_obstacle().is_none();
-            let is_ready = can_serve && self.has_data().await.unwrap_or(false);
+            let is_ready = can_serve && self.catch_up().await;
             self.0.is_ready.send_if_modified(|was| std::mem::replace(was, is_ready) != is_ready);
             if has_leader && !is_ready {
                 sleep(POLL_INTERVAL).await;
@@ -231,14 +235,6 @@ impl Service {
         }
     }
 
-    /// Whether the store has applied an entry or a snapshot. Until then it only looks empty.
-    async fn has_data(&self) -> Result<bool, Status> {
-        if !self.0.has_data.load(Ordering::Relaxed) && Index(0) < self.view().await?.applied {
-            self.0.has_data.store(true, Ordering::Relaxed);
-        }
-        Ok(self.0.has_data.load(Ordering::Relaxed))
-    }
-
     /// What this node waits for, and how to end the wait.
     fn waiting(&self) -> Option<String> {
         if *self.0.is_disk_stalled.borrow() {
@@ -247,10 +243,8 @@ impl Service {
         if !self.has_leader() {
             return Some(self.0.membership.waiting(&self.0.peers));
         }
-        if !self.0.has_data.load(Ordering::Relaxed) {
-            return Some("waits for the data, which its leader is sending".to_owned());
-        }
-        self.lab_obstacle()
+        let catching_up = || "waits for the data, which its leader is sending".to_owned();
+        self.lab_obstacle().or_else(|| (!self.has_caught_up()).then(catching_up))
     }
 
     /// Why this node is not ready; empty if it is.

@@ -88,7 +88,7 @@ fn damaged_backup_changes_nothing_and_failed_backup_keeps_the_file() {
     assert_eq!(cluster.succeed(&["get", "k"]), "new");
 
     cluster.kill(1);
-    assert!(cluster.fail(&["--timeout", "0.2", "backup", "file"], 1).contains("--stale"));
+    assert!(!cluster.fail(&["--timeout", "0.2", "backup", "file"], 1).contains("--stale"));
     assert_eq!(fs::read(directory.join("file")).unwrap(), good);
 }
 
@@ -105,6 +105,18 @@ fn survivor_becomes_a_cluster_that_a_wiped_node_joins() {
     cluster.wipe(1);
     cluster.wipe(3);
     assert_eq!(cluster.json(&["backup", "file", "--stale"])[0]["keys"], 1);
+    // After a restart, the survivor cannot know how much of its snapshot and log it has served.
+    cluster.sandbox.succeed(&["raft", "snapshot", &addresses[1]]);
+    cluster.kill(2);
+    cluster.start_node(2);
+    eventually("its refusal", || {
+        let backup =
+            ["raft", "--endpoints", &addresses[1], "--timeout=1", "backup", "file", "--stale"];
+        let output = cluster.sandbox.run(&backup);
+        assert!(!output.status.success());
+        let error = String::from_utf8_lossy(&output.stderr);
+        (error.contains("has not caught up") && error.contains("raft recover")).then_some(())
+    });
     let recover = ["raft", "recover", "node-2", "--json"];
     // The node still runs.
     cluster.sandbox.fail(&recover, 1);

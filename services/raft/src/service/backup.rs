@@ -16,10 +16,8 @@ use tonic::Status;
 use super::etcd::convert::{item, key_value};
 use super::store::{CallOptions, Routing, unpack};
 use super::{ResponseStream, Service, unexpected_response};
-use crate::bolt::Backup;
+use crate::bolt::{Backup, REVISION_LIMIT, check_key};
 
-/// Far above any real revision, and far below an overflow.
-const REVISION_LIMIT: i64 = 1 << 62;
 /// The most keys and leases in one step, so that its entry fits into a message between members.
 const CHUNK_LIMIT: usize = 32_768;
 
@@ -53,7 +51,7 @@ impl Service {
         options: CallOptions,
     ) -> Result<pb::RestoreResponse, Status> {
         let step = match request.step.ok_or_else(|| invalid("step", "missing"))? {
-            Step::Begin(begin) => RestoreStep::Begin { replace: begin.replace },
+            Step::Begin(begin) => RestoreStep::Stage { replace: begin.replace },
             Step::Chunk(chunk) => decode_chunk(&chunk)?,
             Step::Finish(finish) if REVISION_LIMIT < finish.backup_revision => {
                 return Err(invalid("backup_revision", "too large"));
@@ -80,7 +78,7 @@ fn backup_of(store: &Store) -> Backup {
             StoreChunk::Items(items) => {
                 backup.keys.extend(items.iter().map(|(key, item)| key_value(key, item)));
             }
-            StoreChunk::Sessions(_) | StoreChunk::History(_) => break,
+            StoreChunk::Sessions(_) | StoreChunk::History(_) | StoreChunk::Restore(_) => break,
         }
     }
     backup
@@ -90,13 +88,9 @@ fn decode_chunk(pb::BackupChunk { leases, keys }: &pb::BackupChunk) -> Result<Re
     if CHUNK_LIMIT < leases.len() + keys.len() {
         return Err(invalid("chunk", format!("use at most {CHUNK_LIMIT} keys and leases")));
     }
-    let is_valid = |it: &proto::mvccpb::KeyValue| {
-        let numbers = [it.create_revision, it.mod_revision, it.version];
-        !it.key.is_empty() && numbers.iter().all(|number| (1..REVISION_LIMIT).contains(number))
-    };
-    if !keys.iter().all(is_valid) {
-        return Err(invalid("chunk.keys", "a key is empty, or has an impossible revision"));
-    }
+    keys.iter()
+        .try_for_each(check_key)
+        .map_err(|error| invalid("chunk.keys", error.to_string()))?;
     let leases = leases.iter().map(|it| (LeaseId(it.id), Duration::from_millis(it.ttl_ms)));
     Ok(RestoreStep::Load { leases: leases.collect(), items: keys.iter().map(item).collect() })
 }

@@ -33,11 +33,7 @@ impl Service {
             revision: view.store.revision,
             compacted: view.store.compacted,
             is_full: view.store.is_full,
-            problem: if view.store.is_restoring {
-                "a restore is running or was interrupted; if so, run it again".to_owned()
-            } else {
-                self.problem()
-            },
+            problem: self.problem(),
         }
     }
 }

@@ -15,9 +15,8 @@ use raft_store::{
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 use tonic::metadata::MetadataMap;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
-use super::error::status_with_reason;
 use super::etcd::convert::store_error;
 use super::{Service, shutting_down, unexpected_response};
 
@@ -169,9 +168,8 @@ impl Service {
             Some(_) => Request::Read(id, query.clone(), route),
             None => Request::StaleRead(id, query.clone()),
         };
-        if routing.is_none() && !self.has_data().await? {
-            let message = format!("this node has no data yet: {}; try another", self.problem());
-            return Err(status_with_reason(Code::Unavailable, "NO_DATA", message, []));
+        if routing.is_none() {
+            self.check_caught_up().await?;
         }
         let response = self.submit(routing.unwrap_or(Routing::WITHOUT_WAIT), request).await;
         response?.ok_or_else(unexpected_response)

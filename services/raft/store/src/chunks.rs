@@ -11,6 +11,7 @@ use raft_protocol::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::history::EventKey;
+use crate::restore::{PendingRestore, Staged};
 use crate::sessions::value_bytes;
 use crate::{CHUNK_BYTES, Event, Item, Key, LeaseId, Revision, Session, SessionId, Store};
 
@@ -32,6 +33,8 @@ pub enum StoreChunk {
     Sessions(Vec<Session>),
     /// Events in order.
     History(Vec<SavedEvent>),
+    /// An unfinished restore. The chunks after this one belong to its backup.
+    Restore(PendingRestore),
 }
 
 /// The state of a store besides its collections.
@@ -48,7 +51,7 @@ pub struct Head {
     /// The members for which clients have raised it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub alarm_members: BTreeSet<u64>,
-    /// The id of the restore that is in progress.
+    /// The id of an unfinished in-place restore, which only earlier versions began.
     pub restore: Option<u64>,
 }
 
@@ -176,6 +179,12 @@ impl Iterator for StoreChunks {
     }
 }
 
+impl Staged {
+    pub(crate) fn into_chunks(self) -> impl Iterator<Item = StoreChunk> {
+        std::iter::once(StoreChunk::Restore(self.restore)).chain(StoreChunks::new(self.store))
+    }
+}
+
 impl Store {
     fn save(&self, Event { revision, key, item, previous }: &Event) -> SavedEvent {
         let item = match item {
@@ -231,6 +240,7 @@ impl Store {
             StoreChunk::History(events) => {
                 events.into_iter().try_for_each(|it| self.load_event(it))?
             }
+            StoreChunk::Restore(restore) => self.staged = Some(Staged::new(restore)),
         }
         Ok(())
     }

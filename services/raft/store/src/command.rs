@@ -100,7 +100,12 @@ impl Action {
 /// A step of loading a backup.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStep {
-    /// Empties the store, which must have no keys unless `replace` is set.
+    /// Starts to collect a backup beside the data. The store must be empty unless `replace` is set.
+    Stage {
+        /// Whether the last step may discard existing keys.
+        replace: bool,
+    },
+    /// Empties the store to load a backup in place. Only the logs of earlier versions contain this.
     Begin {
         /// Whether to discard the keys of the store.
         replace: bool,
@@ -112,7 +117,7 @@ pub enum RestoreStep {
         /// Keys with their original revisions.
         items: Vec<(Key, Item)>,
     },
-    /// Serves requests again, at this revision or a later one.
+    /// Replaces the data with the backup, and continues at this revision or a later one.
     Finish(Revision),
 }
 

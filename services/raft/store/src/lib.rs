@@ -52,6 +52,8 @@ use self::leases::Leases;
 pub use self::limits::{Invalid, check};
 use self::pages::Pages;
 pub use self::response::{LeaseState, Output, RangeOutput, StoreError, StoreResponse};
+pub use self::restore::PendingRestore;
+use self::restore::Staged;
 pub use self::sessions::Session;
 use self::sessions::Sessions;
 
@@ -80,6 +82,8 @@ pub const RESPONSE_BYTES_LIMIT: usize = 1 << 20;
 pub const SESSIONS_BYTES_LIMIT: usize = 32 << 20;
 /// The time after which an idle session expires.
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The time without a further step after which an unfinished restore is discarded.
+pub const RESTORE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum size of keys and values in a [`StoreChunk`], in bytes. A single item may be larger.
 pub const CHUNK_BYTES: usize = 128 << 10;
 /// The history is compacted when it exceeds the quota divided by this.
@@ -89,6 +93,8 @@ pub const HISTORY_DIVISOR: u64 = 8;
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 /// A query that visits more keys and events than this is answered with [`Output::Copy`].
 pub const QUERY_COST_LIMIT: usize = 2_000;
+/// How much an item's metadata counts toward the quota, in bytes.
+const ITEM_OVERHEAD_BYTES: usize = 100;
 
 /// Identifies a lease. Never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -157,8 +163,6 @@ pub struct Counts {
     pub compacted: Revision,
     /// Whether the alarm NOSPACE is active.
     pub is_full: bool,
-    /// Whether a restore has begun and not finished.
-    pub is_restoring: bool,
 }
 
 /// The replicated store. Clones are cheap because they share pages.
@@ -171,11 +175,12 @@ pub struct Store {
     leases: Leases,
     sessions: Sessions,
     history: History,
+    staged: Option<Box<Staged>>,
 }
 
 /// The size of an item for the quota: the memory of its key, its value and its metadata.
 fn item_bytes(key: &Key, item: &Item) -> u64 {
-    (key.len() + item.value.len() + 100) as u64
+    (key.len() + item.value.len() + ITEM_OVERHEAD_BYTES) as u64
 }
 
 impl Store {
@@ -250,7 +255,9 @@ impl Store {
             Action::CloseSession(id) => {
                 self.sessions.close(*id).then_some(Output::Done).ok_or(StoreError::NoSession(*id))
             }
-            Action::Restore(id, step) => self.restore(*id, step).map(|()| Output::Done),
+            Action::Restore(id, step) => {
+                self.restore(*id, step, command.quota_bytes).map(|()| Output::Done)
+            }
             _ if self.head.restore.is_some() => Err(StoreError::Restoring),
             Action::Operation(operation) => self.execute(operation, command.quota_bytes, batch),
             Action::Compact(revision) => self.compact(*revision).map(|()| Output::Done),
@@ -357,6 +364,7 @@ impl StateMachine for Store {
             self.remove_lease(lease, &mut batch).expect("a lease with a deadline exists");
         }
         self.sessions.expire(self.head.time);
+        self.staged.take_if(|staged| staged.restore.deadline <= self.head.time);
         let response = command.map(|command| self.apply_once(command, &mut batch));
         self.limit_history(command.map_or(0, |command| command.quota_bytes));
         let Head { revision, compacted, .. } = self.head;
@@ -387,34 +395,43 @@ impl StateMachine for Store {
     }
 
     fn chunks(&self) -> Box<dyn Iterator<Item = StoreChunk> + Send> {
-        Box::new(chunks::StoreChunks::new(self.clone()))
+        let staged = self.staged.clone().into_iter().flat_map(|staged| staged.into_chunks());
+        Box::new(chunks::StoreChunks::new(self.clone()).chain(staged))
     }
 
     fn add_chunk(&mut self, chunk: StoreChunk) -> Result<(), &'static str> {
-        self.load(chunk)
+        match (chunk, &mut self.staged) {
+            (
+                chunk @ (StoreChunk::Head(_) | StoreChunk::Leases(_) | StoreChunk::Items(_)),
+                Some(staged),
+            ) => staged.store.load(chunk),
+            (_, Some(_)) => Err("a pending restore has more than keys and leases"),
+            (chunk, None) => self.load(chunk),
+        }
     }
 
     fn summary(&self) -> Counts {
         Counts {
             keys: self.items.len() as u64,
-            bytes: self.bytes(),
+            bytes: self.item_bytes + self.history.bytes(),
             leases: self.leases.by_id.len() as u64,
             sessions: self.sessions.by_id.len() as u64,
             revision: self.head.revision,
             compacted: self.head.compacted,
             is_full: self.head.is_full,
-            is_restoring: self.head.restore.is_some(),
         }
     }
 
     fn bytes(&self) -> u64 {
-        self.item_bytes + self.history.bytes()
+        let staged = self.staged.as_ref().map_or(0, |staged| staged.store.item_bytes);
+        self.item_bytes + self.history.bytes() + staged
     }
 
     fn next_deadline(&self) -> Option<Time> {
         let checkpoint = self.head.time.after(CHECKPOINT_INTERVAL);
         let lease = self.leases.next_deadline().map(|deadline| deadline.min(checkpoint));
-        lease.into_iter().chain(self.sessions.next_deadline()).min()
+        let restore = self.staged.as_ref().map(|staged| staged.restore.deadline);
+        lease.into_iter().chain(self.sessions.next_deadline()).chain(restore).min()
     }
 
     fn command_bytes(command: &Command) -> usize {

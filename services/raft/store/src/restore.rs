@@ -1,32 +1,123 @@
-//! Loads a backup through the log, so that every member loads the same.
+//! Loads a backup through the log, so that every member loads the same data.
+//!
+//! A backup takes many entries, and its client may stop after any of them. So the entries fill a
+//! second store that no request can see, while the first one keeps serving. Only the last entry
+//! replaces the data, which makes the restore atomic.
 //!
 //! The store then continues at a revision above all that clients may have seen, and compacts there.
 //! A watch from before fails with "compacted", so its client reads everything again. Otherwise it
 //! would keep a cache of changes that the backup lacks.
 
+use std::mem;
 use std::ops::Bound;
 
-use crate::{Head, RestoreStep, Revision, Store, StoreError};
+use raft_protocol::Time;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Head, ITEM_OVERHEAD_BYTES, OPERATIONS_LIMIT, RESTORE_TIMEOUT, RestoreStep, Revision, Store,
+    StoreError,
+};
+
+/// The last transaction that a store accepts can exceed the quota by this much. A backup of that
+/// store must still fit under the same quota.
+const QUOTA_TOLERANCE_BYTES: u64 = (OPERATIONS_LIMIT * ITEM_OVERHEAD_BYTES) as u64;
+
+/// A restore that has begun, but has not replaced the data yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingRestore {
+    id: u64,
+    replace: bool,
+    /// When the restore is discarded, unless another step arrives first.
+    pub(crate) deadline: Time,
+}
+
+/// A pending restore, and the part of its backup that has arrived.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Staged {
+    pub(crate) restore: PendingRestore,
+    pub(crate) store: Store,
+}
+
+impl Staged {
+    pub(crate) fn new(restore: PendingRestore) -> Box<Self> {
+        Box::new(Self { restore, store: Store::default() })
+    }
+}
 
 impl Store {
-    pub(crate) fn restore(&mut self, id: u64, step: &RestoreStep) -> Result<(), StoreError> {
-        match step {
+    /// Executes one step. A step that fails ends its restore, and leaves the data unchanged.
+    pub(crate) fn restore(
+        &mut self,
+        id: u64,
+        step: &RestoreStep,
+        quota: u64,
+    ) -> Result<(), StoreError> {
+        let deadline = self.head.time.after(RESTORE_TIMEOUT);
+        match *step {
+            RestoreStep::Stage { replace } => {
+                self.check_replaceable(replace)?;
+                self.staged = Some(Staged::new(PendingRestore { id, replace, deadline }));
+            }
+            // Earlier versions restored in place, and their logs must replay to the same state.
             RestoreStep::Begin { replace } => {
-                let keys = self.items.len() as u64;
-                // The keys of an interrupted restore are not worth keeping.
-                if 0 < keys && !replace && self.head.restore.is_none() {
-                    return Err(StoreError::NotEmpty(keys));
-                }
-                let Head { time, revision, compacted, .. } = self.head;
-                let head = Head { time, revision, compacted, restore: Some(id), ..Head::default() };
-                *self = Self { head, sessions: self.sessions.clone(), ..Self::default() };
+                self.check_replaceable(replace)?;
+                self.replace_data(Self::default());
+                self.head.restore = Some(id);
                 self.skip_to(0);
             }
-            _ if self.head.restore != Some(id) => return Err(StoreError::OtherRestore),
+            _ if self.head.restore == Some(id) => self.load_step(step),
+            RestoreStep::Load { .. } => {
+                let mut staged = self.take_staged(id)?;
+                staged.store.load_step(step);
+                let bytes = staged.store.item_bytes.saturating_sub(QUOTA_TOLERANCE_BYTES);
+                if quota != 0 && quota < bytes {
+                    return Err(StoreError::BackupTooLarge(quota));
+                }
+                staged.restore.deadline = deadline;
+                self.staged = Some(staged);
+            }
+            RestoreStep::Finish(_) => {
+                let staged = self.take_staged(id)?;
+                // A client may have written a key since the first step.
+                self.check_replaceable(staged.restore.replace)?;
+                self.replace_data(staged.store);
+                self.load_step(step);
+            }
+        }
+        Ok(())
+    }
+
+    fn take_staged(&mut self, id: u64) -> Result<Box<Staged>, StoreError> {
+        self.staged.take_if(|staged| staged.restore.id == id).ok_or(StoreError::OtherRestore)
+    }
+
+    fn check_replaceable(&self, replace: bool) -> Result<(), StoreError> {
+        let keys = self.items.len() as u64;
+        // The keys of an interrupted in-place restore are not worth keeping.
+        if 0 < keys && !replace && self.head.restore.is_none() {
+            return Err(StoreError::NotEmpty(keys));
+        }
+        Ok(())
+    }
+
+    /// Takes over the keys and leases of `other`. The sessions stay, so that a retried step does
+    /// not run twice.
+    fn replace_data(&mut self, other: Self) {
+        let revision = self.head.revision.max(other.head.revision);
+        let head = Head { time: self.head.time, revision, ..Head::default() };
+        let sessions = mem::take(&mut self.sessions);
+        *self = Self { head, sessions, ..other };
+    }
+
+    /// Applies a step to the store that holds the backup.
+    fn load_step(&mut self, step: &RestoreStep) {
+        match step {
+            RestoreStep::Stage { .. } | RestoreStep::Begin { .. } => (),
             RestoreStep::Load { leases, items } => {
                 for (id, ttl) in leases {
-                    // It cannot be renewed yet, so it must not expire.
-                    self.leases.insert(*id, *ttl, raft_protocol::Time(u64::MAX));
+                    // The lease cannot be renewed yet, so it must not expire.
+                    self.leases.insert(*id, *ttl, Time(u64::MAX));
                 }
                 for (key, item) in items {
                     self.head.revision = self.head.revision.max(item.mod_revision);
@@ -43,7 +134,6 @@ impl Store {
                 }
             }
         }
-        Ok(())
     }
 
     /// Continues at this revision or a later one, without a history. Every watch then fails,

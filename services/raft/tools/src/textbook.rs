@@ -23,6 +23,8 @@ pub(crate) static TEXTBOOK: Textbook = Textbook {
         ("raft/linearizable", LOST_DISK),
         ("raft/transactions", LOST_DISK),
         ("raft/durability", LOST_DISK),
+        ("raft/stale-reads", LOST_DISK),
+        ("raft/restore", LOST_DISK),
         ("raft/exactly-once", LOST_DISK),
         ("raft/gapless-watch", LOST_DISK),
         ("raft/atomic-watch", LOST_DISK),

@@ -8,6 +8,8 @@
 //! | `leases.rs` | holds short leases, which expire or are revoked |
 //! | `sessions.rs` | writes keys once in one session, and repeats its commands |
 //! | `members.rs` | removes and adds members, forces snapshots, and transfers leadership |
+//! | `restores.rs` | begins restores, and abandons them at random points |
+//! | `stale_reads.rs` | polls each node's own copy |
 //! | `copies.rs` | reads each node's own copy in the end |
 //! | `partitions.rs` | with `--textbook`: polls the terms and roles of the nodes |
 //!
@@ -25,7 +27,9 @@ mod limits;
 mod members;
 mod partitions;
 mod progress;
+mod restores;
 mod sessions;
+mod stale_reads;
 mod transactions;
 mod watch;
 
@@ -55,8 +59,8 @@ const WATCHES: usize = 2;
 pub(crate) static WORKLOAD: Workload = Workload {
     system: "raft",
     about: "Clients read, set and delete five shared keys. Others run transactions over several \
-            keys, watch the changes, hold leases, repeat the commands of a session, and remove and \
-            add members.",
+            keys, watch the changes, hold leases, repeat the commands of a session, abandon \
+            restores, and remove and add members.",
     client: |client| match client.number {
         0 => Box::pin(run_all_kinds(client)),
         _ => Box::pin(read_and_write(client, Api::Own)),
@@ -67,6 +71,8 @@ pub(crate) static WORKLOAD: Workload = Workload {
             check_linearizability(history),
             transactions::check(history),
             copies::check(history),
+            stale_reads::check(history),
+            restores::check(history),
             progress::check(history),
             sessions::check(history),
             watch::check_order(history),
@@ -143,7 +149,8 @@ pub(crate) static WORKLOAD: Workload = Workload {
     at_endpoints: Some(&external::AT_ENDPOINTS),
     in_kubernetes: InKubernetes::Supported {
         side_effects: "It leaves keys under a new prefix, which count towards the quota and can \
-            push old revisions out of the history. It removes members and adds them again.",
+            push old revisions out of the history. It removes members and adds them again, and \
+            cancels any restore that is in progress.",
     },
 };
 
@@ -174,12 +181,16 @@ fn has_one_leader(views: &[Value]) -> bool {
 
 /// Runs a client of each kind, so that every guarantee is checked with any number of clients.
 async fn run_all_kinds(mut client: Client) -> Result<(), Failure> {
+    for address in client.addresses("raft") {
+        tokio::spawn(stale_reads::run(client.fork(), address));
+    }
+    let restores = Box::pin(restores::run(client.fork()));
     let sessions = sessions::run(client.fork());
     let members = members::run(client.fork());
     // On the stack, the futures of all kinds would overflow it in an unoptimised build.
     let common = Box::pin(run_common_kinds(client.fork(), Api::Own));
     let until_stopped = async { client.wait_for(sessions).await.transpose() };
-    tokio::try_join!(members, common, until_stopped).map(drop)
+    tokio::try_join!(members, restores, common, until_stopped).map(drop)
 }
 
 /// Runs a client of each kind that needs only etcd's API.
@@ -208,6 +219,7 @@ async fn finish(mut client: Client) -> Result<(), Failure> {
     let needs_snapshot = has_followers && !copies::has_forced_snapshot(&client.history());
     // The checkers report a cluster that stays incomplete, so the other steps still run.
     let restored = members::restore(&client, needs_snapshot).await;
+    restores::finish(&mut client).await?;
     transactions::finish(&mut client, Api::Own).await?;
     watch::finish(&mut client).await?;
     leases::finish(&client).await?;

@@ -251,8 +251,8 @@ pub(in crate::service) fn store_error(error: StoreError) -> Status {
         StoreError::Restoring => status(
             Code::Unavailable,
             "RESTORING",
-            "a backup is being restored; nothing was done, retry when it has finished, or run the \
-             restore again if it was interrupted",
+            "a restore by an earlier version was interrupted; nothing was done, run `ensemble raft \
+             restore` again",
         ),
         StoreError::NotEmpty(keys) => {
             let message = format!(
@@ -264,8 +264,14 @@ pub(in crate::service) fn store_error(error: StoreError) -> Status {
         StoreError::OtherRestore => status(
             Code::FailedPrecondition,
             "OTHER_RESTORE",
-            "this restore has not begun, or another one has begun since; wait for the other one, \
-             or start again",
+            "this restore has not begun, has timed out, or was superseded by another one",
         ),
+        StoreError::BackupTooLarge(quota) => {
+            let message = format!(
+                "the backup exceeds the store's quota of {} MiB; raise RAFT_STORE_MIB on all nodes",
+                quota >> 20
+            );
+            status(Code::FailedPrecondition, "BACKUP_TOO_LARGE", &message)
+        }
     }
 }

@@ -66,11 +66,11 @@ impl Maintenance for Service {
         &self,
         _: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
+        self.check_caught_up_after_restart().await?;
         let view = self.view().await?;
         let mut errors = Vec::new();
         errors.extend(view.leader.is_none().then(|| "etcdserver: no leader".to_owned()));
         errors.extend(view.store.is_full.then(|| "alarm:NOSPACE".to_owned()));
-        errors.extend(view.store.is_restoring.then(|| "a restore is unfinished".to_owned()));
         let me = view.members.iter().find(|member| member.id == view.id);
         // etcd's file is never empty, and clients divide by its size.
         let db_size = view.store.bytes.max(1).cast_signed();

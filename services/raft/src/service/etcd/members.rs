@@ -191,6 +191,8 @@ impl Cluster for Service {
     ) -> Result<Response<pb::MemberListResponse>, Status> {
         if request.get_ref().linearizable {
             self.query(Query::Revision, Some(Routing::of(request.metadata())?)).await?;
+        } else {
+            self.check_caught_up_after_restart().await?;
         }
         self.list_members().await.map(Response::new)
     }

@@ -187,6 +187,8 @@ impl WatchStream {
         &mut self,
         requests: impl Stream<Item = Result<pb::WatchRequest, Status>> + Unpin,
     ) -> Result<(), Status> {
+        // Every response has a revision, which must not be older than those before a restart.
+        self.service.wait_until_caught_up().await;
         // A client that has closed its side still receives events.
         let mut requests = requests.chain(tokio_stream::pending());
         let mut progress = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);

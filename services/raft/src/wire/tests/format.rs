@@ -14,6 +14,7 @@ use raft_store::{
 use super::*;
 
 const LEASE: LeaseId = LeaseId(-4);
+const STAGE: Action = Action::Restore(7, RestoreStep::Stage { replace: true });
 const TTL: Duration = Duration::from_millis(1_500);
 
 fn item() -> Item {
@@ -79,7 +80,7 @@ fn every_entry() -> Vec<Arc<Entry>> {
     ];
     let actions = every_operation().into_iter().map(Action::from).chain(actions);
     let full = Command { quota_bytes: 100, ..in_session(1, 2, Action::OpenSession) };
-    let commands = actions.map(Command::from).chain([full]).map(Payload::Command);
+    let commands = actions.map(Command::from).chain([full, STAGE.into()]).map(Payload::Command);
     let payloads = [Payload::Configuration(members())].into_iter().chain(commands);
     let forwarded_by = Some((NodeId(2), RequestId(8)));
     let first = Arc::new(Entry { forwarded_by, ..(*entry(1, Payload::Noop)).clone() });
@@ -135,6 +136,7 @@ fn full_store() -> Store {
     let restore = Some(6);
     let head = Head { time, revision: 4, compacted: 2, is_full: true, restore, ..Head::default() };
     store.add_chunk(StoreChunk::Head(head)).unwrap();
+    store.apply(Index(5), time, Some(&STAGE.into()));
     store
 }
 

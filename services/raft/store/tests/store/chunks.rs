@@ -36,7 +36,7 @@ fn large_store_is_split_into_small_chunks() {
     let mut counts = BTreeMap::<_, u32>::new();
     for chunk in store.chunks() {
         let (kind, count) = match &chunk {
-            StoreChunk::Head(_) => continue,
+            StoreChunk::Head(_) | StoreChunk::Restore(_) => continue,
             StoreChunk::Items(items) => ("items", items.len()),
             StoreChunk::Leases(leases) => ("leases", leases.len()),
             StoreChunk::Sessions(sessions) => ("sessions", sessions.len()),

@@ -346,7 +346,6 @@ impl Reference {
             revision: self.revision(),
             compacted: self.compacted,
             is_full: false,
-            is_restoring: false,
         }
     }
 }

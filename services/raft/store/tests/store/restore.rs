@@ -1,11 +1,11 @@
 //! The steps that load a backup.
 
-use raft_store::RestoreStep;
+use raft_store::{RESTORE_TIMEOUT, RestoreStep};
 
 use super::*;
 
 fn begin(id: u64, replace: bool) -> Action {
-    Action::Restore(id, RestoreStep::Begin { replace })
+    Action::Restore(id, RestoreStep::Stage { replace })
 }
 
 /// Loads a key of revision 50, with a lease of one second.
@@ -29,8 +29,6 @@ fn restored_store_continues_at_a_later_revision_without_a_history() {
     // A member may join or restart in the middle.
     fixture.store = assemble(fixture.store.chunks()).unwrap();
     fixture.run(load(1, "b"));
-    assert_eq!(fixture.apply(Operation::put("c", "")).outcome, Err(StoreError::Restoring));
-    assert_eq!(fixture.query(Query::get("a")), Err(StoreError::Restoring));
     assert_eq!(fixture.run(finish(1, 1_000)), 1_000);
     let changes = Changes { events: Vec::new(), revision: 1_000, compacted: 1_000 };
     assert_eq!(fixture.changes, Some(changes));
@@ -46,9 +44,9 @@ fn revision_never_goes_back_and_a_watch_of_the_next_one_is_compacted() {
         let mut fixture = Fixture::default();
         while fixture.run(Operation::put("a", "")) < before {}
         fixture.run(begin(1, true));
-        assert!(before + 1 < fixture.store.summary().compacted);
         fixture.run(load(1, "b"));
         assert!(before.max(50) < fixture.run(finish(1, 0)));
+        assert!(before + 1 < fixture.store.summary().compacted);
     }
 }
 
@@ -97,4 +95,60 @@ fn restored_lease_begins_when_the_restore_ends() {
         fixture.apply_entry(None);
         assert_eq!(fixture.item("a").is_some(), exists);
     }
+}
+
+#[test]
+fn unfinished_restore_is_invisible_and_expires() {
+    let mut fixture = Fixture::default();
+    fixture.run(Operation::put("ours", "1"));
+    for step in [begin(1, true), load(1, "a"), load(1, "ours")] {
+        fixture.run(step);
+        assert_eq!(fixture.changes, None);
+        assert_eq!(fixture.read_at(0).unwrap(), ["ours=1"]);
+        assert_eq!(assemble(fixture.store.chunks()).unwrap(), fixture.store);
+        fixture.run(Operation::put("ours", "1"));
+    }
+    fixture.time = fixture.time.after(RESTORE_TIMEOUT);
+    assert_eq!(fixture.store.next_deadline(), Some(fixture.time));
+    assert_eq!(fixture.apply(finish(1, 0)).outcome, Err(StoreError::OtherRestore));
+}
+
+#[test]
+fn key_written_during_a_restore_is_not_discarded_without_replace() {
+    let mut fixture = Fixture::default();
+    for step in [begin(1, false), load(1, "a"), Operation::put("ours", "1").into()] {
+        fixture.run(step);
+    }
+    assert_eq!(fixture.apply(finish(1, 0)).outcome, Err(StoreError::NotEmpty(1)));
+    assert_eq!(fixture.read_at(0).unwrap(), ["ours=1"]);
+}
+
+#[test]
+fn backup_beyond_the_quota_is_rejected_and_the_store_stays_writable() {
+    let mut fixture = Fixture { quota_bytes: 100_000, ..Fixture::default() };
+    // The old data does not count, and a backup of a full store fits.
+    fixture.run(Operation::put("ours", "x".repeat(90_000).as_str()));
+    fixture.run(begin(1, true));
+    fixture.run(load(1, &"a".repeat(99_990)));
+    let outcome = fixture.apply(load(1, &"b".repeat(20_000))).outcome;
+    assert_eq!(outcome, Err(StoreError::BackupTooLarge(100_000)));
+    assert_eq!(fixture.apply(finish(1, 0)).outcome, Err(StoreError::OtherRestore));
+    fixture.run(Operation::put("ours", "1"));
+    assert_eq!(fixture.read_at(0).unwrap(), ["ours=1"]);
+}
+
+#[test]
+fn in_place_restore_of_an_earlier_version_replays_and_can_be_superseded() {
+    let mut fixture = Fixture::default();
+    fixture.run(Operation::put("ours", "1"));
+    fixture.run(Action::Restore(1, RestoreStep::Begin { replace: true }));
+    fixture.run(load(1, "a"));
+    assert_eq!(fixture.apply(Operation::put("c", "")).outcome, Err(StoreError::Restoring));
+    let mut interrupted = fixture.clone();
+    fixture.run(finish(1, 0));
+    assert_eq!(fixture.read_at(0).unwrap(), ["a=old"]);
+    for step in [begin(2, false), load(2, "b"), finish(2, 0), Operation::put("c", "").into()] {
+        interrupted.run(step);
+    }
+    assert_eq!(interrupted.read_at(0).unwrap(), ["b=old", "c="]);
 }

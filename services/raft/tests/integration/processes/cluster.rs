@@ -165,11 +165,12 @@ impl RaftCluster {
         .await
     }
 
-    /// Waits until every running node has applied what the leader has committed by now.
+    /// Waits until every running node serves what the leader has committed by now.
     pub(crate) async fn wait_for_replication(&self) {
         let leader = self.leader().await;
         let target = self.status(leader).await.commit;
-        let is_caught_up = |status: &pb::GetStatusResponse| target <= status.applied;
+        let is_caught_up =
+            |status: &pb::GetStatusResponse| target <= status.applied && status.problem.is_empty();
         self.until(|statuses| statuses.iter().all(is_caught_up).then_some(())).await;
     }
 

@@ -9,7 +9,7 @@ use command::{Failure, INTERRUPTED, Session};
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::restore_request::{Begin, Finish, Step};
-use proto::etcdserverpb::SnapshotRequest;
+use proto::etcdserverpb::{RangeRequest, SnapshotRequest};
 use raft::bolt::Backup;
 use raft::client::{self, Client, Error};
 use raft::storage::{self, Recovered};
@@ -22,13 +22,15 @@ use super::failure;
 
 /// How often a backup is started. Each attempt uses the next node.
 const ATTEMPTS_LIMIT: u32 = 5;
-/// The size from which a step is full, because each step of a restore waits for the disks.
+/// The size limit of a step with several keys. It is large, because each step waits for the disks.
 const STEP_BYTES: usize = 1 << 20;
 /// The most keys and leases in a step, because a node sends no heartbeat while it applies one.
 const STEP_ITEMS: usize = 2048;
 /// The least time for a step of a restore that has begun, so that it outlasts an election.
 const STEP_DEADLINE: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a failed backup looks for a node that would serve a stale one.
+const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Backups {
@@ -39,15 +41,16 @@ pub(super) enum Backups {
     Backup {
         /// The file to write
         file: PathBuf,
-        /// Accept the stale copy of any node, which works without a majority
+        /// Accept any node's own copy, which works without a majority until that node restarts
         #[arg(long)]
         stale: bool,
     },
     /// Load a backup into a running cluster that has no keys
     ///
-    /// The whole file is verified first. The store rejects other requests until the end. It then
-    /// continues at a much higher revision without a history, so that every watcher notices the
-    /// restore and fencing tokens still grow.
+    /// The whole file is verified first. The store keeps serving its old data during the upload,
+    /// and switches to the backup in one step, so a restore that fails or is interrupted before
+    /// then changes nothing. The store continues at a much higher revision without a history, so
+    /// that every watcher notices the restore and fencing tokens still grow.
     Restore {
         /// The file from `backup` or `etcdctl snapshot save`, which may be from etcd
         file: PathBuf,
@@ -110,15 +113,20 @@ async fn backup(
     let mut attempts = 0;
     let writer = loop {
         let mut writer = Writer::create(path).map_err(file_failure(path))?;
-        let chunks = client.send_to_any(request).await.map_err(|error| {
-            let may_lack_majority = !stale && matches!(error, Error::Unavailable(_));
-            let failure = failure("backup")(error);
-            if may_lack_majority {
-                failure.remedy("retry, or use --stale if a majority is lost")
-            } else {
-                failure
+        let chunks = match client.send_to_any(request).await {
+            Err(error @ Error::Unavailable(_)) => {
+                let remedy = if !stale && serves_stale_reads(client).await {
+                    "retry, or use --stale if a majority is lost"
+                } else if error.to_string().contains("raft recover") {
+                    // The node has already said what to do.
+                    ""
+                } else {
+                    "start a majority of the nodes, or use `ensemble raft recover` if it is lost"
+                };
+                return Err(failure("backup")(error).remedy(remedy));
             }
-        })?;
+            response => response.map_err(failure("backup"))?,
+        };
         let received = receive(session, chunks, &mut writer).await.map_err(file_failure(path))?;
         let Transfer::Interrupted(problem) = received else { break writer };
         attempts += 1;
@@ -136,6 +144,12 @@ async fn backup(
         format!("{} has revision {revision}; keys: {keys}; leases: {leases}", path.display());
     session.respond(text, json!({ "revision": revision, "keys": keys, "leases": leases })).await;
     Ok(())
+}
+
+async fn serves_stale_reads(client: &Client) -> bool {
+    let read =
+        RangeRequest { key: "any".into(), serializable: true, count_only: true, ..<_>::default() };
+    client.with_deadline(PROBE_DEADLINE).send_to_any(read).await.is_ok()
 }
 
 /// How the stream of a backup has ended.
@@ -181,30 +195,26 @@ async fn restore(
     let keys = backup.keys.len();
     let leases = backup.leases.len();
 
-    let mut restore = Restore { commands: client.session(), id: chassis::seed() };
-    if let Err(error) = restore.send(Step::Begin(Begin { replace })).await {
-        let failure = if let Error::Rejected(text) = &error
-            && text.contains("`replace`")
-        {
-            Failure::new("restore: the store has keys").remedy("use --replace to discard them")
-        } else if error.may_have_been_executed() {
-            incomplete(failure("restore")(error))
-        } else {
-            failure("restore")(error)
-        };
-        // A session that cannot be closed expires after an hour.
-        let _ = restore.commands.close().await;
-        return Err(failure);
-    }
-    restore.commands.set_deadline(session.deadline().max(STEP_DEADLINE));
-    let revision = tokio::select! {
-        loaded = restore.load(session, backup) => loaded.map_err(failure("restore")),
+    let mut restore =
+        Restore { commands: client.session(), id: chassis::seed(), is_committing: false };
+    let outcome = tokio::select! {
+        outcome = restore.run(session, backup, replace) => outcome,
         () = session.interrupted() => {
-            Err(Failure::new("restore: it was interrupted").code(INTERRUPTED))
+            let failure = Failure::new("restore: it was interrupted").code(INTERRUPTED);
+            return Err(failure.remedy(describe_data(restore.is_committing)));
         }
     };
-    let revision = revision.map_err(incomplete)?;
+    restore.commands.set_deadline(session.deadline());
+    // A session that cannot be closed expires after an hour.
     let _ = restore.commands.close().await;
+    let revision = outcome.map_err(|error| {
+        if matches!(&error, Error::Rejected(text) if text.contains("`replace`")) {
+            return Failure::new("restore: the store has keys")
+                .remedy("use --replace to discard them");
+        }
+        let may_be_replaced = restore.is_committing && error.may_have_been_executed();
+        failure("restore")(error).remedy(describe_data(may_be_replaced))
+    })?;
     let text = format!(
         "revision {backup_revision} is restored as revision {revision}; \
          keys: {keys}; leases: {leases}"
@@ -216,14 +226,21 @@ async fn restore(
     Ok(())
 }
 
-fn incomplete(failure: Failure) -> Failure {
-    failure.remedy("the store rejects requests until a restore ends, so run it again")
+/// Says what a failed restore has left behind.
+fn describe_data(may_be_replaced: bool) -> &'static str {
+    if may_be_replaced {
+        "the store has either its old data or the whole backup; check which, or restore again"
+    } else {
+        "this restore has changed no data, and you can run it again"
+    }
 }
 
 /// The steps of one restore.
 struct Restore {
     commands: client::Session,
     id: u64,
+    /// Whether the last step, which replaces the data, may have been sent.
+    is_committing: bool,
 }
 
 impl Restore {
@@ -233,20 +250,27 @@ impl Restore {
         Ok(self.commands.send(request).await?.revision)
     }
 
-    /// Sends the leases, the keys and the last step, and returns the new revision.
-    async fn load(&mut self, session: &Session, backup: Backup) -> Result<i64, Error> {
+    /// Uploads the leases and the keys, commits them, and returns the new revision.
+    async fn run(
+        &mut self,
+        session: &Session,
+        backup: Backup,
+        replace: bool,
+    ) -> Result<i64, Error> {
+        self.send(Step::Begin(Begin { replace })).await?;
+        self.commands.set_deadline(session.deadline().max(STEP_DEADLINE));
         for leases in backup.leases.chunks(STEP_ITEMS) {
             self.send(Step::Chunk(pb::BackupChunk { leases: leases.into(), keys: Vec::new() }))
                 .await?;
         }
         let mut progress = Progress::new(session);
-        let mut rest = backup.keys.into_iter();
+        let mut rest = backup.keys.into_iter().peekable();
         while rest.len() > 0 {
             let mut chunk = pb::BackupChunk::default();
             let mut bytes = 0;
-            while bytes < STEP_BYTES
-                && chunk.keys.len() < STEP_ITEMS
-                && let Some(key) = rest.next()
+            while chunk.keys.len() < STEP_ITEMS
+                && let Some(key) =
+                    rest.next_if(|key| bytes == 0 || bytes + key.encoded_len() <= STEP_BYTES)
             {
                 bytes += key.encoded_len();
                 chunk.keys.push(key);
@@ -254,6 +278,7 @@ impl Restore {
             self.send(Step::Chunk(chunk)).await?;
             progress.show("restore", rest.len() as u64, "keys").await;
         }
+        self.is_committing = true;
         self.send(Step::Finish(Finish { backup_revision: backup.revision })).await
     }
 }

@@ -20,7 +20,7 @@ use bytes::{Buf as _, Bytes};
 use chassis::platform::open_directory;
 use prost::Message as _;
 use proto::ensemble::raft::v1::BackupChunk;
-use raft::bolt::Backup;
+use raft::bolt::{Backup, check_key};
 use tempfile::NamedTempFile;
 
 const FORMAT_1: &[u8] = b"ENSEMBLE-BACKUP\n\x01\0\0\0";
@@ -73,7 +73,8 @@ pub(super) fn read(path: &Path) -> Result<Backup> {
         );
         Backup::read(&file)
     };
-    backup.map_err(|error| anyhow!("{error}; use another backup"))
+    let checked = backup.and_then(|it| it.keys.iter().try_for_each(check_key).map(|()| it));
+    checked.map_err(|error| anyhow!("{error}; use another backup"))
 }
 
 fn read_frames(mut rest: Bytes) -> Option<Backup> {

@@ -11,8 +11,8 @@ use raft::client::{self, Error};
 use serde_json::{Map, Value, json};
 
 use super::calls::{
-    Retries, catch_up, changed_version, connect_with_long_deadline, name, number, record, revision,
-    text, violation, with_prefix,
+    Retries, catch_up, changed_version, connect_with_long_deadline, name, number, record, text,
+    violation, with_prefix,
 };
 
 /// The number of keys in one response.
@@ -47,7 +47,7 @@ async fn read_copy(
     prefix: &str,
     lease: Option<i64>,
 ) -> Result<Value, Error> {
-    let required = catch_up(store, address).await?;
+    catch_up(store, address).await?;
     let mut has_lease = None;
     if let Some(id) = lease {
         // A node responds to this from its own copy too.
@@ -62,9 +62,6 @@ async fn read_copy(
     let mut items = Map::new();
     loop {
         let page = store.send_to(address, range.clone()).await?;
-        if revision(&page.header) < required {
-            return Err(Error::Unavailable("the node has restarted".to_owned()));
-        }
         for item in &page.kvs {
             let copy = json!({ "value": text(&item.value), "version": item.mod_revision });
             items.insert(name(&item.key), copy);

@@ -15,6 +15,8 @@ pub(super) const LIMITS: &[(&str, &str)] = &[
         "raft/progress",
         "One of the two within 10 s, both within 30 s, and only with at least three voters",
     ),
+    ("raft/stale-reads", "A restarted node rejects them until it has caught up with a leader"),
+    ("raft/restore", "Once its last step is committed, the store has the whole backup instead"),
     ("raft/exactly-once", "A session ends after an idle hour, and keeps its last 256 responses"),
     ("raft/gapless-watch", "A watch whose next change was compacted ends with an error"),
     ("raft/atomic-watch", "Only the changes of the keys that it watches"),
