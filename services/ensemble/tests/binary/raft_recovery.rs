@@ -102,11 +102,11 @@ fn survivor_becomes_a_cluster_that_a_wiped_node_joins() {
         eventually("its copy", || (cluster.sandbox.run(&get).stdout == b"v").then_some(()));
     };
     wait_for_copy(&cluster, 2);
+    cluster.succeed(&["snapshot", "2"]);
     cluster.wipe(1);
     cluster.wipe(3);
     assert_eq!(cluster.json(&["backup", "file", "--stale"])[0]["keys"], 1);
     // After a restart, the survivor cannot know how much of its snapshot and log it has served.
-    cluster.sandbox.succeed(&["raft", "snapshot", &addresses[1]]);
     cluster.kill(2);
     cluster.start_node(2);
     eventually("its refusal", || {
