@@ -4,10 +4,10 @@ use broker::Client;
 use broker::CompatRequest;
 use broker::worker::{GCD, Handler, IS_PRIME};
 use bytes::Bytes;
+use chassis::clock::timeout;
 use clap::Parser;
 use command::{Certs, Check, Commands, Failure, Load, Run, Session, Usage};
 use serde_json::Map;
-use tokio::time::timeout;
 
 use crate::PANEL;
 use crate::load::Generator;

@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use chassis::client::AnyNode;
+use chassis::clock::timeout;
 use clap::Parser;
 use command::{Cell, Certs, Check, Colour, Commands, Failure, File, Run, Session, Table, Usage};
 use num_bigint::BigInt;
@@ -9,7 +10,6 @@ use pipeline::client::Client;
 use pipeline::source::{DIGITS_LIMIT, read_number, receive};
 use pipeline::{Member, State, master, tls};
 use serde_json::json;
-use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 
 use crate::PANEL;

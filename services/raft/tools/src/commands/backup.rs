@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chassis::client::channel::reason;
+use chassis::clock::timeout;
 use clap::Subcommand;
 use command::{Failure, INTERRUPTED, Session};
 use prost::Message as _;
@@ -15,7 +16,7 @@ use raft::client::{self, Client, Error};
 use raft::storage::{self, Recovered};
 use serde_json::json;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::backup_file::{self, Writer};
 use super::failure;
