@@ -301,16 +301,25 @@ impl Service {
             Ok(client) => client,
             Err(error) => return tracing::error!(%error, "cannot reach the cluster to join it"),
         };
+        let mut is_listed = false;
         while self.view().await.is_ok_and(|view| view.last == Index(0)) {
             if is_initial && !self.0.membership.is_accepted_latecomer() {
-                sleep(POLL_INTERVAL).await;
-                continue;
+                // If the others reject it, the listed member is the one that has lost its disk.
+                // This node must ask again after an operator has removed that one.
+                is_listed = false;
+            } else if !is_listed {
+                match client.send(client::members::add(id.0, &address, learner)).await {
+                    Ok(_) => {
+                        tracing::info!(%address, "the cluster lists this node as a member");
+                        is_listed = true;
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "not a member yet; retrying");
+                        sleep(JOIN_RETRY_INTERVAL).await;
+                    }
+                }
             }
-            match client.send(client::members::add(id.0, &address, learner)).await {
-                Ok(_) => return tracing::info!(%address, "the cluster lists this node as a member"),
-                Err(error) => tracing::warn!(%error, "not a member yet; retrying"),
-            }
-            sleep(JOIN_RETRY_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -288,7 +288,7 @@ pub(super) fn list(nodes: &[NodeId]) -> String {
 fn other_directory(node: NodeId) -> String {
     format!(
         "node {0} had another data directory before; if its data is lost, remove the member with \
-         `ensemble raft member remove {0}`, and it joins again",
+         `ensemble raft member remove {0}`, and restart the node so that it joins again",
         node.0
     )
 }
@@ -326,14 +326,18 @@ impl Hooks for LinkChecks {
             );
             return Err(rejection("OTHER_INITIAL_MEMBERS", message));
         }
+        // Recorded first, so that this node never looks accepted while it stores its decision.
+        let is_replaced = theirs.your_identity.is_some_and(|it| it != node.storage.identity());
+        if is_replaced {
+            membership.record_rejection(peer.id, Some(&other_directory(node.id)));
+        }
         if theirs.has_log {
             membership.decide_bootstrap(false).await.map_err(failed)?;
         }
         if lock(&membership.state).recorded.get(&peer.id).is_some_and(|it| *it != theirs.identity) {
             return Err(rejection(OTHER_DIRECTORY, other_directory(peer.id)));
         }
-        if theirs.your_identity.is_some_and(|it| it != node.storage.identity()) {
-            membership.record_rejection(peer.id, Some(&other_directory(node.id)));
+        if is_replaced {
             return Err(rejection(CALLED_NODE_IS_NEW, other_directory(node.id)));
         }
         membership.record_rejection(peer.id, None);
