@@ -258,7 +258,7 @@ impl Restore {
         backup: Backup,
         replace: bool,
     ) -> Result<i64, Error> {
-        self.send(Step::Begin(Begin { replace })).await?;
+        self.send(Step::Stage(Begin { replace })).await?;
         self.commands.set_deadline(session.deadline().max(STEP_DEADLINE));
         for leases in backup.leases.chunks(STEP_ITEMS) {
             self.send(Step::Chunk(pb::BackupChunk { leases: leases.into(), keys: Vec::new() }))

@@ -59,7 +59,7 @@ async fn abandon_restore(client: &mut Client, store: &client::Client) -> Option<
         };
         Step::Chunk(pb::BackupChunk { leases: Vec::new(), keys: vec![pair] })
     };
-    let begin = send(Step::Begin(Begin { replace: true }));
+    let begin = send(Step::Stage(Begin { replace: true }));
     record(client, "begin_restore", json!({}), begin, |_| json!({})).await?;
     // No key has version 0, so the store rejects that chunk.
     for version in (1..=chunks).chain(is_damaged.then_some(0)) {
