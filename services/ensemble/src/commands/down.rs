@@ -1,7 +1,6 @@
 //! `ensemble down`: stops systems or the whole cluster, and deletes their data on request.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -132,8 +131,7 @@ async fn delete_data(
     }
     volumes.retain(|volume| volume.exists());
     for volume in &volumes {
-        fs::remove_dir_all(volume)
-            .with_context(|| format!("cannot delete {}", volume.display()))?;
+        directory.delete_volume(volume)?;
     }
     let names = volumes.iter().filter_map(|volume| volume.file_name()?.to_str());
     match names.collect::<Vec<_>>().join(", ") {

@@ -126,8 +126,8 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     };
     if let Err(error) = scaled.reconcile(size).await {
         bail!(
-            "{error:#}; run `ensemble scale {system} {nodes}` again to finish the change, once \
-             that is resolved"
+            "{error:#}\nThe change is not finished. Run `ensemble scale {system} {nodes}` to \
+             continue it."
         );
     }
     let elapsed = short(started.elapsed());
@@ -170,32 +170,33 @@ impl System<'_> {
             self.start(size.scaled_to(self.desired)).await?;
         }
         self.wait_for_members(self.desired, self.timeout).await?;
-        for ServiceState { service, address, .. } in self.services(size.nodes + 1..)?.services {
+        for ServiceState { service, address, .. } in self.services(size.nodes + 1..).await?.services
+        {
             writeln!(io::stdout(), "{service}: healthy at {address}")?;
         }
         Ok(())
     }
 
-    fn state(&self) -> Result<State> {
-        self.directory.running()?.context("the cluster has stopped")
+    async fn state(&self) -> Result<State> {
+        control::state(&self.directory).await?.context("the cluster has stopped")
     }
 
     /// Returns the state of the nodes with these numbers.
-    fn services(&self, numbers: impl RangeBounds<u32>) -> Result<State> {
-        let mut state = self.state()?;
+    async fn services(&self, numbers: impl RangeBounds<u32>) -> Result<State> {
+        let mut state = self.state().await?;
         let is_wanted =
             |name: &str| self.scaling.number_of(name).is_some_and(|it| numbers.contains(&it));
         state.services.retain(|service| is_wanted(&service.service));
         Ok(state)
     }
 
-    fn nodes(&self, numbers: impl RangeBounds<u32>) -> Result<Vec<Node>> {
-        Ok(self.services(numbers)?.nodes(self.name))
+    async fn nodes(&self, numbers: impl RangeBounds<u32>) -> Result<Vec<Node>> {
+        Ok(self.services(numbers).await?.nodes(self.name))
     }
 
     /// Stores this size, and starts each of its nodes that is missing, stopped or still stopping.
     async fn start(&self, size: Size) -> Result<()> {
-        let state = self.state()?;
+        let state = self.state().await?;
         let topology = self.topology.with_sizes(&[(self.name.to_owned(), size)].into())?;
         let nodes = topology.role_services().filter(|it| self.scaling.number_of(it).is_some());
         let names = nodes.map(str::to_owned).collect();
@@ -236,7 +237,7 @@ impl System<'_> {
                 self.drain(number).await?;
                 self.remove_member(number, self.timeout).await?;
             }
-            let node = self.services(number..=number)?;
+            let node = self.services(number..=number).await?;
             let stop_timeout = limit.as_secs().max(DEFAULT_TIMEOUT_S);
             services::remove(self.directory.clone(), node, stop_timeout).await?;
             if skips_checks {
@@ -255,9 +256,11 @@ impl System<'_> {
     async fn drain(&self, number: u32) -> Result<()> {
         let step = async |frontend: &dyn Frontend| {
             // A node may exit on its own once it is drained.
-            let Some(next) = self.nodes(number..=number)?.pop() else { return Ok(Progress::Done) };
-            let staying = self.nodes(..=self.desired)?;
-            let leaving = self.nodes(self.desired + 1..)?;
+            let Some(next) = self.nodes(number..=number).await?.pop() else {
+                return Ok(Progress::Done);
+            };
+            let staying = self.nodes(..=self.desired).await?;
+            let leaving = self.nodes(self.desired + 1..).await?;
             (self.membership.drain)(frontend, &Departure { staying, leaving, next }).await
         };
         let drained = self.repeat(self.timeout, step).await;
@@ -282,7 +285,7 @@ impl System<'_> {
         if self.membership.remove.is_none() {
             return Ok(());
         }
-        let state = self.state()?;
+        let state = self.state().await?;
         for (name, volume) in sizes::volumes(&self.directory, self.scaling) {
             let number = self.scaling.number_of(&name).filter(|number| count < *number);
             if let Some(number) = number.filter(|_| state.service(&name).is_none()) {
@@ -297,7 +300,7 @@ impl System<'_> {
     /// Waits until the first `count` nodes are full members, and ready for requests.
     async fn wait_for_members(&self, count: u32, timeout: Option<Duration>) -> Result<()> {
         let step = async |frontend: &dyn Frontend| {
-            let state = self.services(..=count)?;
+            let state = self.services(..=count).await?;
             // A node that an interrupted command told to leave may have exited only now.
             if state.services.iter().any(|service| service.state == Phase::Finished) {
                 control::send(&self.directory, &Request::Start(state.names())).await?;
@@ -321,7 +324,7 @@ impl System<'_> {
         let mut shown = String::new();
         let mut shown_at = started;
         loop {
-            self.state()?;
+            self.state().await?;
             let terminal = Terminal::with_timeout(REQUEST_TIMEOUT, self.name, self.context).await?;
             let (reason, hint) = match step(&terminal).await {
                 Ok(Progress::Done) => return Ok(()),
