@@ -7,18 +7,23 @@ mod schedule_file;
 mod schedules;
 mod tables;
 
+use std::time::Duration;
+
 use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;
 use tasks::TokenSource;
 use tasks::client::Client;
 use tasks::task::State;
+use tokio::time::{Instant, sleep};
 
 use self::options::{FilterOptions, SpecOptions};
 use crate::PANEL;
 
 /// The commands of the job runner.
 pub(crate) static COMMANDS: Commands = Commands::of::<Tasks>();
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Run commands on workers, and lose none
 #[derive(Debug, Parser)]
@@ -151,17 +156,36 @@ impl Run for Tasks {
                 let json = json!({ "worker": worker, "draining": !resume });
                 session.respond(format!("{worker} {what}"), json).await;
             }
-            Self::Check(check) => check.run(session, &PANEL, probe(&client)).await?,
+            Self::Check(check) => check.run(session, &PANEL, probe(&client, session)).await?,
         }
         Ok(())
     }
 }
 
 /// The request of `check`. It lists the workers, because a task would stay in the user's list.
-async fn probe(client: &Client) -> Result<(), Failure> {
-    if client.workers().await?.iter().all(|worker| worker.silent) {
+async fn probe(client: &Client, session: &Session) -> Result<(), Failure> {
+    if client.workers().await?.iter().all(|worker| worker.silent) || are_cut_off(session).await {
         let failure = Failure::new("the master hears from no worker");
         return Err(failure.remedy("see `ensemble tasks workers`"));
     }
     Ok(())
+}
+
+/// Whether no worker gets a response to its next heartbeat. The master takes several heartbeats to
+/// notice that. Workers that cannot be observed do not count.
+async fn are_cut_off(session: &Session) -> bool {
+    let before = answered_heartbeats(session).await;
+    let deadline = Instant::now() + session.deadline();
+    while !before.is_empty() && answered_heartbeats(session).await == before {
+        if deadline <= Instant::now() {
+            return true;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    false
+}
+
+async fn answered_heartbeats(session: &Session) -> Vec<u64> {
+    let views = session.views("task-worker").await.unwrap_or_default();
+    views.into_iter().filter_map(|(_, view)| view?["heartbeats"].as_u64()).collect()
 }
