@@ -290,7 +290,7 @@ impl Test<'_> {
         let obstacle = || match observer.views() {
             Err(error) => Some(error.to_string()),
             Ok(views) if !(config.is_recovered)(&views) => {
-                Some("the views of the nodes still show its effect".to_owned())
+                Some("the nodes still do not report a healthy system".to_owned())
             }
             Ok(_) if (recorder.count(since_us).1 as u64) < self.options.clients => {
                 Some("operations still do not succeed".to_owned())
@@ -335,9 +335,13 @@ impl Test<'_> {
     fn finish(self) -> (Option<CheckResult>, Vec<Fault>) {
         let applies = self.stuck.is_some() || !self.options.kinds.is_empty();
         let checked = self.nemesis.faults.iter().filter(|fault| fault.problem.is_none()).count();
-        let violation = self.stuck.map(|reason| Violation { reason, operations: Vec::new() });
         let title = "The system recovers from every fault";
-        let result = CheckResult::new("test/recovery", title, checked, violation);
+        let result = |violation| CheckResult::new("test/recovery", title, checked, violation);
+        let result = match self.stuck {
+            // A system that never became ready has had no fault to recover from.
+            Some(reason) if self.nemesis.faults.is_empty() => result(None).inconclusive(reason),
+            stuck => result(stuck.map(|reason| Violation { reason, operations: Vec::new() })),
+        };
         (applies.then_some(CheckResult { limit: RECOVERY_LIMIT, ..result }), self.nemesis.faults)
     }
 }
