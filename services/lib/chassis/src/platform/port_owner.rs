@@ -1,6 +1,9 @@
 //! Finds the process that uses a TCP port. Only Linux lists it, in `/proc`. On other systems the
 //! owner is always an unknown listener.
 
+#[cfg(target_os = "linux")]
+mod sock_diag;
+
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 use std::fs;
@@ -77,7 +80,7 @@ impl PeerUser {
     }
 }
 
-/// An established socket in `/proc/net/tcp`.
+/// An established socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Socket {
     user: u32,
@@ -85,10 +88,15 @@ struct Socket {
     inode: u64,
 }
 
-/// Finds the user of the socket at `peer` that is connected to `local`. Blocks for a few
+/// Finds the user of the socket at `peer` that is connected to `local`. May block for a few
 /// milliseconds.
 fn find_user(peer: SocketAddr, local: SocketAddr) -> Option<PeerUser> {
     let read = || {
+        #[cfg(target_os = "linux")]
+        if let Ok(socket) = sock_diag::find(peer, local) {
+            return socket.into_iter().collect();
+        }
+        // Sandboxes such as gVisor have only the tables.
         let tables = TABLES.iter().filter_map(|table| fs::File::open(table).ok());
         let lines = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok));
         connected_sockets(lines, peer, local)
@@ -96,7 +104,7 @@ fn find_user(peer: SocketAddr, local: SocketAddr) -> Option<PeerUser> {
     // A table that changes while it is read may skip a line.
     let find = || repeat_with(read).take(3).find(|sockets| !sockets.is_empty());
     let mut sockets = find()?;
-    // The columns of a line are not read atomically, so any socket can look like root's at the
+    // The user and the inode are not read atomically, so any socket can look like root's at the
     // moment when it is accepted or closed.
     if sockets.iter().any(|socket| socket.user == 0) {
         sockets.extend(find()?);
@@ -227,6 +235,21 @@ mod tests {
         let own = line(CLIENT, SERVER, 0, 1);
         assert_eq!(user(&[&own, &line(CLIENT, SERVER, NEIGHBOR, 2)]), PeerUser::Other);
         assert_eq!(user(&[&line(CLIENT, SERVER, 0, 0)]), PeerUser::Pending);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn kernel_names_the_user_of_exactly_this_open_connection() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = listener.local_addr().unwrap();
+        let stream = std::net::TcpStream::connect(server).unwrap();
+        let (_accepted, client) = listener.accept().unwrap();
+        assert_eq!(find_user(client, server), Some(PeerUser::Own));
+        assert_eq!(find_user(client, ([127, 0, 0, 2], server.port()).into()), None);
+        // Without a matching connection, the kernel returns the listener.
+        assert_eq!(find_user(server, ([127, 0, 0, 2], client.port()).into()), None);
+        stream.shutdown(std::net::Shutdown::Both).unwrap();
+        assert_eq!(find_user(client, server), None);
     }
 
     #[test]
