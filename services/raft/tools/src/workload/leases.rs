@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use fault_test::{CheckResult, Client, Failure, History, Operation, Outcome, Violation};
+use fault_test::{CheckResult, Client, Failure, FaultKind, History, Operation, Outcome, Violation};
 use proto::etcdserverpb as etcd;
 use raft::client;
 use rand::Rng as _;
@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::calls::{
-    Retries, SECOND_US, connect, connect_with_long_deadline, record, text, violation, with_prefix,
+    Retries, SECOND_US, changed_version, connect, connect_with_long_deadline, record, text,
+    violation, with_prefix,
 };
 
 const READ_INTERVAL: Duration = Duration::from_millis(100);
@@ -222,7 +223,12 @@ impl Lease<'_> {
         })
     }
 
-    fn late_end(&self, id: u64, limit: Option<usize>) -> Option<Violation> {
+    fn late_end(
+        &self,
+        id: u64,
+        limit: Option<usize>,
+        stalled: &BTreeSet<u64>,
+    ) -> Option<Violation> {
         let reads_after = |at_us: u64| {
             self.reads
                 .iter()
@@ -237,7 +243,7 @@ impl Lease<'_> {
         let mut late = reads_after(renew.ended_us + self.ttl_ms * 1_000);
         let seconds: BTreeSet<_> = late.clone().map(|it| it.1.began_us / SECOND_US).collect();
         let (index, ..) = late.next_back()?;
-        let count = seconds.len();
+        let count = seconds.difference(stalled).count();
         let reason = format!("lease {id} still had keys {count} s after its time to live");
         (count > limit?).then(|| violation(reason, [*renewal, *index]))
     }
@@ -275,10 +281,24 @@ pub(super) fn remaining(history: &History) -> Vec<i64> {
     remaining.map(|(id, _)| id.cast_signed()).collect()
 }
 
+/// Returns the seconds in which a stalled disk kept the cluster from writing. A cluster of one or
+/// two nodes then still serves reads, but cannot commit an expiry.
+fn stalled_seconds(history: &History) -> BTreeSet<u64> {
+    let stalls = history.faults.iter().filter(|fault| fault.kind == FaultKind::Stall);
+    let mut seconds: BTreeSet<_> =
+        stalls.flat_map(|it| it.began_us / SECOND_US..=it.ended_us / SECOND_US).collect();
+    for (_, put) in history.of("put").filter(|(_, put)| changed_version(put).is_some()) {
+        seconds.remove(&(put.ended_us / SECOND_US));
+    }
+    seconds
+}
+
 fn check_end_within(history: &History, limit: Option<usize>) -> CheckResult {
+    let stalled = stalled_seconds(history);
     let leases = leases(history);
-    let found =
-        leases.iter().find_map(|(id, it)| it.partial_end(*id).or_else(|| it.late_end(*id, limit)));
+    let found = leases
+        .iter()
+        .find_map(|(id, it)| it.partial_end(*id).or_else(|| it.late_end(*id, limit, &stalled)));
     let checked = leases.values().filter_map(Lease::ending).count();
     let title = "The keys of a lease vanish together when it expires or is revoked";
     let result = CheckResult::new("raft/lease-end", title, checked, found);
@@ -337,5 +357,26 @@ mod tests {
         let reads = (2..14).map(|second| read(second * 1_000, 1, &["a", "b"]));
         assert_result(&check_end(&held(reads.clone())), "12 s after its time to live");
         assert_result(&check_eventual_end(&held(reads.chain([read(15_000, 1, &[])]))), "passed");
+    }
+
+    #[test]
+    fn expiry_may_wait_for_a_stalled_disk_only_while_writes_do() {
+        let grant = ok(0, "grant", json!({ "ttl_ms": 1_000 }), json!({ "lease": 1 }));
+        let times = || (2..16).map(|second| second * 1_000);
+        let read = |at_ms| ok(at_ms, "read_lease", json!({ "lease": 1 }), json!({ "keys": ["a"] }));
+        let mut history = history(times().map(read).chain([grant]));
+        history.faults.push(fault_test::Fault {
+            kind: FaultKind::Stall,
+            nodes: Vec::new(),
+            description: String::new(),
+            began_us: 0,
+            ended_us: 16 * SECOND_US,
+            recovered_us: 16 * SECOND_US,
+            problem: None,
+        });
+        assert_eq!(check_end(&history).violation, None);
+        let put = |at_ms| ok(at_ms, "put", json!({}), json!({ "version": at_ms, "previous": 1 }));
+        history.operations.extend(times().map(put));
+        assert_result(&check_end(&history), "still had keys 14 s");
     }
 }

@@ -30,7 +30,10 @@ pub(super) const LIMITS: &[(&str, &str)] = &[
         "raft/lease-duration",
         "Counted from when the renewal was sent, in whole milliseconds of the leader's clock",
     ),
-    ("raft/lease-end", "Up to 10 s after the expiry, not counting the time without a leader"),
+    (
+        "raft/lease-end",
+        "Up to 10 s after the expiry, not counting the time in which no leader can write",
+    ),
     (
         "raft/membership",
         "One change at a time; a node that is partitioned lists the members that it knew last",
