@@ -226,7 +226,7 @@ impl Cluster for Processes {
         Box::pin(async move {
             for volume in volumes.context("the data of a running topology is not deleted")? {
                 fs::remove_dir_all(&volume)?;
-                fs::create_dir_all(&volume)?;
+                chassis::trust::create_directory(&volume, 0o700)?;
             }
             Ok(())
         })
