@@ -37,6 +37,7 @@ pub use self::faults::{NemesisConfig, Timing};
 pub use self::load::Load;
 pub use self::nemesis::{Cluster, EXTRA_NODES};
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
+pub use self::recorder::STALE_READ;
 pub use self::report::{html, is_report};
 pub use self::run::{Options, Progress, run};
 pub use self::schedule::{Episode, Groups, Schedule};

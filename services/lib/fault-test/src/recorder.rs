@@ -69,12 +69,9 @@ impl Recorder {
     /// after `from_us`.
     pub(crate) fn count(&self, from_us: u64) -> (usize, usize) {
         let operations = self.operations();
-        let is_new = |operation: &&Operation| {
-            operation.response().is_some() && from_us <= operation.began_us
-        };
         // Operations are sorted by their start, so only the newest ones are scanned.
         let recent = operations.iter().rev().take_while(|operation| from_us <= operation.began_us);
-        (operations.len(), recent.filter(is_new).count())
+        (operations.len(), recent.filter(|operation| shows_progress(operation)).count())
     }
 
     /// Whether `count` operations in a row have succeeded, among those that began at or after
@@ -112,4 +109,12 @@ impl Recorder {
 
 pub(crate) fn microseconds(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The name of a read that a node serves from its own copy. It succeeds even during an outage.
+pub const STALE_READ: &str = "stale_read";
+
+/// Whether an operation shows that the system was serving requests.
+pub(crate) fn shows_progress(operation: &Operation) -> bool {
+    operation.response().is_some() && operation.name != STALE_READ
 }

@@ -6,6 +6,7 @@ use history::{CheckResult, Fault, FaultKind, History, Verdict};
 use serde::Serialize;
 
 use crate::observer::{NodeEvent, NodeTimeline};
+use crate::recorder::shows_progress;
 
 /// The result of a fault test.
 #[derive(Clone, Debug, Default)]
@@ -127,7 +128,7 @@ impl TestRun {
     /// The longest outage after each kind of fault.
     pub fn outages(&self) -> Vec<Outage> {
         let succeeded =
-            self.history.operations.iter().filter(|operation| operation.response().is_some());
+            self.history.operations.iter().filter(|operation| shows_progress(operation));
         let mut responses: Vec<_> = succeeded.map(|operation| operation.ended_us).collect();
         responses.sort_unstable();
         let mut outages = BTreeMap::new();

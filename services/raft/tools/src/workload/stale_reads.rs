@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fault_test::{CheckResult, Client, Failure, History};
+use fault_test::{CheckResult, Client, Failure, History, STALE_READ};
 use proto::etcdserverpb as etcd;
 use serde_json::json;
 use tokio::time::sleep;
@@ -24,7 +24,7 @@ pub(super) async fn run(mut client: Client, address: String) -> Result<(), Failu
     let to_json = |it: &etcd::RangeResponse| json!({ "revision": revision(&it.header) });
     while client.wait_for(sleep(POLL_INTERVAL)).await.is_some() {
         let read = store.send_to(&address, request.clone());
-        record(&client, "stale_read", json!({ "node": address }), read, to_json).await;
+        record(&client, STALE_READ, json!({ "node": address }), read, to_json).await;
     }
     Ok(())
 }
@@ -32,7 +32,7 @@ pub(super) async fn run(mut client: Client, address: String) -> Result<(), Failu
 /// Checks that the revisions from each node never decrease.
 pub(super) fn check(history: &History) -> CheckResult {
     let mut latest = BTreeMap::new();
-    let found = history.succeeded("stale_read").find_map(|(index, call, response)| {
+    let found = history.succeeded(STALE_READ).find_map(|(index, call, response)| {
         let node = call.input["node"].as_str().unwrap_or_default();
         let revision = number(response, "revision");
         let (earlier_index, earlier) = latest.insert(node, (index, revision))?;
@@ -43,7 +43,7 @@ pub(super) fn check(history: &History) -> CheckResult {
         })
     });
     let title = "Stale reads from one node never go back in time, even after a restart";
-    CheckResult::new("raft/stale-reads", title, history.succeeded("stale_read").count(), found)
+    CheckResult::new("raft/stale-reads", title, history.succeeded(STALE_READ).count(), found)
 }
 
 #[cfg(test)]
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn only_another_node_may_be_behind() {
         let read = |at, node, revision| {
-            ok(at, "stale_read", json!({ "node": node }), json!({ "revision": revision }))
+            ok(at, STALE_READ, json!({ "node": node }), json!({ "revision": revision }))
         };
         assert_result(&check(&history([read(1, "a", 5), read(3, "b", 4)])), "passed");
         assert_result(&check(&history([read(1, "a", 5), read(3, "a", 4)])), "revision 5 to 4");
