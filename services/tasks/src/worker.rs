@@ -314,12 +314,7 @@ impl Worker {
                 }
                 _ = heartbeat.tick() => is_heartbeat_due = true,
                 () = sleep(failover_delay.unwrap_or_default()), if failover_delay.is_some() => {
-                    if silence.read().suspended.is_zero() {
-                        self.lease.fail_over();
-                        bail!("the master does not respond to heartbeats");
-                    }
-                    // This worker was suspended, so the response may be waiting to be read.
-                    self.lease.on_message(now());
+                    self.on_silent_master(silence)?;
                     silence = Stopwatch::start();
                 }
                 permit = sender.reserve(), if has_message => {
@@ -343,6 +338,17 @@ impl Worker {
                 return self.leave(sender, messages).await;
             }
         }
+    }
+
+    /// Gives up on the master, unless this worker was suspended during the silence. In that case
+    /// the response may be waiting to be read.
+    fn on_silent_master(&mut self, silence: Stopwatch) -> anyhow::Result<()> {
+        if silence.read().suspended.is_zero() {
+            self.lease.fail_over();
+            bail!("the master does not respond to heartbeats");
+        }
+        self.lease.on_message(now());
+        Ok(())
     }
 
     /// At shutdown there is no backpressure, so that commands can finish without a master.

@@ -68,8 +68,9 @@ fn start(sandbox: &mut Sandbox, options: &str) -> u32 {
 }
 
 fn results(sandbox: &Sandbox) -> Value {
-    let text = fs::read_to_string(sandbox.path().join("out/results.json")).unwrap();
-    serde_json::from_str(&text).unwrap()
+    let text = fs::read_to_string(sandbox.path().join("out/results.json"))
+        .expect("the file is accessible");
+    serde_json::from_str(&text).expect("the file is accessible")
 }
 
 fn pids(sandbox: &Sandbox) -> Vec<u32> {

@@ -150,8 +150,9 @@ mod tests {
     use super::*;
 
     fn directory(path: PathBuf, mode: u32) -> PathBuf {
-        fs::create_dir(&path).unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
+        fs::create_dir(&path).expect("the test owns the parent");
+        fs::set_permissions(&path, fs::Permissions::from_mode(mode))
+            .expect("the test owns the parent");
         path
     }
 

@@ -70,4 +70,14 @@ impl NemesisConfig {
             quick_timing: Timing::with_long_fault(Duration::from_millis(1_500)),
         }
     }
+
+    /// Returns the size that a fault needs, if the cluster is smaller than that.
+    pub fn excludes_fault(&self, kind: FaultKind, nodes: usize) -> Option<&MinimumSize> {
+        self.minimum_sizes.iter().find(|size| nodes < size.nodes && size.faults.contains(&kind))
+    }
+
+    /// Returns the size that a guarantee needs, if the cluster is smaller than that.
+    pub fn excludes_guarantee(&self, id: &str, nodes: usize) -> Option<&MinimumSize> {
+        self.minimum_sizes.iter().find(|size| nodes < size.nodes && size.guarantees.contains(&id))
+    }
 }

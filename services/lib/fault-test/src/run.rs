@@ -86,14 +86,8 @@ pub async fn run(
 ) -> Result<TestRun, Failure> {
     let frontend = cluster.frontend();
     let size = frontend.nodes(workload.nemesis.role).len();
-    let mut not_checked = Vec::new();
-    let mut options = options.clone();
-    options.kinds.retain(|kind| {
-        let Some(minimum) = workload.nemesis.excludes_fault(*kind, size) else { return true };
-        not_checked.push(format!("the fault {} {minimum}", kind.name()));
-        false
-    });
-    let options = &options;
+    let (kinds, mut not_checked) = faults_at_size(workload, &options.kinds, size);
+    let options = &Options { kinds, ..*options };
     let Options { seed, clients, period, short_fault, timing, .. } = *options;
     let mut load = Load::start(workload, frontend.clone(), seed, clients, period);
     let recorder = load.recorder.clone();
@@ -148,6 +142,23 @@ pub async fn run(
     problems.extend(is_full.then(|| HISTORY_IS_FULL.to_owned()));
     let test_run = TestRun { history, results, problems, not_checked, ..TestRun::default() };
     Ok(TestRun { nodes, events, ended_us, ..test_run })
+}
+
+/// Returns the faults that apply to this many nodes, and why each of the others does not.
+fn faults_at_size(
+    workload: &Workload,
+    kinds: &[FaultKind],
+    size: usize,
+) -> (Vec<FaultKind>, Vec<String>) {
+    let mut applicable = Vec::new();
+    let mut reasons = Vec::new();
+    for kind in kinds {
+        match workload.nemesis.excludes_fault(*kind, size) {
+            Some(minimum) => reasons.push(format!("the fault {} {minimum}", kind.name())),
+            None => applicable.push(*kind),
+        }
+    }
+    (applicable, reasons)
 }
 
 /// Reports the number of operations until the history is full.

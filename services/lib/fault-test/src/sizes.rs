@@ -7,8 +7,6 @@ use std::fmt;
 
 use history::FaultKind;
 
-use crate::faults::NemesisConfig;
-
 /// Faults and guarantees that apply only to a cluster with enough nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct MinimumSize {
@@ -57,17 +55,5 @@ impl MinimumSize {
 impl fmt::Display for MinimumSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "needs at least {} nodes, because {}", self.nodes, self.reason)
-    }
-}
-
-impl NemesisConfig {
-    /// Returns the size that a fault needs, if the cluster is smaller than that.
-    pub fn excludes_fault(&self, kind: FaultKind, nodes: usize) -> Option<&MinimumSize> {
-        self.minimum_sizes.iter().find(|size| nodes < size.nodes && size.faults.contains(&kind))
-    }
-
-    /// Returns the size that a guarantee needs, if the cluster is smaller than that.
-    pub fn excludes_guarantee(&self, id: &str, nodes: usize) -> Option<&MinimumSize> {
-        self.minimum_sizes.iter().find(|size| nodes < size.nodes && size.guarantees.contains(&id))
     }
 }

@@ -15,7 +15,7 @@ use raft_protocol::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Head, ITEM_OVERHEAD_BYTES, OPERATIONS_LIMIT, RESTORE_TIMEOUT, RestoreStep, Revision, Store,
+    ITEM_OVERHEAD_BYTES, OPERATIONS_LIMIT, RESTORE_TIMEOUT, RestoreStep, Revision, Store,
     StoreError,
 };
 
@@ -105,9 +105,11 @@ impl Store {
     /// not run twice.
     fn replace_data(&mut self, other: Self) {
         let revision = self.head.revision.max(other.head.revision);
-        let head = Head { time: self.head.time, revision, ..Head::default() };
+        let time = self.head.time;
         let sessions = mem::take(&mut self.sessions);
-        *self = Self { head, sessions, ..other };
+        *self = Self { head: Default::default(), sessions, ..other };
+        self.head.time = time;
+        self.head.revision = revision;
     }
 
     /// Applies a step to the store that holds the backup.

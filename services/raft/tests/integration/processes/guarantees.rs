@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use chassis::client::channel::Connector;
 use chassis::client::health::{self, Status};
 use chassis::client::inject::{Direction, Injection};
-use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use raft::client::{Client, Error, Options};
