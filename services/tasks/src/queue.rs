@@ -371,7 +371,11 @@ impl<'c> Transaction<'c> {
 
     /// Stops or resumes assigning tasks to workers of this name. A drain survives their restart.
     pub(crate) async fn drain(&mut self, worker: &str, is_draining: bool) -> Result<()> {
-        let missing = || Error::NotFound(format!("there is no worker {worker}"));
+        let missing = || {
+            Error::NotFound(format!(
+                "there is no worker {worker}; `ensemble tasks workers` lists them"
+            ))
+        };
         check_name("name", worker).map_err(|_| missing())?;
         let drain = "UPDATE workers SET is_draining = $2 WHERE name = $1";
         let sessions = self.execute(sql!(drain, worker, i64::from(is_draining))).await?;

@@ -113,10 +113,16 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         Change::By(difference) => size.nodes.saturating_add_signed(difference),
     };
     scaling.check(system, size.scaled_to(nodes))?;
+    let membership = catalog::membership(system);
+    for (name, volume) in sizes::volumes(&directory, scaling) {
+        if membership.remove.is_some() && scaling.number_of(&name) > Some(nodes.min(size.nodes)) {
+            textbook::check_deletable(&volume)?;
+        }
+    }
     let scaled = System {
         name: system,
         scaling,
-        membership: catalog::membership(system),
+        membership,
         topology: &topology,
         directory,
         context,
@@ -131,7 +137,8 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         );
     }
     let elapsed = short(started.elapsed());
-    writeln!(io::stdout(), "{system}: scaled from {} to {nodes} after {elapsed}", size.nodes)?;
+    let from = if size.nodes == nodes { String::new() } else { format!(" from {}", size.nodes) };
+    writeln!(io::stdout(), "{system}: scaled{from} to {nodes} after {elapsed}")?;
     Ok(ExitCode::SUCCESS)
 }
 

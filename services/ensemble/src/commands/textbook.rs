@@ -1,5 +1,8 @@
 //! `--textbook` of `ensemble up` and `test`. For the roles it is `ENSEMBLE_TEXTBOOK=on`.
 
+use std::fs;
+use std::path::Path;
+
 use anyhow::{Result, ensure};
 use command::is_of_system;
 use system::Textbook;
@@ -76,6 +79,22 @@ pub(super) fn check_scaling(system: &str, state: &State) -> Result<()> {
         !is_fixed || runs_textbook(state, system) != Some(true),
         "textbook {system} has fixed members; run `ensemble down {system} --volumes`, and then \
          `ensemble up {system} --textbook --nodes NUMBER`"
+    );
+    Ok(())
+}
+
+/// Fails if a volume holds data from both versions. Each version has its own members, so deleting a
+/// node that has left one of them could cost the other its majority.
+pub(super) fn check_deletable(volume: &Path) -> Result<()> {
+    let textbook = volume.join("textbook");
+    // The textbook version leaves the marker of a new cluster beside its subdirectory.
+    let is_shared = textbook.exists() && fs::read_dir(volume)?.count() > 2;
+    ensure!(
+        !is_shared,
+        "{} holds the data of both the default and the textbook version, and removing the node \
+         would delete both; stop the system, delete the `textbook` subdirectory of each volume, \
+         and use --name to keep the versions in separate clusters",
+        volume.display()
     );
     Ok(())
 }

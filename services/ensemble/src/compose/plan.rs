@@ -25,6 +25,13 @@ pub(crate) struct Plan {
     pub(crate) skipped: Vec<String>,
 }
 
+impl Plan {
+    /// Returns the names of the services that it runs.
+    pub(crate) fn services(&self) -> Vec<String> {
+        self.units.iter().map(|unit| unit.service.clone()).collect()
+    }
+}
+
 /// A service that runs as a child process.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Unit {

@@ -80,6 +80,35 @@ fn raft_grows_and_shrinks_under_load_and_keeps_its_size() {
 }
 
 #[test]
+fn data_of_another_cluster_or_version_is_neither_deleted_nor_overlooked() {
+    let sandbox = Sandbox::empty();
+    let run = |line: &str| sandbox.succeed(&words(line));
+    let volume = |name| sandbox.home().join("volumes").join(name);
+    run("up raft --nodes 1 --detach");
+    run("scale raft 2 --timeout 200");
+    run("stop raft");
+    run(&format!("raft recover {}", volume("raft-1").display()));
+    run("start raft-1");
+    for (line, code) in [("scale raft 1 --timeout 1", 1), ("raft status", 1), ("raft check", 3)] {
+        eventually(line, || {
+            let output = sandbox.run(&words(line));
+            assert!(volume("raft-2").exists());
+            let error = String::from_utf8_lossy(&output.stderr);
+            (error.contains("different clusters") && output.status.code() == Some(code))
+                .then_some(())
+        });
+    }
+    run("down");
+
+    run("up raft --textbook --detach");
+    assert!(sandbox.fail(&words("scale raft 1"), 1).contains("would delete both"));
+    run("down");
+
+    run("down raft-1 --volumes");
+    assert!(sandbox.fail(&words("up raft-1 --detach"), 1).contains("second, empty cluster"));
+}
+
+#[test]
 fn worker_leaves_only_after_its_task_has_finished() {
     let sandbox = Sandbox::empty();
     sandbox.succeed(&words("up tasks --nodes 2 --detach"));

@@ -12,6 +12,7 @@ use crate::wire;
 
 impl Service {
     fn describe(&self, view: View) -> pb::GetStatusResponse {
+        let identities = self.0.membership.recorded_identities();
         pb::GetStatusResponse {
             id: view.id.0,
             cluster: self.0.node.owner.cluster.clone(),
@@ -33,6 +34,8 @@ impl Service {
             revision: view.store.revision,
             compacted: view.store.compacted,
             is_full: view.store.is_full,
+            identity: self.0.node.storage.identity(),
+            member_identities: identities.into_iter().map(|(id, it)| (id.0, it)).collect(),
             problem: self.problem(),
         }
     }

@@ -135,6 +135,10 @@ impl Membership {
         lock(&self.state).committed.push(configuration);
     }
 
+    pub(super) fn recorded_identities(&self) -> BTreeMap<NodeId, u64> {
+        lock(&self.state).recorded.clone()
+    }
+
     pub(super) fn other_members(&self) -> Vec<NodeId> {
         let state = lock(&self.state);
         state.configuration.members.keys().copied().filter(|id| *id != self.node.id).collect()

@@ -8,14 +8,14 @@ mod leases;
 mod lock;
 mod maintenance;
 mod members;
-mod status;
+pub(crate) mod status;
 mod txn;
 
 use std::fmt::Display;
 
 use chassis::client::channel::is_address;
 use clap::Parser;
-use command::{Check, Commands, Failure, Run, Session, Usage};
+use command::{Check, Commands, Failure, Run, Session, Usage, VIOLATED};
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use raft::client::{Client, Command, Error, Options};
@@ -191,7 +191,12 @@ impl Run for Raft {
             Self::Member(command) => command.run(session, client).await?,
             Self::Maintenance(command) => command.run(session, client).await?,
             Self::Backups(command) => command.run(session, client).await?,
-            Self::Check(check) => check.run(session, &PANEL, probe(client)).await?,
+            Self::Check(check) => {
+                // Each of two separate clusters would pass the other checks.
+                let rows = status::rows(session, client).await;
+                status::require_one_cluster(&rows).map_err(|failure| failure.code(VIOLATED))?;
+                check.run(session, &PANEL, probe(client)).await?;
+            }
             Self::Getleader => {
                 let leader = client.leader_of(&connected_address(session, client).await?).await?;
                 let text =

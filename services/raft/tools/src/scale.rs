@@ -1,6 +1,7 @@
 //! `ensemble scale raft`: changes the voters one at a time, based on the committed configuration.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use command::{Failure, Frontend, Node};
 use proto::ensemble::raft::v1::GetStatusRequest;
@@ -8,6 +9,11 @@ use proto::ensemble::raft::v1::member::MemberRole;
 use proto::etcdserverpb::MemberListRequest;
 use raft::client::{Client, Options, members};
 use system::membership::{Membership, Progress};
+
+use crate::commands::status::{Row, request_statuses, require_one_cluster};
+
+/// Short, because a leaving node may be paused.
+const STATUS_DEADLINE: Duration = Duration::from_secs(1);
 
 pub(crate) static MEMBERSHIP: Membership = Membership {
     admit: |frontend, nodes| Box::pin(admit(frontend, nodes)),
@@ -18,6 +24,7 @@ pub(crate) static MEMBERSHIP: Membership = Membership {
 async fn admit(frontend: &dyn Frontend, nodes: &[Node]) -> Result<Progress, Failure> {
     let client = connect(frontend)?;
     let roles = committed_roles(&client).await?;
+    require_one_cluster(&statuses(frontend, &client).await)?;
     for Node { id, service, address } in nodes {
         let id = id.parse()?;
         match roles.get(&id) {
@@ -34,11 +41,25 @@ async fn admit(frontend: &dyn Frontend, nodes: &[Node]) -> Result<Progress, Fail
 
 async fn remove(frontend: &dyn Frontend, id: u64) -> Result<Progress, Failure> {
     let client = connect(frontend)?;
-    if committed_roles(&client).await?.contains_key(&id) {
+    let roles = committed_roles(&client).await?;
+    let rows = statuses(frontend, &client).await;
+    require_one_cluster(&rows)?;
+    if roles.contains_key(&id) {
         let removal = client.send(members::remove(id)).await;
         removal.map_err(|error| Failure::new(format!("node {id} cannot be removed: {error}")))?;
+    } else if rows.iter().any(|row| row.node == Some(id) && row.status.is_none()) {
+        return Ok(Progress::Blocked(format!(
+            "node {id} is not responding, and may have data that the members lack; if you do not \
+             need it, run `ensemble down raft-{id} --volumes`"
+        )));
     }
     Ok(Progress::Done)
+}
+
+async fn statuses(frontend: &dyn Frontend, client: &Client) -> Vec<Row> {
+    let nodes = frontend.nodes("raft").into_iter();
+    let nodes: Vec<_> = nodes.map(|node| (node.id.parse().ok(), node.address)).collect();
+    request_statuses(&client.with_deadline(STATUS_DEADLINE), nodes).await
 }
 
 fn connect(frontend: &dyn Frontend) -> Result<Client, Failure> {

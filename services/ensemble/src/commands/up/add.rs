@@ -61,6 +61,7 @@ pub(crate) async fn run(
     }
     textbook::explain(&mut plan.units, arguments.textbook)?;
     directory.check_writable()?;
+    sizes::check_start(&topology, directory, &plan.services())?;
     preflight::check(&plan, running_certs).await?;
     sizes::store(&topology, directory, Some(&state), &sizes)?;
     let signals = stop_signals()?;
@@ -127,8 +128,8 @@ impl<'a> AddedServices<'a> {
         directory: &'a StateDirectory,
         context: &'a Context,
     ) -> Result<Self> {
+        let names = plan.services();
         let Plan { profiles, units, .. } = plan;
-        let names = units.iter().map(|unit| unit.service.clone()).collect();
         control::send(directory, &Request::Add { profiles: profiles.clone(), units }).await?;
         Ok(Self { directory, profiles, names, context, started: Stopwatch::start() })
     }

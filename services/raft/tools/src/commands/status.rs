@@ -17,16 +17,16 @@ const DEADLINE: Duration = Duration::from_secs(2);
 
 /// One node.
 #[derive(Debug, Serialize)]
-pub(super) struct Row {
+pub(crate) struct Row {
     /// Its id, if it or another node has reported it.
-    pub(super) node: Option<u64>,
+    pub(crate) node: Option<u64>,
     /// Where it listens, as `host:port`.
     pub(super) address: String,
     /// The node as the leader sees it.
     member: Option<Member>,
     /// The status that the node reported.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_status")]
-    status: Option<pb::GetStatusResponse>,
+    pub(crate) status: Option<pb::GetStatusResponse>,
     /// Why the node reported no status.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -53,6 +53,7 @@ pub(super) async fn run(
         let rows = rows(session, client).await;
         session.respond(table(&rows), &rows).await;
         let Some(seconds) = watch else {
+            require_one_cluster(&rows)?;
             return match rows.iter().filter(|row| row.status.is_some()).count() {
                 0 => Err(unreachable()),
                 responded if responded < rows.len() => Err(incomplete(session, &rows)),
@@ -61,6 +62,27 @@ pub(super) async fn run(
         };
         tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
     }
+}
+
+/// Fails if a node leads a cluster of its own, while another node still counts on its old data.
+pub(crate) fn require_one_cluster(rows: &[Row]) -> Result<(), Failure> {
+    let statuses = || rows.iter().filter_map(|row| row.status.as_ref());
+    for leader in statuses().filter(|status| status.role == "leader") {
+        let knows_old_data = |other: &&pb::GetStatusResponse| {
+            let is_member = members_of(other).iter().any(|member| member.id == other.id);
+            let recorded = other.member_identities.get(&leader.id);
+            is_member && recorded.is_some_and(|identity| *identity != leader.identity)
+        };
+        if let Some(other) = statuses().find(knows_old_data) {
+            let failure = Failure::new(format!(
+                "nodes {0} and {1} belong to different clusters, because node {0} has lost its \
+                 data or was recovered",
+                leader.id, other.id
+            ));
+            return Err(failure.remedy("decide which data to keep, and empty the other nodes"));
+        }
+    }
+    Ok(())
 }
 
 /// Explains that only some nodes respond.
@@ -108,7 +130,7 @@ pub(super) fn latest(rows: &[Row]) -> Option<&pb::GetStatusResponse> {
 }
 
 /// Requests the status of all nodes concurrently.
-async fn request_statuses(
+pub(crate) async fn request_statuses(
     client: &Client,
     nodes: impl IntoIterator<Item = (Option<u64>, String)>,
 ) -> Vec<Row> {
