@@ -184,7 +184,13 @@ async fn use_keys(mut client: Client, spread: u8) -> Result<(), Failure> {
     let mut node = client.number as usize % nodes.len().max(1);
     let mut since = started;
     let mut writes = 0;
-    let mut first_saves = (0..spread).map(|it| ("save", format!("s-{}", char::from(b'0' + it))));
+    // Every other client reads each key back, so that even a slow run has finds to check.
+    let names: &[_] = if client.number % 2 == 1 { &["save", "find"] } else { &["save"] };
+    let mut first_operations = Vec::new();
+    for suffix in (b'0'..b'0' + spread).map(char::from) {
+        first_operations.extend(names.iter().map(|name| (*name, format!("s-{suffix}"))));
+    }
+    let mut first_operations = first_operations.into_iter();
     while client.next().await {
         if NODE_TIME <= since.elapsed() {
             node = client.random.random_range(0..nodes.len());
@@ -192,7 +198,7 @@ async fn use_keys(mut client: Client, spread: u8) -> Result<(), Failure> {
         }
         let generation = started.elapsed().as_secs() / GENERATION_TIME.as_secs();
         let (name, key) =
-            first_saves.next().unwrap_or_else(|| draw(&mut client.random, generation, KEYS));
+            first_operations.next().unwrap_or_else(|| draw(&mut client.random, generation, KEYS));
         let (service, ring) = &nodes[node];
         let mut input = json!({ "key": key, "node": service });
         if matches!(name, "save" | "overwrite") {

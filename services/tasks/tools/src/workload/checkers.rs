@@ -11,6 +11,9 @@ use serde_json::Value;
 const RECOVERY_MARGIN_US: u64 = 1_000_000;
 /// An operation that takes this long shows that a process was starved.
 const SLOW_US: u64 = 900_000;
+/// A submission is a single commit, which usually takes a few milliseconds. A heartbeat can queue
+/// behind several commits, so a short lease can expire even though none of them takes a second.
+const SLOW_SUBMISSION_US: u64 = 300_000;
 /// The reason with which a stopping worker reports a command that has not finished in time.
 const INTERRUPTED: &str = "its worker was stopped";
 /// The reasons with which the master reports that an attempt has lost its worker.
@@ -20,8 +23,9 @@ const LOSSES: [&str; 4] =
 pub(super) fn check(history: &History) -> Vec<CheckResult> {
     let submissions = history.of("submit").map(|(index, it)| (name(&it.input), index)).collect();
     // A fault of any worker delays the tasks that clients wait for, but not their submission.
-    let is_slow = |it: &&Operation| {
-        it.ended_us - it.began_us >= SLOW_US && (it.name == "submit" || history.is_fault_free(it))
+    let is_slow = |it: &&Operation| match it.name {
+        "submit" => it.ended_us - it.began_us >= SLOW_SUBMISSION_US,
+        _ => it.ended_us - it.began_us >= SLOW_US && history.is_fault_free(it),
     };
     let slow = history.operations.iter().filter(is_slow).map(|it| it.began_us..it.ended_us);
     let lease_ms = history.succeeded("list").find_map(|(_, _, list)| list["lease_ms"].as_u64());
@@ -325,6 +329,25 @@ mod tests {
     fn retry_after_a_lost_worker_passes() {
         let results = check(&history(&json!({})));
         assert!(results.iter().all(|it| it.verdict() == Verdict::Passed), "{results:?}");
+    }
+
+    #[test]
+    fn sustained_slow_commits_explain_an_expired_lease() {
+        let lost = json!([{ "attempt": 1, "worker": "worker-2", "after_ms": 4_000,
+                            "reason": "its worker lost the master" }]);
+        for (commit_us, is_explained) in [(200_000, false), (700_000, true)] {
+            let mut history = history(&json!({ "earlier": lost }));
+            history.operations[3].outcome = Outcome::Succeeded(json!({ "lease_ms": 3_000 }));
+            for began_us in (0..20).map(|number| number * commit_us) {
+                let first = history.operations[0].clone();
+                history.operations.push(Operation {
+                    began_us,
+                    ended_us: began_us + commit_us,
+                    ..first
+                });
+            }
+            assert_eq!(!reasons(&history).contains("was not lost"), is_explained, "{commit_us}");
+        }
     }
 
     #[test]
