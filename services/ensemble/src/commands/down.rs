@@ -130,9 +130,7 @@ async fn delete_data(
         topology.volumes_of(&service.service).iter().for_each(|used| _ = volumes.remove(used));
     }
     volumes.retain(|volume| volume.exists());
-    for volume in &volumes {
-        directory.delete_volume(volume)?;
-    }
+    directory.delete_volumes(&volumes)?;
     let names = volumes.iter().filter_map(|volume| volume.file_name()?.to_str());
     match names.collect::<Vec<_>>().join(", ") {
         names if names.is_empty() => writeln!(io::stdout(), "there is no data to delete")?,

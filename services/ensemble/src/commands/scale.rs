@@ -10,6 +10,7 @@
 //!
 //! The steps that differ between systems are in their [`Membership`].
 
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::ops::RangeBounds;
 use std::process::ExitCode;
@@ -293,15 +294,16 @@ impl System<'_> {
             return Ok(());
         }
         let state = self.state().await?;
+        let mut unused = BTreeSet::new();
         for (name, volume) in sizes::volumes(&self.directory, self.scaling) {
             let number = self.scaling.number_of(&name).filter(|number| count < *number);
             if let Some(number) = number.filter(|_| state.service(&name).is_none()) {
                 // The system has the last word on who is a member, not the stored size.
                 self.remove_member(number, self.timeout).await?;
-                self.directory.delete_volume(&volume)?;
+                unused.insert(volume);
             }
         }
-        Ok(())
+        self.directory.delete_volumes(&unused)
     }
 
     /// Waits until the first `count` nodes are full members, and ready for requests.

@@ -297,15 +297,18 @@ impl StateDirectory {
         self.path.join("volumes")
     }
 
-    /// Deletes a volume. It is moved aside first, so that an interruption cannot leave a node with
+    /// Deletes volumes. Each is moved aside first, so that an interruption cannot leave a node with
     /// only some of its files.
-    pub(crate) fn delete_volume(&self, volume: &Path) -> Result<()> {
+    pub(crate) fn delete_volumes(&self, volumes: &BTreeSet<PathBuf>) -> Result<()> {
         let aside = self.volumes().join(".deleted");
-        // An interrupted deletion may have left it behind. Any other error shows up below.
+        // An interrupted deletion may have left it behind.
         let _ = fs::remove_dir_all(&aside);
-        fs::rename(volume, &aside)
-            .and_then(|()| fs::remove_dir_all(&aside))
-            .with_context(|| format!("cannot delete {}", volume.display()))
+        for volume in volumes {
+            fs::rename(volume, &aside)
+                .and_then(|()| fs::remove_dir_all(&aside))
+                .with_context(|| format!("cannot delete {}", volume.display()))?;
+        }
+        Ok(())
     }
 
     /// Returns the default directory of `ensemble certs`.
