@@ -11,7 +11,7 @@
 //! | `progress` | checks that requests succeed, also after the faults |
 //! | [`message`], `mistake` | the lines of JSON, and what a beginner does wrong |
 //! | `run`, `program`, `process`, `log` | runs a host with real processes |
-//! | `directory`, `overload` | gives each run its own files, and notices a busy machine |
+//! | `directory` | gives each run its own files |
 //! | `journal`, `counterexample` | records all messages, and explains a violation with them |
 //! | [`live`], [`watch`] | the page of `--watch` |
 //! | [`scaffold`] | the first node of a learner |
@@ -28,7 +28,6 @@ mod mistake;
 mod nemesis;
 mod network;
 mod options;
-mod overload;
 mod process;
 mod program;
 mod progress;

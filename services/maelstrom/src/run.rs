@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use chassis::platform::StopSignal;
 use chassis::platform::shim::{adopt_orphans, kill_descendants};
+use fault_test::overload::Monitor;
 use fault_test::{Message, NodeLog, TestRun, Verdict};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, sleep};
@@ -23,7 +24,6 @@ use crate::log::Log;
 use crate::message::{Address, Envelope};
 use crate::mistake::Mistake;
 use crate::options::Options;
-use crate::overload::Monitor;
 use crate::process::{Output, Outputs, Process, SharedLog, lock};
 use crate::program::Program;
 

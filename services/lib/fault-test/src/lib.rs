@@ -15,6 +15,7 @@ mod load;
 mod nemesis;
 pub mod network;
 mod observer;
+pub mod overload;
 mod recorder;
 mod report;
 mod run;

@@ -5,13 +5,11 @@
 //! late. A wrong response is wrong at any speed.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use fault_test::TestRun;
-
-use crate::process::lock;
+use crate::test_run::TestRun;
 
 /// A timer of the host may be this late. It is the shortest timeout of a client.
 const LATENESS_LIMIT: Duration = Duration::from_secs(1);
@@ -27,12 +25,13 @@ const SLOWDOWN_LIMIT: u32 = 8;
 const SLOW_PROBES: usize = 3;
 
 /// Measures the delays of this process until it is dropped.
-pub(crate) struct Monitor {
+#[derive(Debug)]
+pub struct Monitor {
     delays: Arc<Mutex<Delays>>,
     _stop: mpsc::Sender<()>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Delays {
     probes: usize,
     slow_probes: usize,
@@ -43,7 +42,7 @@ struct Delays {
 impl Monitor {
     /// Starts the probes. Late timers alone miss a busy machine, because a scheduler prefers a
     /// process that has slept.
-    pub(crate) fn start() -> io::Result<Self> {
+    pub fn start() -> io::Result<Self> {
         let delays = Arc::<Mutex<Delays>>::default();
         let shared = delays.clone();
         let (stop, stopped) = mpsc::channel();
@@ -57,7 +56,7 @@ impl Monitor {
     }
 
     /// Records a timer of the host, with times since the start.
-    pub(crate) fn add_timer(&self, due: Duration, now: Duration) {
+    pub fn add_timer(&self, due: Duration, now: Duration) {
         let lateness = now.saturating_sub(due);
         if LATENESS_LIMIT <= lateness {
             lock(&self.delays).standstill.get_or_insert_with(|| {
@@ -68,13 +67,13 @@ impl Monitor {
     }
 
     /// Forgets all delays so far.
-    pub(crate) fn reset(&self) {
+    pub fn reset(&self) {
         *lock(&self.delays) = Delays::default();
     }
 
     /// After an overload, makes the run inconclusive unless it has violated safety. Returns whether
     /// there was an overload.
-    pub(crate) fn qualify(&self, test_run: &mut TestRun) -> bool {
+    pub fn qualify(&self, test_run: &mut TestRun) -> bool {
         let Some(evidence) = lock(&self.delays).evidence() else { return false };
         test_run.results.iter_mut().for_each(|result| result.excuse("the overload"));
         test_run.problems.push(format!(
@@ -102,6 +101,10 @@ impl Delays {
     }
 }
 
+fn lock(delays: &Mutex<Delays>) -> MutexGuard<'_, Delays> {
+    delays.lock().expect("the lock is not poisoned")
+}
+
 /// Computes for [`PROBE_WORK`], and returns how many times as long that took.
 fn probe() -> u32 {
     let began = Instant::now();
@@ -117,7 +120,7 @@ fn probe() -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use fault_test::{CheckResult, Verdict, Violation};
+    use history::{CheckResult, Verdict, Violation};
 
     use super::*;
 
