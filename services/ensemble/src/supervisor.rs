@@ -39,6 +39,7 @@ use self::state::{Files, Phase, ServiceState, State, StateDirectory};
 use self::stop_order::StopOrder;
 use self::summary::summary;
 use crate::compose::plan::{Plan, Port, PortChoice, Ports, Unit};
+use crate::compose::sizes::Scaling;
 use crate::compose::{roles, security};
 use crate::terminal::palette::{Palette, service_colour};
 use crate::terminal::time::{rfc3339, short};
@@ -140,6 +141,7 @@ struct Services {
     /// The phase of each service, which its dependants watch.
     phases: Vec<watch::Sender<Phase>>,
     units: BTreeMap<String, Unit>,
+    scalings: BTreeMap<String, Scaling>,
     /// The ports in the settings of all services.
     claims: Claims,
     /// The ports of each service.
@@ -193,6 +195,7 @@ impl Services {
             is_state_unsaved: false,
             phases: Vec::new(),
             units: BTreeMap::new(),
+            scalings: plan.scalings.clone(),
             claims: std::mem::replace(claims, Claims::new(directory.path())),
             stop_modes: Vec::new(),
             stop_order: StopOrder::default(),
@@ -440,6 +443,10 @@ impl Services {
         )
     }
 
+    fn check_members(&self, starting: &[String]) -> Result<()> {
+        preflight::check_members(&self.scalings, &self.directory, &self.state.services, starting)
+    }
+
     fn serve(&mut self, request: Request, responder: Responder) {
         if let Request::AssignPorts(wanted) = request {
             respond(responder, self.assign_ports(wanted));
@@ -458,7 +465,8 @@ impl Services {
             Request::Add { profiles, units } => {
                 // Clients could not find services that are missing from the state file.
                 self.write_state()?;
-                let names: Vec<_> = units.iter().map(|unit| unit.service.as_str()).collect();
+                let names: Vec<_> = units.iter().map(|unit| unit.service.clone()).collect();
+                self.check_members(&names)?;
                 self.log("INFO", format!("adding {}", names.join(", ")));
                 self.started = Instant::now();
                 self.is_summary_shown = false;
@@ -466,7 +474,10 @@ impl Services {
                 return self.add(profiles, units, None);
             }
             Request::CheckSettings(settings) => return self.check_settings(&settings),
-            Request::Start(names) => ("starting", names, Self::start),
+            Request::Start(names) => {
+                self.check_members(&names)?;
+                ("starting", names, Self::start)
+            }
             Request::Stop(names) => ("stopping", names, Self::stop),
             Request::Remove(names) => return self.remove(&names),
             Request::Kill { names, downtime } => return self.kill(&names, downtime),

@@ -11,7 +11,7 @@ use chassis::platform::{Signal, send_signal};
 use tokio::time::sleep;
 
 use super::up::temporary;
-use super::{Context, containers, services, sizes};
+use super::{Context, containers, services};
 use crate::compose::roles::{system_of, systems};
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::StateDirectory;
@@ -123,7 +123,7 @@ async fn delete_data(
     let services = topology.role_services().filter(|service| is_named(service));
     let mut volumes: BTreeSet<_> = services.flat_map(|it| topology.volumes_of(it)).collect();
     for scaling in topology.scalings().values() {
-        let of_nodes = sizes::volumes(directory, scaling).into_iter();
+        let of_nodes = directory.volumes_of(scaling).into_iter();
         volumes.extend(of_nodes.filter(|(name, _)| is_named(name)).map(|(_, path)| path));
     }
     for service in running.iter().flat_map(|state| &state.services) {

@@ -115,7 +115,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     };
     scaling.check(system, size.scaled_to(nodes))?;
     let membership = catalog::membership(system);
-    for (name, volume) in sizes::volumes(&directory, scaling) {
+    for (name, volume) in directory.volumes_of(scaling) {
         if membership.remove.is_some() && scaling.number_of(&name) > Some(nodes.min(size.nodes)) {
             textbook::check_deletable(&volume)?;
         }
@@ -295,7 +295,7 @@ impl System<'_> {
         }
         let state = self.state().await?;
         let mut unused = BTreeSet::new();
-        for (name, volume) in sizes::volumes(&self.directory, self.scaling) {
+        for (name, volume) in self.directory.volumes_of(self.scaling) {
             let number = self.scaling.number_of(&name).filter(|number| count < *number);
             if let Some(number) = number.filter(|_| state.service(&name).is_none()) {
                 // The system has the last word on who is a member, not the stored size.

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::targets::Candidates;
 use super::up::detach;
-use super::{Context, containers, sizes};
+use super::{Context, containers};
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{Phase, State, StateDirectory};
 use crate::terminal::time::short;
@@ -44,14 +44,14 @@ pub(crate) async fn stop(arguments: &Arguments, context: &Context) -> Result<Exi
 
 pub(crate) async fn start(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let target = Target::new("start", arguments, context).await?;
-    target.start(context).await?;
+    target.start().await?;
     target.print_outcome("healthy")
 }
 
 pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let target = Target::new("restart", arguments, context).await?;
     target.stop().await?;
-    target.start(context).await?;
+    target.start().await?;
     target.print_outcome("healthy again")
 }
 
@@ -150,11 +150,7 @@ impl Target {
         self.wait(Phase::is_over, |_| "still stopping".to_owned()).await
     }
 
-    async fn start(&self, context: &Context) -> Result<()> {
-        // The cluster's file may have been deleted or changed since, which must not prevent this.
-        if let Ok(topology) = context.topology() {
-            sizes::check_start(&topology, &self.directory, &self.names)?;
-        }
+    async fn start(&self) -> Result<()> {
         control::send(&self.directory, &Request::Start(self.names.clone())).await?;
         self.wait(|phase| phase == Phase::Healthy, Phase::name).await
     }

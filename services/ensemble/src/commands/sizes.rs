@@ -1,14 +1,13 @@
 //! Decides with how many nodes a system starts. Its running nodes and its data take precedence.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::compose::roles::system_of;
 use crate::compose::sizes::{Scaling, Size, Sizes};
 use crate::compose::topology::Topology;
-use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::state::{State, StateDirectory, has_files};
 
 /// Returns the sizes of the systems that `names` select. `requested` is the user's `--nodes`.
 ///
@@ -92,7 +91,7 @@ pub(super) fn store(
         }
         directory.write_size(system, *size)?;
         if let Some(marker) = scaling.marker.as_ref().filter(|_| !has_data(directory, scaling)) {
-            for (_, volume) in volumes(directory, scaling) {
+            for (_, volume) in directory.volumes_of(scaling) {
                 let path = volume.join(marker);
                 fs::write(&path, "").with_context(|| format!("cannot write {}", path.display()))?;
             }
@@ -105,54 +104,6 @@ fn is_running(scaling: &Scaling, running: Option<&State>) -> bool {
     running.is_some_and(|state| scaling.count(state.names()) > 0)
 }
 
-/// Returns the volumes of a system's nodes with their names, whatever its present size is.
-pub(super) fn volumes(directory: &StateDirectory, scaling: &Scaling) -> Vec<(String, PathBuf)> {
-    let entries = fs::read_dir(directory.volumes()).into_iter().flatten().flatten();
-    let named = entries.filter_map(|it| Some((it.file_name().into_string().ok()?, it.path())));
-    named.filter(|(name, _)| scaling.number_of(name).is_some()).collect()
-}
-
 fn has_data(directory: &StateDirectory, scaling: &Scaling) -> bool {
-    volumes(directory, scaling).iter().any(|(_, path)| has_files(path))
-}
-
-fn has_files(volume: &Path) -> bool {
-    fs::read_dir(volume).is_ok_and(|mut entries| entries.next().is_some())
-}
-
-/// Fails if these services would start a second, empty cluster beside a system's data.
-///
-/// The initial members' settings do not name the nodes that joined later. If they have all lost
-/// their data, only a call from such a node tells them that the system is not new.
-pub(super) fn check_start(
-    topology: &Topology,
-    directory: &StateDirectory,
-    starting: &[String],
-) -> Result<()> {
-    let running = directory.running()?;
-    let will_run = |name: &String| {
-        let service = running.as_ref().and_then(|state| state.service(name));
-        starting.contains(name) || service.is_some_and(|service| service.state.runs())
-    };
-    for (system, scaling) in topology.scalings() {
-        if scaling.join.is_none() || scaling.count(starting) == 0 {
-            continue;
-        }
-        let size = present(topology, directory, system)?;
-        let is_among = |count, name: &String| scaling.number_of(name).is_some_and(|it| it <= count);
-        let is_initial = |name: &String| is_among(size.initial, name);
-        let mut with_data = volumes(directory, scaling);
-        with_data.retain(|(name, path)| is_among(size.nodes, name) && has_files(path));
-        if starting.iter().any(is_initial)
-            && !with_data.iter().any(|(name, _)| is_initial(name) || will_run(name))
-            && let Some((name, _)) = with_data.iter().min()
-        {
-            bail!(
-                "the initial members of {system} have lost their data, and would start a second, \
-                 empty cluster without {name}; start all nodes with `ensemble up {system}`, or \
-                 delete the remaining data with `ensemble down {system} --volumes`"
-            );
-        }
-    }
-    Ok(())
+    directory.volumes_of(scaling).iter().any(|(_, path)| has_files(path))
 }

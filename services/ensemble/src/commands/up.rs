@@ -124,7 +124,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     let resized = topology.with_sizes(&sizes)?;
     let mut plan = plan(resized, &selection, Conflict::Replace, assign).await?;
     textbook::explain(&mut plan.units, arguments.textbook)?;
-    sizes::check_start(&topology, &directory, &plan.services())?;
+    preflight::check_members(&plan.scalings, &directory, &[], &plan.services())?;
     preflight::check(&plan, selection.certs.as_deref()).await?;
     if arguments.detach && !arguments.background {
         temporary.keep();

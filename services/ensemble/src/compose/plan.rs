@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::file::{Condition, Restart};
 use super::interpolate::VariableUse;
 use super::roles;
+use super::sizes::Scaling;
 
 /// The setting with which a role runs its textbook version.
 pub(crate) const TEXTBOOK: &str = "ENSEMBLE_TEXTBOOK";
@@ -23,6 +24,8 @@ pub(crate) struct Plan {
     pub(crate) units: Vec<Unit>,
     /// Services that only Docker can run because they are not roles.
     pub(crate) skipped: Vec<String>,
+    /// How each system in the topology changes its size, whether it is selected or not.
+    pub(crate) scalings: BTreeMap<String, Scaling>,
 }
 
 impl Plan {

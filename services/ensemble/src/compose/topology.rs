@@ -298,7 +298,7 @@ impl Topology {
             let unit = self.unit(name, role, selection, &order, used_ports(service, &published));
             units.push(unit.with_context(|| format!("{}: service {name}", self.file))?);
         }
-        Ok(Plan { profiles, units, skipped })
+        Ok(Plan { profiles, units, skipped, scalings: self.scalings().clone() })
     }
 
     /// Like [`Self::plan`], but leaves no files behind. This is used to find the addresses of

@@ -12,7 +12,8 @@ use chassis::platform::{PortOwner, RESERVED_PORTS, add_address_command};
 use tokio::time::{Instant, sleep};
 
 use crate::compose::plan::{MountedPath, Plan, Unit};
-use crate::supervisor::state::{ServiceState, State};
+use crate::compose::sizes::Scaling;
+use crate::supervisor::state::{ServiceState, State, StateDirectory, has_files};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Longer because each poll reads large tables in `/proc`.
@@ -36,6 +37,45 @@ pub(crate) async fn wait_for_orphans(last: &State) {
     while last.services.iter().any(is_orphaned) && started.elapsed() < ORPHAN_TIMEOUT {
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Fails if the `starting` services would form a second, empty cluster beside a system's data.
+///
+/// The initial members' settings do not name the nodes that joined later. If they have all lost
+/// their data, only a call from such a node tells them that the system is not new.
+pub(crate) fn check_members(
+    scalings: &BTreeMap<String, Scaling>,
+    directory: &StateDirectory,
+    present: &[ServiceState],
+    starting: &[String],
+) -> Result<()> {
+    let will_run = |name: &String| {
+        let runs = |service: &ServiceState| service.service == *name && service.state.runs();
+        starting.contains(name) || present.iter().any(runs)
+    };
+    for (system, scaling) in scalings {
+        if scaling.join.is_none() || scaling.count(starting) == 0 {
+            continue;
+        }
+        // A system that has never started has no data either.
+        let Some(size) = directory.size(system)? else { continue };
+        let is_among =
+            |count, name: &String| scaling.number_of(name).is_some_and(|number| number <= count);
+        let is_initial = |name: &String| is_among(size.initial, name);
+        let mut with_data = directory.volumes_of(scaling);
+        with_data.retain(|(name, path)| is_among(size.nodes, name) && has_files(path));
+        if starting.iter().any(is_initial)
+            && !with_data.iter().any(|(name, _)| is_initial(name) || will_run(name))
+            && let Some((name, _)) = with_data.iter().min()
+        {
+            bail!(
+                "the initial members of {system} have lost their data, and would start a second, \
+                 empty cluster without {name}; start all nodes with `ensemble up {system}`, or \
+                 delete the remaining data with `ensemble down {system} --volumes`"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Checks all requirements of the plan. Waits a minute for the ports of closed connections.

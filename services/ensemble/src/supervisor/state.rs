@@ -19,7 +19,7 @@ use command::{Node, has_role};
 use serde::{Deserialize, Serialize};
 
 use crate::compose::roles::system_of;
-use crate::compose::sizes::Size;
+use crate::compose::sizes::{Scaling, Size};
 
 /// The variable with the directory of all clusters of a user.
 const HOME: &str = "ENSEMBLE_HOME";
@@ -297,6 +297,14 @@ impl StateDirectory {
         self.path.join("volumes")
     }
 
+    /// Returns the volumes of a system's nodes with their names, whatever its present size is.
+    pub(crate) fn volumes_of(&self, scaling: &Scaling) -> Vec<(String, PathBuf)> {
+        let entries = fs::read_dir(self.volumes()).into_iter().flatten().flatten();
+        let named =
+            entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())));
+        named.filter(|(name, _)| scaling.number_of(name).is_some()).collect()
+    }
+
     /// Deletes volumes. Each is moved aside first, so that an interruption cannot leave a node with
     /// only some of its files.
     pub(crate) fn delete_volumes(&self, volumes: &BTreeSet<PathBuf>) -> Result<()> {
@@ -474,6 +482,11 @@ fn is_disk_full(error: &std::io::Error) -> bool {
 fn open_lock(path: &Path) -> Result<File> {
     let open = OpenOptions::new().create(true).read(true).write(true).truncate(false).open(path);
     open.with_context(|| format!("cannot open {}", path.display()))
+}
+
+/// Whether a volume has any data.
+pub(crate) fn has_files(volume: &Path) -> bool {
+    fs::read_dir(volume).is_ok_and(|mut entries| entries.next().is_some())
 }
 
 #[cfg(test)]

@@ -106,6 +106,9 @@ fn data_of_another_cluster_or_version_is_neither_deleted_nor_overlooked() {
 
     run("down raft-1 --volumes");
     assert!(sandbox.fail(&words("up raft-1 --detach"), 1).contains("second, empty cluster"));
+    // A supervisor that is already running refuses it too, whoever asks.
+    run("up console --detach");
+    assert!(sandbox.fail(&words("up raft-1 --detach"), 1).contains("second, empty cluster"));
 }
 
 #[test]

@@ -61,7 +61,6 @@ pub(crate) async fn run(
     }
     textbook::explain(&mut plan.units, arguments.textbook)?;
     directory.check_writable()?;
-    sizes::check_start(&topology, directory, &plan.services())?;
     preflight::check(&plan, running_certs).await?;
     sizes::store(&topology, directory, Some(&state), &sizes)?;
     let signals = stop_signals()?;
