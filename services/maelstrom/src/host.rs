@@ -11,7 +11,7 @@ mod results;
 
 use std::time::Duration;
 
-use fault_test::{Fault, Outcome};
+use fault_test::{Fault, INTERRUPTED, Outcome};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -40,7 +40,6 @@ const MAX_LAG_US: u64 = 20_000;
 const HOLD_US: u64 = 10_000;
 /// How long a silent node has to exit after its input is closed, in microseconds.
 const DIAGNOSIS_US: u64 = 2_000_000;
-const INTERRUPTED: &str = "the test was interrupted";
 
 /// Something that has happened outside the host. Nodes are numbered from 0.
 #[derive(Debug)]

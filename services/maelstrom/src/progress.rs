@@ -25,7 +25,7 @@ pub(crate) fn check_each_kind(history: &History) -> CheckResult {
     attempts.retain(|name, _| history.succeeded(name).next().is_none());
     let result = |violation| {
         let title = "Each kind of request succeeds at least once";
-        CheckResult::new("test/progress", title, checked, violation).liveness()
+        CheckResult::new("test/progress", title, checked, violation).timing_dependent()
     };
     let Some((name, indexes)) = attempts.into_iter().max_by_key(|(_, it)| it.len()) else {
         return result(None);
@@ -53,7 +53,7 @@ pub(crate) fn check_recovery(history: &History, outage: Option<&Outage>) -> Chec
     // The start, and each fault.
     let checked = 1 + history.faults.len();
     let result =
-        |violation| CheckResult::new("test/recovery", title, checked, violation).liveness();
+        |violation| CheckResult::new("test/recovery", title, checked, violation).timing_dependent();
     let Some(Outage { period_us, names, has_tried_all_nodes }) = outage else {
         let result = result(find_silent_node(history));
         if history.operations.iter().all(|operation| operation.response().is_none()) {
@@ -149,6 +149,6 @@ pub(crate) fn check_availability(history: &History, required: f64) -> CheckResul
     } else {
         "Every request succeeds".to_owned()
     };
-    let result = CheckResult::new("test/availability", title, total, violation).liveness();
+    let result = CheckResult::new("test/availability", title, total, violation).timing_dependent();
     CheckResult { limit: "the final requests are not counted", ..result }
 }

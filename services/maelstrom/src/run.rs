@@ -61,7 +61,7 @@ pub async fn run(
     directory: &Path,
     live: Option<(Live, mpsc::Receiver<Command>)>,
     on_progress: impl Fn(Progress),
-    next_signal: impl AsyncFnMut() -> StopSignal,
+    mut next_signal: impl AsyncFnMut() -> StopSignal,
 ) -> Result<TestRun> {
     let host = Host::new(options, seed);
     let cannot_write = || format!("cannot write to {}", directory.display());
@@ -100,8 +100,10 @@ pub async fn run(
         on_progress: &on_progress,
         _descendants: Descendants,
     };
-    driver.run(receiver, commands, next_signal).await?;
-    driver.finish(directory).with_context(cannot_write)
+    driver.run(receiver, commands, &mut next_signal).await?;
+    let mut test_run = driver.finish(directory).with_context(cannot_write)?;
+    test_run.note_interruption(next_signal()).await;
+    Ok(test_run)
 }
 
 struct Driver<'a> {
@@ -326,7 +328,10 @@ impl Driver<'_> {
         journal.flush()?;
         let names = host.names.nodes.clone();
         let (mut test_run, lost) = host.finish();
-        let was_overloaded = !options.ignore_overload && monitor.qualify(&mut test_run);
+        // Even a pass does not count, because a slow node meets fewer requests and races.
+        let remedy = "stop other programs, lower --rate or --node-count, or let the nodes send \
+                      fewer messages";
+        let was_overloaded = !options.ignore_overload && monitor.qualify(&mut test_run, remedy);
         let lost = lost.filter(|_| !was_overloaded);
         if test_run.verdict() == Verdict::Failed {
             counterexample::explain(&mut test_run, lost.as_ref(), &journal)?;

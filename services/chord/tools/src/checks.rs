@@ -59,7 +59,8 @@ impl Default for ChordChecks {
             one_ring: Verdict::new(
                 "chord/one-ring",
                 "In a stable ring, the successors form one ring in order, with every member",
-            ),
+            )
+            .timing_dependent(),
             own_interval: Verdict::new(
                 "chord/own-interval",
                 "A node is responsible only for the ids after its predecessor, up to its own id",
@@ -67,11 +68,13 @@ impl Default for ChordChecks {
             one_owner: Verdict::new(
                 "chord/one-owner",
                 "In a stable ring, exactly one node is responsible for each id",
-            ),
+            )
+            .timing_dependent(),
             member_count: Verdict::new(
                 "chord/member-count",
                 "In a stable ring, every node knows the right number of members",
-            ),
+            )
+            .timing_dependent(),
         }
     }
 }

@@ -8,6 +8,7 @@ mod kubectl;
 pub(super) mod output;
 mod pods;
 pub(super) mod show;
+mod topology;
 
 use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -20,7 +21,8 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use chassis::platform::StopSignals;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
-use fault_test::{Cluster, EXTRA_NODES, FaultKind, TestRun, Workload};
+use fault_test::overload::Monitor;
+use fault_test::{Cluster, EXTRA_NODES, FaultKind, TestRun, Verdict, Workload};
 use jiff::SignedDuration;
 use tokio::sync::watch;
 
@@ -107,6 +109,10 @@ pub(crate) struct Options {
     #[arg(long, value_name = "NAME", conflicts_with_all =
         ["length", "quick", "faults", "without_faults", "clients", "rate", "running"])]
     bug: Option<String>,
+    /// Report a missed deadline as a violation even if the machine is overloaded. Ensemble's own
+    /// tests use this, because they run side by side
+    #[arg(long, hide = true)]
+    ignore_overload: bool,
 }
 
 impl Arguments {
@@ -184,10 +190,9 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
             format!("only our own {system} can be tested; replace --endpoints with --running")
         })?;
         let output = Output::new(system, options.output.as_deref(), context)?;
-        output.remove_previous_run()?;
         let options = Options { length: options.length.or(Some(endpoints::LENGTH)), ..options };
         let plan = plan(workload, &options)?;
-        let test_run = endpoints::test(test, &options, &plan).await?;
+        let test_run = endpoints::test(test, &options, &plan, &output).await?;
         return conclude(&test.workload, &options, plan.seed, &test_run, &output, context);
     }
     let textbook = textbook::chosen(workload.system, options.textbook, context)?;
@@ -195,8 +200,8 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     let workload = textbook.map_or(workload, |textbook| textbook.workload);
     let context = &textbook::select(context, options.textbook);
     let output = Output::new(workload.system, options.output.as_deref(), context)?;
-    output.remove_previous_run()?;
     if let Some(name) = &options.bug {
+        output.remove_previous_run()?;
         return bug::run(workload, name, options.seed, &output, context.palette);
     }
     let plan = plan(workload, &options)?;
@@ -205,13 +210,17 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     }
     let mut test_run = if options.kubernetes {
         let pods = Pods::connect(workload, &options, &plan.kinds).await?;
-        test(workload, &options, &plan, Arc::new(pods), stop_signals()?).await?
+        test(workload, &options, &plan, Arc::new(pods), &output, stop_signals()?).await?
     } else if options.running {
-        test_processes(workload, &options, &plan, context, Volumes::new(), stop_signals()?).await?
+        let signals = stop_signals()?;
+        test_processes(workload, &options, &plan, context, Volumes::new(), &output, signals).await?
     } else {
+        check_new_cluster(workload, &options, context)?;
+        // The start of the cluster may already fail or be killed.
+        output.remove_previous_run()?;
         let signals = stop_signals()?;
         let work = async |context: &Context, volumes| {
-            test_processes(workload, &options, &plan, context, volumes, signals).await
+            test_processes(workload, &options, &plan, context, volumes, &output, signals).await
         };
         let context = cluster::prepare(&output.cluster(), plan.timing.settings, context)?;
         cluster::with_topology(workload.system, options.nodes, &context, work).await?
@@ -221,6 +230,24 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         failed.filter(|result| result.id == *id).for_each(|result| result.repair = Some(repair));
     }
     conclude(workload, &options, plan.seed, &test_run, &output, context)
+}
+
+/// Fails unless the system can start with `--nodes`, and is then large enough for `--faults`.
+fn check_new_cluster(workload: &Workload, options: &Options, context: &Context) -> Result<()> {
+    let Some(nodes) = options.nodes else { return Ok(()) };
+    context.topology()?.size(workload.system, Some(nodes))?;
+    check_size(workload, options, nodes as usize)
+}
+
+/// Fails if a fault in `--faults` needs more than this many nodes.
+fn check_size(workload: &Workload, options: &Options, nodes: usize) -> Result<()> {
+    for kind in &options.faults {
+        if let Some(minimum) = workload.nemesis.excludes_fault(*kind, nodes) {
+            let name = kind.name();
+            bail!("the fault {name} {minimum}; remove it from --faults, or test a larger cluster");
+        }
+    }
+    Ok(())
 }
 
 /// Fails unless the test may add nodes to the system.
@@ -303,11 +330,12 @@ async fn test_processes(
     plan: &fault_test::Options,
     context: &Context,
     volumes: Volumes,
+    output: &Output,
     signals: StopSignals,
 ) -> Result<TestRun> {
     let processes = Processes::new(workload.system, context, volumes).await?;
     processes.check_faults_are_enabled(&plan.kinds, workload.nemesis.role).await?;
-    test(workload, options, plan, Arc::new(processes), signals).await
+    test(workload, options, plan, Arc::new(processes), output, signals).await
 }
 
 async fn test(
@@ -315,26 +343,32 @@ async fn test(
     options: &Options,
     plan: &fault_test::Options,
     cluster: Arc<dyn Cluster>,
+    output: &Output,
     signals: StopSignals,
 ) -> Result<TestRun> {
-    let nodes = cluster.frontend().nodes(workload.nemesis.role).len();
-    for kind in &options.faults {
-        if let Some(minimum) = workload.nemesis.excludes_fault(*kind, nodes) {
-            let name = kind.name();
-            bail!("the fault {name} {minimum}; remove it from --faults, or test a larger cluster");
-        }
-    }
+    check_size(workload, options, cluster.frontend().nodes(workload.nemesis.role).len())?;
+    output.remove_previous_run()?;
     let panel = catalog::PANELS.iter().find(|panel| panel.system == workload.system);
     let panel = panel.context("the system has no panel")?;
     let display = ProgressDisplay::new(plan.seed, plan.length, plan.clients);
     let interruption = Interruption::listen(signals, "healing all faults", String::new());
     let interrupted = interruption.wait();
+    let monitor = Monitor::start().context("cannot start a thread")?;
     let on_progress = |progress| display.show(progress);
     let test_run = fault_test::run(workload, panel, cluster, plan, on_progress, interrupted).await;
     display.clear();
     let mut test_run = test_run.map_err(|failure| anyhow!("{failure}"))?;
-    test_run.problems.extend(interruption.problem());
+    test_run.note_interruption(interruption.wait()).await;
+    excuse_lateness(&mut test_run, &monitor, options);
     Ok(test_run)
+}
+
+/// Makes missed deadlines inconclusive if the machine was overloaded. A run that passed anyway
+/// stays passed, because it has checked every guarantee under every fault.
+fn excuse_lateness(test_run: &mut TestRun, monitor: &Monitor, options: &Options) {
+    if test_run.verdict() != Verdict::Passed && !options.ignore_overload {
+        monitor.qualify(test_run, "stop other programs, or lower --rate or --clients");
+    }
 }
 
 /// Tells whether a signal has asked the test to end early.
@@ -361,11 +395,6 @@ impl Interruption {
     async fn wait(&self) {
         // The sender lives as long as the process.
         let _ = self.0.clone().wait_for(|is_interrupted| *is_interrupted).await;
-    }
-
-    /// An interrupted test cannot pass, because the rest of it might have found a violation.
-    fn problem(&self) -> Option<String> {
-        self.0.borrow().then(|| "the test was interrupted".to_owned())
     }
 }
 

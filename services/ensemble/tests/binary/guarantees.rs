@@ -65,7 +65,7 @@ fn every_textbook_version_passes_without_faults() {
 #[ignore = "waits a minute for a recovery; CI runs it with --ignored"]
 fn textbook_version_fails_under_faults_and_names_the_repair() {
     let test = ["test", "multicast", "--textbook", "--quick", "--rate", "10", "--faults", "kill"];
-    let output = Sandbox::new().run(&test);
+    let output = Sandbox::new().run(&[&test[..], &["--ignore-overload"]].concat());
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(3), "{text}");
     assert_eq!(text.matches("Violated: ").count(), text.matches("Repair: ").count(), "{text}");
@@ -155,6 +155,10 @@ fn single_node_passes_and_says_what_it_does_not_promise() {
     assert!(text.contains("even the leader\" is not promised at this size"), "{text}");
     let error = sandbox.fail(&test("bridge"), 1);
     assert!(error.contains("bridge needs at least 3 nodes"), "{error}");
+    sandbox.fail(&["test", "raft", "--nodes", "99"], 1);
+    sandbox.fail(&["test", "raft", "--running"], 1);
+    let results = sandbox.path().join(".ensemble/test/raft/results.json");
+    assert!(results.exists(), "a rejected command deleted the previous results");
 }
 
 #[test]

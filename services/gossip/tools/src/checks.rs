@@ -45,15 +45,18 @@ impl Default for GossipChecks {
             same_members: Verdict::new(
                 "gossip/same-members",
                 "Members that see each other agree on the membership",
-            ),
+            )
+            .timing_dependent(),
             same_rumors: Verdict::new(
                 "gossip/same-rumors",
                 "Members that see each other converge to the same rumors and keys",
-            ),
+            )
+            .timing_dependent(),
             symmetric_peers: Verdict::new(
                 "gossip/symmetric-peers",
                 "A node is a peer of each of its peers",
-            ),
+            )
+            .timing_dependent(),
             is_textbook: false,
             nodes: BTreeMap::new(),
             last_change: 0,

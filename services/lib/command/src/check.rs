@@ -221,6 +221,10 @@ pub async fn report(
         }
         return Err(Failure::silent(VIOLATED));
     }
+    let incomplete = guarantees
+        .iter()
+        .filter_map(|guarantee| Some(format!("{}: {}", guarantee.title, guarantee.doubt()?)));
+    let doubts: Vec<_> = doubts.iter().cloned().chain(incomplete).collect();
     if doubts.is_empty() {
         return Ok(());
     }
@@ -234,6 +238,7 @@ fn table(guarantees: &[Guarantee]) -> String {
         let verdict = match guarantee.passed {
             Some(true) => Cell::painted("passed", Colour::Green),
             Some(false) => Cell::painted("failed", Colour::Red),
+            None if guarantee.is_incomplete => Cell::painted("inconclusive", Colour::Yellow),
             None => Cell::painted("no events", Colour::BrightBlack),
         };
         table.row([verdict, guarantee.checked.into(), (&guarantee.title).into()]);

@@ -5,12 +5,14 @@
 //! nodes come from different moments, and a restarted node may know less. Ambiguous observations
 //! are skipped.
 //!
-//! Memory use is bounded: at a limit, a check ignores new observations or drops its oldest ones.
-//! The checks assume that each system has only one cluster.
+//! Memory use is bounded: a check remembers only a [`Window`] of its observations, and becomes
+//! inconclusive if it needs one that it has dropped. The checks assume that each system has only
+//! one cluster.
 
 mod fields;
 mod processes;
 mod verdict;
+mod window;
 
 use std::fmt::Debug;
 
@@ -19,6 +21,7 @@ use serde_json::Value;
 pub use self::fields::{clock, field, hash, list, number, optional};
 pub use self::processes::{Changes, NODES_LIMIT, Processes, is_restart, is_surely_running};
 pub use self::verdict::{Guarantee, Verdict};
+pub use self::window::Window;
 
 /// A gap between two calls counts as this many milliseconds at most, so that a computer that wakes
 /// up does not appear to have observed a quiet cluster all night.

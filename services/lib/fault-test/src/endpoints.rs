@@ -134,3 +134,56 @@ impl Frontend for Endpoints {
         std::fs::read(name)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use history::{OPERATIONS_LIMIT, Verdict};
+
+    use super::*;
+    use crate::{Client, InKubernetes, NemesisConfig};
+
+    async fn fill_the_history(mut client: Client) -> Result<(), Failure> {
+        (0..OPERATIONS_LIMIT).for_each(|_| client.begin("read", ()).succeeded(()));
+        client.wait_for(pending::<()>()).await;
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn full_history_ends_the_test_as_inconclusive() {
+        let nemesis = NemesisConfig::of_processes("");
+        let workload = Workload {
+            system: "",
+            about: "",
+            client: |client| Box::pin(fill_the_history(client)),
+            finish: None,
+            check: |_| Vec::new(),
+            limits: &[],
+            nemesis,
+            at_endpoints: None,
+            in_kubernetes: InKubernetes::Unsupported { reason: "" },
+        };
+        let test = AtEndpoints {
+            workload,
+            not_checked: &[],
+            probe: |_| Box::pin(async { Ok(Vec::new()) }),
+            clean_up: |_, _| Box::pin(async { Ok(()) }),
+            clean_up_command: |_| String::new(),
+        };
+        let period = Duration::from_secs(1);
+        let options = Options {
+            seed: 0,
+            length: Some(Duration::from_secs(120)),
+            clients: 1,
+            period,
+            kinds: Vec::new(),
+            short_fault: period,
+            timing: nemesis.timing,
+        };
+        let endpoints = Arc::new(Endpoints::new(Vec::new(), Connector::new(None), period));
+        let test_run = run_at_endpoints(&test, endpoints, &options, |_| (), pending()).await;
+        assert_eq!(test_run.verdict(), Verdict::Inconclusive);
+        assert_eq!(test_run.problems, [HISTORY_IS_FULL]);
+    }
+}

@@ -173,7 +173,7 @@ impl Observer {
     pub(crate) fn unchecked_guarantee(&self, is_promised: impl Fn(&str) -> bool) -> Option<String> {
         let checker = &mut lock(&self.state).checker;
         checker.tick(now());
-        let mut guarantees = checker.all().into_iter();
+        let mut guarantees = checker.all().into_iter().filter(|guarantee| !guarantee.is_incomplete);
         guarantees.find(|it| it.passed.is_none() && is_promised(it.id)).map(|it| it.title)
     }
 
@@ -249,10 +249,17 @@ impl ObservedNode {
 }
 
 fn check_result(guarantee: Guarantee) -> CheckResult {
-    let Guarantee { id, title, passed, checked, evidence, .. } = guarantee;
+    let doubt = guarantee.doubt();
+    let Guarantee { id, title, passed, checked, evidence, depends_on_timing, .. } = guarantee;
     let violation = || Violation { reason: evidence.join("\n"), operations: Vec::new() };
     let violation = (passed == Some(false)).then(violation);
-    CheckResult::new(id, title, usize::try_from(checked).unwrap_or(usize::MAX), violation)
+    let checked = usize::try_from(checked).unwrap_or(usize::MAX);
+    let result =
+        CheckResult { depends_on_timing, ..CheckResult::new(id, title, checked, violation) };
+    match doubt {
+        Some(doubt) => result.inconclusive(doubt),
+        None => result,
+    }
 }
 
 fn lock(state: &Mutex<ObserverState>) -> MutexGuard<'_, ObserverState> {

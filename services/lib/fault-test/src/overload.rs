@@ -1,8 +1,7 @@
 //! Notices when the machine is too busy for a fair test.
 //!
-//! A node without processor time looks like a node that is stuck, and one that is slow meets fewer
-//! requests and races. So after an overload a test cannot pass, and cannot blame a node for being
-//! late. A wrong response is wrong at any speed.
+//! A node without processor time looks like a node that is stuck, so a test must not blame a node
+//! for being late during an overload. A wrong response is wrong at any speed.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,7 +10,7 @@ use std::{io, thread};
 
 use crate::test_run::TestRun;
 
-/// A timer of the host may be this late. It is the shortest timeout of a client.
+/// A timer may be this late. It is the shortest timeout of a client.
 const LATENESS_LIMIT: Duration = Duration::from_secs(1);
 /// The processor time that a probe uses. It spans several time slices of the scheduler.
 const PROBE_WORK: Duration = Duration::from_millis(15);
@@ -47,23 +46,21 @@ impl Monitor {
         let shared = delays.clone();
         let (stop, stopped) = mpsc::channel();
         thread::Builder::new().spawn(move || {
+            let started = Instant::now();
+            let mut due = PROBE_INTERVAL;
             while stopped.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                lock(&shared).add_timer(due, started.elapsed());
                 let slowdown = probe();
                 lock(&shared).add_probe(slowdown);
+                due = started.elapsed() + PROBE_INTERVAL;
             }
         })?;
         Ok(Self { delays, _stop: stop })
     }
 
-    /// Records a timer of the host, with times since the start.
+    /// Records when one of the caller's timers was due and when it fired, both since the start.
     pub fn add_timer(&self, due: Duration, now: Duration) {
-        let lateness = now.saturating_sub(due);
-        if LATENESS_LIMIT <= lateness {
-            lock(&self.delays).standstill.get_or_insert_with(|| {
-                let [due, lateness] = [due, lateness].map(|time| time.as_secs_f64());
-                format!("at {due:.1} s the test stood still for {lateness:.1} s")
-            });
-        }
+        lock(&self.delays).add_timer(due, now);
     }
 
     /// Forgets all delays so far.
@@ -71,20 +68,28 @@ impl Monitor {
         *lock(&self.delays) = Delays::default();
     }
 
-    /// After an overload, makes the run inconclusive unless it has violated safety. Returns whether
-    /// there was an overload.
-    pub fn qualify(&self, test_run: &mut TestRun) -> bool {
+    /// After an overload, makes the run inconclusive unless it has a violation that does not depend
+    /// on timing. `remedy` tells the user how to lighten the load. Returns whether there was an
+    /// overload.
+    pub fn qualify(&self, test_run: &mut TestRun, remedy: &str) -> bool {
         let Some(evidence) = lock(&self.delays).evidence() else { return false };
         test_run.results.iter_mut().for_each(|result| result.excuse("the overload"));
-        test_run.problems.push(format!(
-            "the machine was overloaded: {evidence}; stop other programs, lower --rate or \
-             --node-count, or let the nodes send fewer messages"
-        ));
+        test_run.problems.push(format!("the machine was overloaded: {evidence}; {remedy}"));
         true
     }
 }
 
 impl Delays {
+    fn add_timer(&mut self, due: Duration, now: Duration) {
+        let lateness = now.saturating_sub(due);
+        if LATENESS_LIMIT <= lateness {
+            self.standstill.get_or_insert_with(|| {
+                let [due, lateness] = [due, lateness].map(|time| time.as_secs_f64());
+                format!("at {due:.1} s the test stood still for {lateness:.1} s")
+            });
+        }
+    }
+
     fn add_probe(&mut self, slowdown: u32) {
         self.probes += 1;
         self.slow_probes += usize::from(SLOWDOWN_LIMIT <= slowdown);
@@ -136,15 +141,17 @@ mod tests {
     }
 
     #[test]
-    fn overload_excuses_only_violations_of_liveness() {
-        for (is_liveness, expected) in [(true, Verdict::Inconclusive), (false, Verdict::Failed)] {
+    fn overload_excuses_only_violations_that_depend_on_timing() {
+        for (depends_on_timing, expected) in
+            [(true, Verdict::Inconclusive), (false, Verdict::Failed)]
+        {
             let violation = Violation { reason: String::new(), operations: Vec::new() };
             let result = CheckResult::new("id", "", 1, Some(violation));
-            let results = vec![CheckResult { is_liveness, ..result }];
+            let results = vec![CheckResult { depends_on_timing, ..result }];
             let mut test_run = TestRun { results, ..TestRun::default() };
             let monitor = Monitor::start().unwrap();
             monitor.add_timer(Duration::ZERO, LATENESS_LIMIT);
-            monitor.qualify(&mut test_run);
+            monitor.qualify(&mut test_run, "");
             assert_eq!(test_run.verdict(), expected);
         }
     }

@@ -282,8 +282,9 @@ impl Test<'_> {
         let violation =
             self.outage.clone().map(|reason| Violation { reason, operations: Vec::new() });
         let title = "While some nodes are down or partitioned, the others serve all requests";
-        (applies && self.nemesis.config.fails_over)
-            .then(|| CheckResult::new(FAILOVER_ID, title, self.failovers, violation))
+        (applies && self.nemesis.config.fails_over).then(|| {
+            CheckResult::new(FAILOVER_ID, title, self.failovers, violation).timing_dependent()
+        })
     }
 
     /// Waits until all processes run, their views show that they have recovered, and as many new
@@ -347,7 +348,9 @@ impl Test<'_> {
         let applies = self.stuck.is_some() || !self.options.kinds.is_empty();
         let checked = self.nemesis.faults.iter().filter(|fault| fault.problem.is_none()).count();
         let title = "The system recovers from every fault";
-        let result = |violation| CheckResult::new("test/recovery", title, checked, violation);
+        let result = |violation| {
+            CheckResult::new("test/recovery", title, checked, violation).timing_dependent()
+        };
         let result = match self.stuck {
             // A system that never became ready has had no fault to recover from.
             Some(reason) if self.nemesis.faults.is_empty() => result(None).inconclusive(reason),

@@ -1,12 +1,19 @@
 //! The result of a whole fault test.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use history::{CheckResult, Fault, FaultKind, History, Verdict};
 use serde::Serialize;
+use tokio::time::timeout;
 
 use crate::observer::{NodeEvent, NodeTimeline};
 use crate::recorder::shows_progress;
+
+/// Why a test that got a signal is inconclusive.
+pub const INTERRUPTED: &str = "the test was interrupted";
+/// How long the runtime gets to deliver a signal that arrived while a checker kept it busy.
+const SIGNAL_DELAY: Duration = Duration::from_millis(20);
 
 /// The result of a fault test.
 #[derive(Clone, Debug, Default)]
@@ -101,6 +108,15 @@ impl TestRun {
             Verdict::Passed
         } else {
             Verdict::Inconclusive
+        }
+    }
+
+    /// Keeps the run from passing if `interrupted` has completed, even if that happened only during
+    /// the final check. The rest of an interrupted test might have found a violation.
+    pub async fn note_interruption(&mut self, interrupted: impl Future) {
+        let is_noted = self.problems.iter().any(|problem| problem == INTERRUPTED);
+        if !is_noted && timeout(SIGNAL_DELAY, interrupted).await.is_ok() {
+            self.problems.push(INTERRUPTED.to_owned());
         }
     }
 

@@ -30,10 +30,10 @@ pub struct CheckResult {
     /// replicas that never agree. It does not change the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seen: Option<String>,
-    /// Whether the guarantee says that something happens eventually, so that a correct node can
-    /// violate it by running out of time.
+    /// Whether a correct node can violate the guarantee just by being slow. This is true of
+    /// liveness properties, and of guarantees that rely on a timeout to detect failures.
     #[serde(skip)]
-    pub is_liveness: bool,
+    pub depends_on_timing: bool,
 }
 
 /// The result of a check, or of a whole test.
@@ -94,20 +94,20 @@ impl CheckResult {
             repair: None,
             inconclusive_reason,
             seen: None,
-            is_liveness: false,
+            depends_on_timing: false,
         }
     }
 
-    /// Marks the guarantee as a liveness property.
+    /// Marks the guarantee as one that [depends on timing](Self::depends_on_timing).
     #[must_use]
-    pub fn liveness(self) -> Self {
-        Self { is_liveness: true, ..self }
+    pub fn timing_dependent(self) -> Self {
+        Self { depends_on_timing: true, ..self }
     }
 
-    /// Makes a liveness violation inconclusive, because the nodes did not get a fair chance. The
-    /// `cause` is a noun such as "the overload". Nothing excuses a safety violation.
+    /// Makes a violation inconclusive if it depends on timing, because the nodes did not get a fair
+    /// chance. The `cause` is a noun such as "the overload". Other violations stand.
     pub fn excuse(&mut self, cause: &str) {
-        if let Some(violation) = self.violation.take_if(|_| self.is_liveness) {
+        if let Some(violation) = self.violation.take_if(|_| self.depends_on_timing) {
             let what = violation.reason.lines().next().unwrap_or_default();
             let what = what.trim_end_matches([':', '.']);
             self.inconclusive_reason = Some(format!("{what}, perhaps because of {cause}"));

@@ -69,9 +69,10 @@ impl Host {
         }
         let Findings { mut results, figures, lost } = findings;
         let title = "The nodes keep running, and follow the protocol";
-        let is_liveness = self.mistake.as_ref().is_some_and(|(_, mistake)| mistake.is_lateness());
+        let depends_on_timing =
+            self.mistake.as_ref().is_some_and(|(_, mistake)| mistake.is_lateness());
         let protocol = CheckResult::new("test/protocol", title, self.messages as usize, violation);
-        results.push(CheckResult { is_liveness, ..protocol });
+        results.push(CheckResult { depends_on_timing, ..protocol });
         let nodes = nodes.iter().map(|node| timeline(node, &history)).collect();
         let problems = self.problems;
         let test_run = TestRun { history, results, problems, nodes, events, ..TestRun::default() };
@@ -96,7 +97,7 @@ impl Host {
         }
         if self.is_aborted {
             findings.lost = None;
-            for result in findings.results.iter_mut().filter(|result| result.is_liveness) {
+            for result in findings.results.iter_mut().filter(|result| result.depends_on_timing) {
                 result.violation = None;
                 result.seen = None;
                 result.inconclusive_reason = Some("the test stopped early".to_owned());

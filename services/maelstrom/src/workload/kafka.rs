@@ -166,7 +166,7 @@ impl Kafka {
         let title = "In the end the polls of every node reach the end of every log";
         let result = |violation| {
             CheckResult::new("kafka/convergence", title, self.acknowledged.len(), violation)
-                .liveness()
+                .timing_dependent()
         };
         let unfinished = self.final_readers.iter().find_map(|(client, reader)| {
             let polls = history.of("poll").filter(|(_, poll)| poll.client == *client as u64);

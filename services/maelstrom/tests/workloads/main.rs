@@ -131,6 +131,15 @@ fn node_that_rejects_everything_is_not_said_to_serve_requests() {
 }
 
 #[test]
+fn responses_that_fill_the_history_are_inconclusive() {
+    fn huge_ids(state: &mut Value, _: &Value) -> Value {
+        json!({ "id": format!("{}{}", add(state, 1), "x".repeat(1 << 19)) })
+    }
+    let flags = "-w unique-ids --node-count 1 --time-limit 2 --rate 200";
+    assert_inconclusive("the responses in the history exceeded", flags, || local(huge_ids));
+}
+
+#[test]
 fn final_reads_cover_all_keys_even_if_that_outlasts_the_timeout() {
     let options = "--node-count 2 --time-limit 1 --rate 300 --max-writes-per-key 2 \
                    --convergence-timeout 0.02";

@@ -1,10 +1,8 @@
 //! Checks the guarantees of the group on the views of its nodes.
 
-use std::collections::BTreeMap;
-
 use anyhow::anyhow;
 use command::checks::{
-    Changes, Checks, Observation, Processes, Time, Verdict, field, hash, list, number,
+    Changes, Checks, Observation, Processes, Time, Verdict, Window, field, hash, list, number,
 };
 use serde_json::Value;
 
@@ -24,7 +22,7 @@ pub(crate) fn all() -> Box<dyn Checks> {
             "multicast/majority",
             "A minority of the nodes forms no view, so it delivers nothing new",
         ),
-        known: BTreeMap::new(),
+        known: Window::default(),
         is_textbook: false,
     })
 }
@@ -42,7 +40,7 @@ struct GroupChecks {
     order: Verdict,
     majority: Verdict,
     /// The hash of the text of each delivered batch, and the timestamp of its predecessor.
-    known: BTreeMap<Timestamp, (u64, Timestamp)>,
+    known: Window<Timestamp, (u64, Timestamp), MAX_BATCHES>,
     /// Whether the latest view came from the textbook version, which has no view changes.
     is_textbook: bool,
 }
@@ -63,16 +61,16 @@ impl GroupChecks {
         let (_, mut previous, _) = delivered.next()?;
         for (_, timestamp, text_hash) in delivered {
             let observed = (text_hash, previous);
-            let known = *self.known.entry(timestamp).or_insert(observed);
+            let Some(&mut known) = self.known.entry(timestamp, || observed) else {
+                self.order.mark_incomplete();
+                return result;
+            };
             previous = timestamp;
             if known != observed {
                 let clock = timestamp.clock;
                 return Some(Err(anyhow!("t{clock} differs from what another member delivered")));
             }
             result = Some(Ok(()));
-        }
-        while self.known.len() > MAX_BATCHES {
-            self.known.pop_first();
         }
         result
     }
@@ -100,7 +98,7 @@ impl Checks for GroupChecks {
     }
 
     fn reset(&mut self) {
-        self.known.clear();
+        self.known = Window::default();
     }
 
     fn verdicts(&mut self) -> Vec<&mut Verdict> {

@@ -114,7 +114,7 @@ fn check_progress(history: &History) -> CheckResult {
         }
     }
     let title = "Every request gets a response while there is no fault";
-    CheckResult::new("primes/progress", title, checked, violation)
+    CheckResult::new("primes/progress", title, checked, violation).timing_dependent()
 }
 
 #[cfg(test)]

@@ -146,7 +146,8 @@ impl Default for RaftChecks {
             match_index: Verdict::new(
                 "raft/match-index",
                 "The log of a follower is at least as long as its leader knew it to be 5 s before",
-            ),
+            )
+            .timing_dependent(),
         }
     }
 }
@@ -279,7 +280,11 @@ impl RaftChecks {
 
     fn check_leader(&mut self, at: u64, node: &Observation, view: &View, processes: &Processes) {
         let (Some(leader), Some(started)) = (view.known_leader(), node.started) else { return };
-        self.terms.record_leader(view.term, leader, at, started, node.key);
+        if !self.terms.record_leader(view.term, leader, at, started, node.key) {
+            self.election_safety.mark_incomplete();
+            self.leader_completeness.mark_incomplete();
+            return;
+        }
         self.election_safety.check(at, None);
         if !view.is_leader {
             return;

@@ -1,10 +1,8 @@
 //! The guarantees of the job runner.
 
-use std::collections::BTreeMap;
-
 use anyhow::anyhow;
 use command::checks::{
-    Changes, Checks, Observation, Processes, Time, Verdict, ViewChecks, field, list,
+    Changes, Checks, Observation, Processes, Time, Verdict, ViewChecks, Window, field, list,
 };
 use serde_json::Value;
 
@@ -25,8 +23,8 @@ impl Default for TaskChecks {
         let title = "A worker runs no more tasks than it has slots";
         let views = ViewChecks::new(&[("tasks/slots", title, within_slots)]);
         let title = "No worker keeps an attempt after a later one has started";
-        let overlap = Verdict::new("tasks/no-overlap", title);
-        Self { views, overlap, newest: BTreeMap::new() }
+        let overlap = Verdict::new("tasks/no-overlap", title).timing_dependent();
+        Self { views, overlap, newest: Window::default() }
     }
 }
 
@@ -57,7 +55,7 @@ struct TaskChecks {
     views: ViewChecks,
     overlap: Verdict,
     /// By the id of the task.
-    newest: BTreeMap<u64, NewestAttempt>,
+    newest: Window<u64, NewestAttempt, TASKS_LIMIT>,
 }
 
 impl Checks for TaskChecks {
@@ -71,7 +69,10 @@ impl Checks for TaskChecks {
                 worker: node.name.to_owned(),
                 overlap_seen_ms: None,
             };
-            let newest = self.newest.entry(task).or_insert_with(current);
+            let Some(newest) = self.newest.entry(task, current) else {
+                self.overlap.mark_incomplete();
+                continue;
+            };
             if newest.number < attempt {
                 *newest = current();
             }
@@ -84,13 +85,10 @@ impl Checks for TaskChecks {
             });
             self.overlap.check(time.at, evidence);
         }
-        while self.newest.len() > TASKS_LIMIT {
-            self.newest.pop_first();
-        }
     }
 
     fn reset(&mut self) {
-        self.newest.clear();
+        self.newest = Window::default();
     }
 
     fn verdicts(&mut self) -> Vec<&mut Verdict> {

@@ -137,7 +137,7 @@ fn check_progress(history: &History) -> CheckResult {
         Some(Violation { reason, operations: vec![*index] })
     });
     let title = "Every request gets a response while there is no fault";
-    CheckResult::new("text/progress", title, fault_free.len(), violation)
+    CheckResult::new("text/progress", title, fault_free.len(), violation).timing_dependent()
 }
 
 #[cfg(test)]

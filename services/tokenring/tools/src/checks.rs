@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use command::checks::{Changes, Checks, Observation, Processes, Time, Verdict, clock, field};
+use command::checks::{
+    Changes, Checks, Observation, Processes, Time, Verdict, Window, clock, field,
+};
 use serde_json::Value;
 
 /// The maximum number of recorded locks. The smallest fencing tokens are dropped first.
@@ -12,7 +14,7 @@ const MAX_LOCKS: usize = 10_000;
 #[derive(Debug)]
 pub(crate) struct LockChecks {
     /// The node that granted each lock, by fencing token.
-    locks: BTreeMap<u64, String>,
+    locks: Window<u64, String, MAX_LOCKS>,
     /// The last fencing token in the view of each node.
     highest: BTreeMap<String, u64>,
     unique: Verdict,
@@ -24,7 +26,7 @@ impl Default for LockChecks {
         let unique = "No two nodes grant the same fencing token";
         let monotonic = "The fencing token never decreases at a node";
         Self {
-            locks: BTreeMap::new(),
+            locks: Window::default(),
             highest: BTreeMap::new(),
             unique: Verdict::new("tokenring/unique", unique),
             monotonic: Verdict::new("tokenring/monotonic", monotonic),
@@ -52,13 +54,13 @@ impl Checks for LockChecks {
         if let Some(fencing_token) =
             view.get("lock").and_then(|lock: &Value| field(lock, "fencing_token"))
         {
+            let Some(first) = self.locks.entry(fencing_token, || key.to_owned()) else {
+                return self.unique.mark_incomplete();
+            };
             // A process is not identified reliably on a busy machine, so only nodes are compared.
-            let other = self.locks.insert(fencing_token, key.to_owned()).filter(|it| it != key);
-            let violation = other.map(|other| format!("{fencing_token}: at {other} and at {key}"));
+            let violation =
+                (first != key).then(|| format!("{fencing_token}: at {first} and at {key}"));
             self.unique.check(at, violation);
-            if self.locks.len() > MAX_LOCKS {
-                self.locks.pop_first();
-            }
         }
     }
 

@@ -64,7 +64,7 @@ pub(super) fn check_no_loss(history: &History) -> CheckResult {
         Some(Violation { reason, operations })
     });
     let title = "Every request gets the reply of a worker, even if workers die";
-    CheckResult::new("broker/no-lost-requests", title, requests.len(), violation)
+    CheckResult::new("broker/no-lost-requests", title, requests.len(), violation).timing_dependent()
 }
 
 /// Returns the first later requests of the same client and service that succeeded without a fault

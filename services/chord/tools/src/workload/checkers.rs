@@ -86,7 +86,8 @@ fn progress(history: &History) -> CheckResult {
         operations: vec![*index],
     });
     let title = "After the faults, every node accepts a write and finds every key";
-    let result = CheckResult::new("chord/progress", title, last.len(), violation);
+    let result =
+        CheckResult::new("chord/progress", title, last.len(), violation).timing_dependent();
     if last.iter().all(|(_, operation)| operation.response().is_some()) {
         result
     } else {

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::Tls;
 use chassis::client::channel::{Connector, is_address, needs_tls};
+use fault_test::overload::Monitor;
 use fault_test::{AtEndpoints, Endpoints, TestRun};
 
 use super::cluster::OPERATION_TIMEOUT;
+use super::output::Output;
 use super::show::ProgressDisplay;
-use super::{Interruption, Options};
+use super::{Interruption, Options, excuse_lateness};
 use crate::supervisor::stop_signals;
 
 /// The default of `--for`.
@@ -20,6 +22,7 @@ pub(super) async fn test(
     test: &AtEndpoints,
     options: &Options,
     plan: &fault_test::Options,
+    output: &Output,
 ) -> Result<TestRun> {
     let has_certs = options.certs.is_some();
     let addresses = options.endpoints.iter().map(|endpoint| address(endpoint, has_certs));
@@ -30,18 +33,21 @@ pub(super) async fn test(
     for warning in (test.probe)(endpoints.clone()).await.map_err(|it| anyhow!("{it}"))? {
         eprintln!("ensemble: {warning}");
     }
+    output.remove_previous_run()?;
     let command = (test.clean_up_command)(&endpoints);
     let remedy = format!(", but then you must run `{command}`");
     let interruption =
         Interruption::listen(stop_signals()?, "removing the data of the test", remedy);
     let interrupted = interruption.wait();
+    let monitor = Monitor::start().context("cannot start a thread")?;
     eprintln!("ensemble: writing only below {}/, which is removed in the end", endpoints.run);
     eprintln!("ensemble: this test injects no fault, so inject yours now");
     let display = ProgressDisplay::new(plan.seed, plan.length, plan.clients);
     let on_progress = |progress| display.show(progress);
     let test_run = fault_test::run_at_endpoints(test, endpoints, plan, on_progress, interrupted);
     let mut test_run = test_run.await;
-    test_run.problems.extend(interruption.problem());
+    test_run.note_interruption(interruption.wait()).await;
+    excuse_lateness(&mut test_run, &monitor, options);
     display.clear();
     Ok(test_run)
 }

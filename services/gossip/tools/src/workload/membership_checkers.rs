@@ -98,7 +98,8 @@ fn check_no_false_deaths(history: &History, stalls: &[Stall]) -> CheckResult {
     let checked = history.of("members").count();
     let violation = false_death.or_else(|| still_down(history));
     let title = "A healthy member is not declared down, and a member that returns is up again";
-    let result = CheckResult::new("gossip/no-false-deaths", title, checked, violation);
+    let result =
+        CheckResult::new("gossip/no-false-deaths", title, checked, violation).timing_dependent();
     let end_us = history.operations.last().map_or(0, |last| last.began_us);
     let mut seconds = (AFTERMATH_US..end_us).step_by(SECOND_US as usize);
     if seconds.all(|at_us| has_cause(history, stalls, &[], at_us)) {
@@ -162,7 +163,7 @@ fn check_deaths_are_noticed(history: &History, stalls: &[Stall]) -> CheckResult 
         }
     }
     let title = "A member that is killed, paused or partitioned is declared down by the others";
-    CheckResult::new("gossip/deaths-noticed", title, noticed, violation)
+    CheckResult::new("gossip/deaths-noticed", title, noticed, violation).timing_dependent()
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ pub(super) fn check_no_lost_texts(history: &History) -> CheckResult {
         }
     }
     let title = "A text reaches every member, also one that was partitioned or paused";
-    CheckResult::new("gossip/no-lost-texts", title, checked, violation)
+    CheckResult::new("gossip/no-lost-texts", title, checked, violation).timing_dependent()
 }
 
 /// Checks that each final read shows the latest write that must survive, or a later one.
@@ -135,7 +135,7 @@ fn check_convergence(history: &History) -> CheckResult {
         }
     }
     let title = "All members converge to the same values";
-    CheckResult::new("gossip/convergence", title, checked, violation)
+    CheckResult::new("gossip/convergence", title, checked, violation).timing_dependent()
 }
 
 /// Checks that a write has a greater version than those that it must replace.

@@ -18,8 +18,8 @@ pub struct Guarantee {
     pub system: &'static str,
     /// The guarantee as a sentence.
     pub title: String,
-    /// `None` while the result is inconclusive because nothing was checked. Once false, it stays
-    /// false.
+    /// `None` while the result is inconclusive, because nothing was checked or because the check
+    /// [is incomplete](Self::is_incomplete). Once false, it stays false.
     pub passed: Option<bool>,
     /// When the result last changed, in milliseconds since 1970; 0 while it is inconclusive.
     pub since: u64,
@@ -27,6 +27,19 @@ pub struct Guarantee {
     pub checked: u64,
     /// The evidence of the violation, 5 pieces at most.
     pub evidence: Vec<String>,
+    /// Whether an observation was too old for the check's [`Window`](super::Window), so that a
+    /// violation may have gone unnoticed.
+    pub is_incomplete: bool,
+    /// Whether a correct node can violate the guarantee just by being slow.
+    #[serde(skip)]
+    pub depends_on_timing: bool,
+}
+
+impl Guarantee {
+    /// Why the guarantee cannot pass, however long the nodes are observed.
+    pub fn doubt(&self) -> Option<&'static str> {
+        self.is_incomplete.then_some("a node reported something older than the check remembers")
+    }
 }
 
 /// The current result for a guarantee, and how much of it has been reported.
@@ -43,13 +56,37 @@ impl Verdict {
     /// Returns an inconclusive verdict. The `id` begins with the name of the system and a slash.
     pub fn new(id: &'static str, title: impl Into<String>) -> Self {
         let system = id.split('/').next().unwrap_or_default();
-        let passed = None;
-        let since = 0;
-        let checked = 0;
-        let evidence = Vec::new();
-        let guarantee =
-            Guarantee { id, system, title: title.into(), passed, since, checked, evidence };
+        let guarantee = Guarantee {
+            id,
+            system,
+            title: title.into(),
+            passed: None,
+            since: 0,
+            checked: 0,
+            evidence: Vec::new(),
+            is_incomplete: false,
+            depends_on_timing: false,
+        };
         Self { guarantee, changed: false, reported: (0, 0) }
+    }
+
+    /// Marks the guarantee as one that [depends on timing](Guarantee::depends_on_timing).
+    #[must_use]
+    pub fn timing_dependent(mut self) -> Self {
+        self.guarantee.depends_on_timing = true;
+        self
+    }
+
+    /// Records an observation that could not be checked, because the check has forgotten what to
+    /// compare it with. The guarantee can still fail, but it can no longer pass.
+    pub fn mark_incomplete(&mut self) {
+        let guarantee = &mut self.guarantee;
+        self.changed |= !guarantee.is_incomplete;
+        guarantee.is_incomplete = true;
+        if guarantee.passed == Some(true) {
+            guarantee.passed = None;
+            guarantee.since = 0;
+        }
     }
 
     /// Records a checked observation. The guarantee fails if there are any `violations`.
@@ -58,7 +95,7 @@ impl Verdict {
         guarantee.checked = guarantee.checked.saturating_add(1);
         let mut violations = violations.into_iter().peekable();
         let passed = violations.peek().is_none() && guarantee.passed != Some(false);
-        if guarantee.passed != Some(passed) {
+        if guarantee.passed != Some(passed) && !(passed && guarantee.is_incomplete) {
             guarantee.passed = Some(passed);
             guarantee.since = at;
             self.changed = true;
@@ -79,7 +116,9 @@ impl Verdict {
     /// Makes the verdict inconclusive again.
     pub fn reset(&mut self) {
         let title = std::mem::take(&mut self.guarantee.title);
+        let depends_on_timing = self.guarantee.depends_on_timing;
         *self = Self { changed: true, ..Self::new(self.guarantee.id, title) };
+        self.guarantee.depends_on_timing = depends_on_timing;
     }
 
     /// The guarantee with its current result.

@@ -54,7 +54,7 @@ impl<'a> FinalReads<'a> {
     ) -> CheckResult {
         let result = CheckResult::new(id, title, checked, violation.or_else(|| self.unanswered()));
         let limit = "only the last read of each node counts; earlier reads may be stale";
-        let result = CheckResult { limit, ..result }.liveness();
+        let result = CheckResult { limit, ..result }.timing_dependent();
         match self.by_node.iter().find(|(_, reads)| reads.is_empty()) {
             Some((node, _)) => result.inconclusive(format!("no final read was sent to {node}")),
             None => result,

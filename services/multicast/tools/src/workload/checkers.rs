@@ -204,7 +204,7 @@ fn check_availability(history: &History) -> CheckResult {
     }
     let title =
         "The majority accepts messages while a minority is down or partitioned, even one way";
-    CheckResult::new("multicast/availability", title, checked, violation)
+    CheckResult::new("multicast/availability", title, checked, violation).timing_dependent()
 }
 
 /// Checks the final texts, each of which was sent to one node.
@@ -216,7 +216,7 @@ fn check_progress(history: &History) -> CheckResult {
             Violation { reason, operations: vec![*index] }
         });
     let title = "Every node accepts messages again after a fault";
-    CheckResult::new("multicast/progress", title, sends.len(), violation)
+    CheckResult::new("multicast/progress", title, sends.len(), violation).timing_dependent()
 }
 
 #[cfg(test)]

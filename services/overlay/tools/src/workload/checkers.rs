@@ -178,6 +178,7 @@ fn check_responded(history: &History) -> CheckResult {
     });
     let title = "Every request gets a response by its deadline";
     CheckResult::new("overlay/responses", title, history.of("forward").count(), violation)
+        .timing_dependent()
 }
 
 fn check_only_faulty_missing(history: &History, processes: &Processes) -> CheckResult {
@@ -202,7 +203,7 @@ fn check_only_faulty_missing(history: &History, processes: &Processes) -> CheckR
     });
     let title = "A process is missing only if it or its route has a fault";
     let checked = history.succeeded("forward").count();
-    CheckResult::new("overlay/only-faulty-missing", title, checked, violation)
+    CheckResult::new("overlay/only-faulty-missing", title, checked, violation).timing_dependent()
 }
 
 /// Returns a process and those that forward to it. After a timeout, also those it waits for.

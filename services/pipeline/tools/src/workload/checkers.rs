@@ -87,6 +87,7 @@ fn check_workers(history: &History) -> CheckResult {
     });
     let title = "A worker responds to every number";
     CheckResult::new("pipeline/workers", title, history.of("assign").count(), violation)
+        .timing_dependent()
 }
 
 /// Compares the numbers that the masters took with those that they reported. Each takeover may lose
@@ -120,7 +121,8 @@ fn check_no_loss(history: &History, reports: &Reports) -> CheckResult {
         Some(Violation { reason, operations })
     });
     let title = "Every number that a master takes is reported once";
-    let result = CheckResult::new("pipeline/no-loss", title, given.len(), violation);
+    let result =
+        CheckResult::new("pipeline/no-loss", title, given.len(), violation).timing_dependent();
     if given.is_empty() {
         result.inconclusive("no master has reached the test's source on 127.0.0.1")
     } else {
@@ -208,6 +210,7 @@ fn check_progress(history: &History, reports: &Reports) -> CheckResult {
     });
     let title = "Results continue while a master and a worker are alive";
     CheckResult::new("pipeline/progress", title, reports.len().saturating_sub(1), violation)
+        .timing_dependent()
 }
 
 #[cfg(test)]

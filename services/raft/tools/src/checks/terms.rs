@@ -1,8 +1,6 @@
 //! The leaders and the commit index of each term.
 
-use std::collections::BTreeMap;
-
-use command::checks::clock;
+use command::checks::{Window, clock};
 
 /// The maximum number of terms in memory. Beyond it, the lowest terms are dropped.
 pub(super) const TERMS_LIMIT: usize = 1_024;
@@ -29,19 +27,10 @@ struct Term {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Terms(BTreeMap<u64, Term>);
+pub(super) struct Terms(Window<u64, Term, TERMS_LIMIT>);
 
 impl Terms {
-    fn entry(&mut self, term: u64) -> Option<&mut Term> {
-        if TERMS_LIMIT <= self.0.len() && !self.0.contains_key(&term) {
-            if self.0.first_key_value().is_some_and(|(lowest, _)| term < *lowest) {
-                return None;
-            }
-            self.0.pop_first();
-        }
-        Some(self.0.entry(term).or_default())
-    }
-
+    /// Returns false if the term is too old to be remembered.
     pub(super) fn record_leader(
         &mut self,
         term: u64,
@@ -49,8 +38,8 @@ impl Terms {
         at: u64,
         started: u64,
         by: &str,
-    ) {
-        let Some(term) = self.entry(term) else { return };
+    ) -> bool {
+        let Some(term) = self.0.entry(term, Term::default) else { return false };
         if let Some(known) = term.leaders.iter_mut().find(|known| known.leader == leader) {
             known.at = at;
             known.started = started;
@@ -60,10 +49,11 @@ impl Terms {
         } else if term.leaders.len() < LEADERS_LIMIT {
             term.leaders.push(LeaderReport { leader, at, started, by: by.to_owned() });
         }
+        true
     }
 
     pub(super) fn record_commit(&mut self, term: u64, commit: u64, at: u64) {
-        let Some(term) = self.entry(term) else { return };
+        let Some(term) = self.0.entry(term, Term::default) else { return };
         if term.commit_index <= commit {
             term.commit_index = commit;
             term.commit_seen_at = at;
@@ -78,7 +68,7 @@ impl Terms {
         last: u64,
         is_same_cluster: impl Fn(u64) -> bool,
     ) -> Option<(u64, u64, u64)> {
-        let earlier = self.0.range(..term).rev();
+        let earlier = self.0.below(term).rev();
         let mut beyond_last = earlier.filter(|(_, earlier)| last < earlier.commit_index);
         let found = beyond_last.find(|(_, earlier)| is_same_cluster(earlier.commit_seen_at));
         found.map(|(term, earlier)| (*term, earlier.commit_index, earlier.commit_seen_at))
@@ -91,7 +81,7 @@ impl Terms {
         is_same_cluster: impl Fn(u64, u64) -> bool,
     ) -> Vec<String> {
         let mut violations = Vec::new();
-        for (number, term) in &mut self.0 {
+        for (number, term) in self.0.iter_mut() {
             if term.is_reported || term.leaders.len() < 2 {
                 continue;
             }
@@ -113,10 +103,5 @@ impl Terms {
             term.is_reported = true;
         }
         violations
-    }
-
-    #[cfg(test)]
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
     }
 }

@@ -4,7 +4,7 @@ mod votes;
 
 use serde_json::{Value, json};
 
-use super::terms::{TERMS_LIMIT, Terms};
+use super::terms::TERMS_LIMIT;
 use testing::checks::{BEGIN, CheckHarness, ObservedNode};
 
 use super::RaftChecks;
@@ -285,12 +285,17 @@ fn log_may_shrink_under_a_new_leader_or_on_a_new_disk() {
 }
 
 #[test]
-fn old_terms_are_dropped() {
-    let mut terms = Terms::default();
-    for term in 0..2 * TERMS_LIMIT as u64 {
-        terms.record_leader(term, 1, BEGIN, BEGIN, "raft/1");
+fn leader_of_a_forgotten_term_makes_the_check_inconclusive() {
+    let mut harness = CheckHarness::new(RaftChecks::default());
+    let last_term = TERMS_LIMIT as u64 + 1;
+    for term in 1..=last_term {
+        harness.observe(&leader(1, term, [0, 0]));
     }
-    assert_eq!(terms.len(), TERMS_LIMIT);
+    harness.assert_passed("raft/election-safety");
+    harness.observe(&leader(2, 1, [0, 0]));
+    harness.observe(&leader(1, last_term + 1, [0, 0]));
+    let guarantee = harness.guarantee("raft/election-safety");
+    assert!(guarantee.passed.is_none() && guarantee.is_incomplete, "{guarantee:?}");
 }
 
 #[test]

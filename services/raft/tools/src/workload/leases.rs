@@ -301,7 +301,7 @@ fn check_end_within(history: &History, limit: Option<usize>) -> CheckResult {
         .find_map(|(id, it)| it.partial_end(*id).or_else(|| it.late_end(*id, limit, &stalled)));
     let checked = leases.values().filter_map(Lease::ending).count();
     let title = "The keys of a lease vanish together when it expires or is revoked";
-    let result = CheckResult::new("raft/lease-end", title, checked, found);
+    let result = CheckResult::new("raft/lease-end", title, checked, found).timing_dependent();
     match missing_ending(&leases) {
         Some(Ending::Expiry) => result.inconclusive("no lease has expired after a renewal"),
         Some(Ending::Revocation) => result.inconclusive("no lease was revoked"),

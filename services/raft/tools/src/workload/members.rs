@@ -326,7 +326,7 @@ pub(super) fn check_complete(history: &History) -> CheckResult {
         (roles(listing) != roles(first)).then(|| violation(reason, [first_index, index]))
     });
     let title = "A removed node can be added again, and then catches up and votes";
-    let result = CheckResult::new("raft/rejoin", title, last().count(), found);
+    let result = CheckResult::new("raft/rejoin", title, last().count(), found).timing_dependent();
     if last().any(|(_, call)| call.response().is_none()) {
         return result.inconclusive("a node did not list its members in the end");
     }

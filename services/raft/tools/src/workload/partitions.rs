@@ -87,13 +87,15 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
             "A node that is cut off does not raise its term beyond the leader's",
             sides.len(),
             ahead.map(|it| describe(it, "its term deposes that leader when the partition heals")),
-        ),
+        )
+        .timing_dependent(),
         CheckResult::new(
             "raft/step-down",
             "A leader that is cut off steps down",
             sides.len(),
             stale.map(|it| describe(it, "it accepts requests that it cannot complete")),
-        ),
+        )
+        .timing_dependent(),
     ]
 }
 

@@ -37,7 +37,7 @@ pub(super) fn check(history: &History) -> CheckResult {
         checked = checked.max(successes);
     }
     let title = "Reads and writes succeed while any one node is faulty, even the leader";
-    CheckResult::new("raft/progress", title, checked, found)
+    CheckResult::new("raft/progress", title, checked, found).timing_dependent()
 }
 
 fn long_outage(calls: &[(usize, &Operation)], kind: &str, limit: u64) -> Option<Violation> {

@@ -165,7 +165,10 @@ impl Tasks<'_> {
             (!is_same && !has_returned).then(|| "had ended, and ended again".to_owned())
         });
         let title = "Every accepted task finishes, and keeps its result";
-        CheckResult::new("tasks/end-once", title, accepted.len(), lost.or(unfinished).or(changed))
+        let depends_on_timing = lost.is_none() && changed.is_none();
+        let violation = lost.or(changed).or(unfinished);
+        let result = CheckResult::new("tasks/end-once", title, accepted.len(), violation);
+        CheckResult { depends_on_timing, ..result }
     }
 
     fn check_really_ran(&self) -> CheckResult {
@@ -215,6 +218,7 @@ impl Tasks<'_> {
         });
         let title = "A command runs again only if its worker was lost";
         CheckResult::new("tasks/no-needless-retry", title, checked, repeated.or(printed_twice))
+            .timing_dependent()
     }
 
     /// Whether the master reports that an attempt has lost its worker, and there was a cause.

@@ -76,12 +76,14 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
             "tokenring/progress",
             "A majority grants the lock while the other nodes are down or partitioned",
             find_outage(&locks, &history.faults),
-        ),
+        )
+        .timing_dependent(),
         result(
             "tokenring/no-starvation",
             "Every client that keeps asking gets the lock",
             find_starvation(history),
-        ),
+        )
+        .timing_dependent(),
     ];
     // Without a partition, there is no minority.
     if history.faults.iter().any(|fault| fault.kind == FaultKind::Partition) {
@@ -227,6 +229,7 @@ fn check_minority(locks: &[Lock<'_>], history: &History) -> CheckResult {
         violation = violation.or_else(|| find_minority_lock(locks, fault));
     }
     CheckResult::new("tokenring/minority", "A minority grants no lock", checked, violation)
+        .timing_dependent()
 }
 
 /// Returns the part of a partition in which the node of this request must not grant a lock.

@@ -159,6 +159,7 @@ fn progress(history: &History) -> CheckResult {
     });
     let title = "A transfer with the window completes despite loss, delay, partitions and kills";
     CheckResult::new("transfer/progress", title, transfers().count(), failed.or(stopped))
+        .timing_dependent()
 }
 
 fn stop_and_wait(history: &History) -> CheckResult {
@@ -180,7 +181,7 @@ fn stop_and_wait(history: &History) -> CheckResult {
         }
     }
     let title = "An upload by stop-and-wait completes while there is no fault";
-    CheckResult::new("transfer/stop-and-wait", title, checked, violation)
+    CheckResult::new("transfer/stop-and-wait", title, checked, violation).timing_dependent()
 }
 
 #[cfg(test)]

@@ -410,7 +410,7 @@ pub(in crate::workload) fn check_delay(history: &History) -> CheckResult {
     });
     let checked = watches.iter().map(|watch| watch.required(&writes, u64::MAX).count()).sum();
     let title = "A watch never falls silent, even if its node fails or is partitioned";
-    let result = CheckResult::new("raft/watch-progress", title, checked, found);
+    let result = CheckResult::new("raft/watch-progress", title, checked, found).timing_dependent();
     match (has_ended, compacted.is_empty()) {
         (true, true) => result,
         (false, _) => result.inconclusive("the last write was not acknowledged"),
