@@ -126,12 +126,12 @@ impl Failover {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use super::*;
     use crate::Member;
 
-    fn register(members: &mut Members, id: &str, now: Instant) -> u64 {
+    fn register(members: &mut Members, id: &str, now: Duration) -> u64 {
         let id = id.to_owned();
         let role = "master".to_owned();
         let member = Member { id, role, ttl_ms: 3000, ..Member::default() };
@@ -142,7 +142,7 @@ mod tests {
     fn next_master_takes_over_when_the_active_one_fails_or_restarts() {
         let mut members = Members::default();
         let mut failover = Failover::default();
-        let now = Instant::now();
+        let now = Duration::ZERO;
         assert_eq!(failover.elect(&members), None);
         let first = register(&mut members, "a", now);
         assert_eq!(failover.elect(&members), Some("a"));
@@ -173,7 +173,7 @@ mod tests {
         for is_active_alive in [true, false] {
             let mut members = Members::default();
             let mut failover = Failover::default();
-            let start = Instant::now();
+            let start = Duration::ZERO;
             let [a, b] = ["a", "b"].map(|id| register(&mut members, id, start));
             assert_eq!(failover.elect(&members), Some("a"));
             for second in 10..14 {
@@ -193,10 +193,9 @@ mod tests {
     #[test]
     fn suspended_registry_waits_for_a_master_that_backs_off_but_not_forever() {
         let mut members = Members::default();
-        let start = Instant::now();
-        let at = |second| start + Duration::from_secs(second);
-        let registration = register(&mut members, "a", start);
-        members.discount_suspension(Duration::from_secs(60), at(60));
+        let at = Duration::from_secs;
+        let registration = register(&mut members, "a", at(60));
+        members.grant_grace_to_masters();
         assert_eq!(members.detect_failures(at(60)), []);
         // This heartbeat was queued, and the master has given up on its response.
         members.renew("a", registration, at(60));

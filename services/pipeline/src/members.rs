@@ -2,11 +2,11 @@
 //!
 //! As in the course document (`docs/origin.md`), a process counts as failed if its heartbeats stop.
 //! Here each process chooses its own timeout, its time to live (TTL). This file does no I/O, and
-//! callers pass the time.
+//! callers pass the time for which the registry has been running, not counting suspensions.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -70,11 +70,11 @@ struct Entry {
     /// Distinguishes processes with the same id, so that a replaced one cannot renew.
     registration: u64,
     /// The last heartbeat. After a restart of the registry every member gets its full TTL again.
-    #[serde(skip, default = "Instant::now")]
-    last_heartbeat: Instant,
+    #[serde(skip)]
+    last_heartbeat: Duration,
     /// When its heartbeats resumed after a gap, until they have been regular for half of its TTL.
     #[serde(skip)]
-    resumed: Option<Instant>,
+    resumed: Option<Duration>,
     /// How much longer than usual it may stay silent, because the registry was suspended.
     #[serde(skip)]
     grace: Duration,
@@ -86,7 +86,7 @@ impl Members {
     /// An existing member with the same id is replaced only if it has missed a heartbeat, or if it
     /// has the same address, which proves a restart. So a new process cannot displace a live
     /// master.
-    pub(crate) fn register(&mut self, member: Member, now: Instant) -> Result<u64, RegisterError> {
+    pub(crate) fn register(&mut self, member: Member, now: Duration) -> Result<u64, RegisterError> {
         match self.entries.get(&member.id) {
             None if self.entries.len() >= MEMBERS_LIMIT => return Err(RegisterError::Full),
             None => (),
@@ -115,7 +115,7 @@ impl Members {
     }
 
     /// Records a heartbeat. Returns false if the process must register again.
-    pub(crate) fn renew(&mut self, id: &str, registration: u64, now: Instant) -> bool {
+    pub(crate) fn renew(&mut self, id: &str, registration: u64, now: Duration) -> bool {
         let entry = self.entries.get_mut(id).filter(|entry| entry.registration == registration);
         let Some(entry) = entry else { return false };
         let half_ttl = Duration::from_millis(entry.member.ttl_ms.into()) / 2;
@@ -130,19 +130,18 @@ impl Members {
         true
     }
 
-    /// Does not hold the time during which the registry was suspended against the members.
-    pub(crate) fn discount_suspension(&mut self, duration: Duration, now: Instant) {
-        for entry in self.entries.values_mut().filter(|it| it.member.state != State::Failed) {
-            entry.last_heartbeat = now.min(entry.last_heartbeat + duration);
-            if entry.member.role == "master" && entry.member.state == State::Alive {
-                // After an unanswered heartbeat, a master is silent on purpose (`heartbeats.rs`).
-                entry.grace = Duration::from_millis(entry.member.ttl_ms.into()) * 3 / 2;
+    /// Gives the masters extra time after the registry was suspended. A master whose heartbeat went
+    /// unanswered stays silent on purpose for a while (see `heartbeats.rs`).
+    pub(crate) fn grant_grace_to_masters(&mut self) {
+        for Entry { member, grace, .. } in self.entries.values_mut() {
+            if member.role == "master" && member.state == State::Alive {
+                *grace = Duration::from_millis(member.ttl_ms.into()) * 3 / 2;
             }
         }
     }
 
     /// Records a heartbeat of a legacy node, which is identified by its address.
-    pub(crate) fn record_legacy_heartbeat(&mut self, address: IpAddr, now: Instant) -> bool {
+    pub(crate) fn record_legacy_heartbeat(&mut self, address: IpAddr, now: Duration) -> bool {
         let id = address.to_string();
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.last_heartbeat = now;
@@ -165,10 +164,10 @@ impl Members {
 
     /// Updates the state of each member from its last heartbeat. Returns the members whose state
     /// has changed.
-    pub(crate) fn detect_failures(&mut self, now: Instant) -> Vec<Member> {
+    pub(crate) fn detect_failures(&mut self, now: Duration) -> Vec<Member> {
         let mut changed = Vec::new();
         self.entries.retain(|_, Entry { member, last_heartbeat, grace, .. }| {
-            let elapsed = now.saturating_duration_since(*last_heartbeat + *grace);
+            let elapsed = now.saturating_sub(*last_heartbeat + *grace);
             let ttl = Duration::from_millis(member.ttl_ms.into());
             let state = match elapsed {
                 _ if elapsed >= ttl => State::Failed,
@@ -213,12 +212,11 @@ mod tests {
     #[test]
     fn member_without_heartbeats_is_suspected_then_failed_then_removed() {
         let mut members = Members::default();
-        let start = Instant::now();
         let address = IpAddr::from([10, 0, 0, 1]);
-        assert!(members.record_legacy_heartbeat(address, start));
+        assert!(members.record_legacy_heartbeat(address, Duration::ZERO));
         let mut states = Vec::new();
         for second in 0..80 {
-            let now = start + SECOND * second;
+            let now = SECOND * second;
             if second == 6 {
                 members.record_legacy_heartbeat(address, now);
             }
@@ -233,7 +231,7 @@ mod tests {
     #[test]
     fn only_a_member_without_heartbeats_is_replaced_and_cannot_renew() {
         let mut members = Members::default();
-        let now = Instant::now();
+        let now = Duration::ZERO;
         let member = Member { id: "a".into(), ttl_ms: 1000, ..Member::default() };
         let first = members.register(member.clone(), now).expect("there is room");
         assert!(members.renew("a", first, now));

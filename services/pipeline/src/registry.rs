@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::Context as _;
@@ -34,7 +34,7 @@ const HEARTBEAT: &[u8] = b"Heartbeat";
 pub(crate) struct RegistryState {
     pub(crate) members: Members,
     pub(crate) failover: Failover,
-    /// How much suspended time the members have been excused for.
+    /// The total suspended time at the last update. If it has grown, the registry has just resumed.
     #[serde(skip)]
     suspended: Duration,
 }
@@ -81,8 +81,8 @@ impl Registry {
         shutdown: Shutdown,
         network: NetworkFaults,
     ) -> anyhow::Result<Self> {
-        chassis::trust::create_directory(directory.as_ref(), 0o700)
-            .with_context(|| format!("cannot create the directory {directory}"))?;
+        Directory::create(directory.as_ref())
+            .with_context(|| format!("cannot open the directory {directory}"))?;
         let file = PathBuf::from(directory).join("registry.json");
         let lock = fs::File::options().create(true).append(true).read(true).clone();
         let lock = lock.open(file.with_extension("lock"));
@@ -90,11 +90,6 @@ impl Registry {
         lock.try_lock().with_context(|| {
             format!("{directory}: another registry uses it; set another PIPELINE_DIRECTORY")
         })?;
-        // The last process may have renamed the file without syncing the directory. This one serves
-        // the epoch that it reads, so a power loss must not bring back an older one.
-        Directory::open(directory.as_ref())
-            .and_then(|entries| entries.sync())
-            .with_context(|| format!("cannot sync the directory {directory}"))?;
         let text = match fs::read_to_string(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             text => text.with_context(|| format!("cannot read {}", file.display()))?,
@@ -127,7 +122,7 @@ impl Registry {
     /// The file cannot be written. Then nothing has changed.
     pub(crate) async fn update<A: Send + 'static>(
         &self,
-        change: impl FnOnce(&mut RegistryState, Instant) -> A + Send + 'static,
+        change: impl FnOnce(&mut RegistryState, Duration) -> A + Send + 'static,
     ) -> anyhow::Result<A> {
         let writer = self.writer.clone().lock_owned().await;
         let registry = self.clone();
@@ -142,14 +137,14 @@ impl Registry {
 
     fn update_blocking<A>(
         &self,
-        change: impl FnOnce(&mut RegistryState, Instant) -> A,
+        change: impl FnOnce(&mut RegistryState, Duration) -> A,
     ) -> anyhow::Result<A> {
         let mut next = self.read(RegistryState::clone);
-        let now = Instant::now();
-        let suspended = self.started.read().suspended;
-        if next.suspended < suspended {
-            next.members.discount_suspension(suspended - next.suspended, now);
-            next.suspended = suspended;
+        let reading = self.started.read();
+        let now = reading.running();
+        if next.suspended < reading.suspended {
+            next.members.grant_grace_to_masters();
+            next.suspended = reading.suspended;
         }
         let result = change(&mut next, now);
         let mut events = Vec::new();

@@ -1,7 +1,7 @@
 //! Part 4, client and server by RPC: the gRPC services of the registry.
 
 use std::pin::Pin;
-use std::time::Instant;
+use std::time::Duration;
 
 use chassis::server::status::{exhausted, invalid};
 use chassis::{Flow, Services};
@@ -40,7 +40,7 @@ impl Registry {
     /// Changes the state. Injected faults can hold back the request and the response.
     async fn write<A: Send + 'static>(
         &self,
-        change: impl FnOnce(&mut RegistryState, Instant) -> A + Send + 'static,
+        change: impl FnOnce(&mut RegistryState, Duration) -> A + Send + 'static,
     ) -> Result<A, Status> {
         self.network.transmit(Flow::Incoming).await;
         let result = self.update(change).await;

@@ -29,11 +29,7 @@ impl Storage {
         name: &str,
         machines: &str,
     ) -> anyhow::Result<(Self, Option<Record>)> {
-        // The last process may have renamed the file without syncing the directory. This one acts
-        // on the round that it reads, so a power loss must not bring back an older one.
-        chassis::trust::create_directory(directory, 0o700)
-            .and_then(|()| Directory::open(directory)?.sync())
-            .with_context(|| directory.display().to_string())?;
+        Directory::create(directory).with_context(|| directory.display().to_string())?;
         let path = directory.join(format!("{name}.round"));
         let read = fs::read_to_string(&path).or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {

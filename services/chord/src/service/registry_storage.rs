@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use chassis::disk::{Directory, write_durably};
 use chord_protocol::{Id, IdSpace, Peer};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -29,8 +30,8 @@ pub(crate) struct RegistryStorage {
 impl RegistryStorage {
     /// The file of the registry at this address. Each m has its own, because it is another ring.
     pub(crate) fn open(directory: &Path, address: &str, id_space: IdSpace) -> anyhow::Result<Self> {
-        let create = chassis::trust::create_directory(directory, 0o700);
-        create.with_context(|| format!("cannot create {}", directory.display()))?;
+        Directory::create(directory)
+            .with_context(|| format!("cannot open the directory {}", directory.display()))?;
         let address = address.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
         let path = directory.join(format!("{address}-m{}.ids", id_space.bits()));
         Ok(Self { path, id_space, stored: Arc::default() })
@@ -76,7 +77,7 @@ impl RegistryStorage {
         let path = self.path.clone();
         // The task keeps the lock even if the caller cancels its request.
         let write = move || {
-            chassis::disk::write_durably(&path, lines.concat())?;
+            write_durably(&path, lines.concat())?;
             *stored = Some(reservations);
             anyhow::Ok(())
         };

@@ -18,6 +18,7 @@ use std::{fs, process};
 use tracing::warn;
 
 use crate::platform::{self, FileExt as _, OpenOptionsExt as _, open_directory};
+use crate::trust;
 
 static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 /// A change holds this lock, so that none happens after a power loss.
@@ -114,6 +115,22 @@ pub struct Directory {
 }
 
 impl Directory {
+    /// Opens a process's state directory, and creates it for this user alone if it is missing.
+    ///
+    /// The previous process may have renamed a file here without syncing the directory. The caller
+    /// is about to act on what it reads, so this syncs first: otherwise, a power loss could bring
+    /// back an older file.
+    pub fn create(path: &Path) -> io::Result<Self> {
+        let is_new = !path.is_dir();
+        trust::create_directory(path, 0o700)?;
+        if is_new {
+            Self::open(&path.join(".."))?.sync()?;
+        }
+        let directory = Self::open(path)?;
+        directory.sync()?;
+        Ok(directory)
+    }
+
     /// Opens a directory that exists.
     pub fn open(path: &Path) -> io::Result<Self> {
         Ok(Self { path: path.to_owned(), file: open_directory(path)? })

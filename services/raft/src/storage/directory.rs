@@ -32,13 +32,7 @@ impl Drop for Directory {
 impl Directory {
     pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
         let failed = || format!("data directory {}: cannot be opened", path.display());
-        let is_new = !path.is_dir();
-        chassis::trust::create_directory(path, 0o700).with_context(failed)?;
-        if is_new {
-            let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-            let parent = disk::Directory::open(parent.unwrap_or(Path::new(".")));
-            parent.and_then(|parent| parent.sync()).with_context(failed)?;
-        }
+        let entries = disk::Directory::create(path).with_context(failed)?;
         let lock = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -55,7 +49,6 @@ impl Directory {
             ),
             Err(TryLockError::Error(error)) => return Err(error).with_context(failed),
         }
-        let entries = disk::Directory::open(path).with_context(failed)?;
         Ok(Self { path: path.to_owned(), entries, lock })
     }
 
