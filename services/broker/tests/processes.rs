@@ -9,8 +9,8 @@ use rustix::process::Signal;
 use testing::commands::Shell;
 use testing::process::{Process, free_address};
 use testing::wait::until;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use zeromq::{
@@ -280,6 +280,37 @@ async fn requests_of_a_dead_or_paused_worker_are_retried_on_another() {
     let _second = broker.start_prime();
     assert_eq!(round_trip(&mut client, "isprime 8").await, "8 is not prime");
     assert_eq!(round_trip(&mut client, "isprime 11").await, "11 is prime");
+}
+
+/// When the broker's machine loses power, nothing closes the worker's connection. A relay imitates
+/// that: it keeps the first connection open, but stops forwarding it.
+#[tokio::test]
+async fn worker_reconnects_when_its_connection_goes_silent() {
+    let broker = Broker::start().await;
+    let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let variables = [
+        ("BROKER_HEARTBEAT_MS", "500".to_owned()),
+        ("BROKER_ADDRESS", relay.local_addr().expect("an address").to_string()),
+        ("BROKER_SIDE_PORT", port_of(&free_address())),
+    ];
+    let _worker = Process::start(env!("CARGO_BIN_EXE_broker-prime"), variables);
+    let mut client = broker.client().await;
+    let mut silent_connections = Vec::new();
+    while silent_connections.len() < 2 {
+        let accepted = timeout(DEADLINE, relay.accept()).await.expect("the worker connects");
+        let (mut connection, _) = accepted.expect("accepted");
+        let mut upstream = TcpStream::connect(&broker.addresses[SERVICE]).await.expect("connected");
+        tokio::select! {
+            reply = round_trip(&mut client, "isprime 7") => {
+                assert_eq!(reply, "7 is prime");
+                silent_connections.push(connection);
+            }
+            // On a busy machine, the worker may give up on a connection that still works.
+            _ = copy_bidirectional(&mut connection, &mut upstream) => {
+                client = broker.client().await;
+            }
+        }
+    }
 }
 
 #[tokio::test]

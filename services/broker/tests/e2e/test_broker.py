@@ -1,11 +1,15 @@
-"""Tests the broker in containers, with legacy and new clients and workers that use libzmq."""
+"""Tests the broker with legacy and new clients and workers that use libzmq."""
 
 import contextlib
+import re
+import select
+import socket
+import sys
 
 import pytest
 import zmq
 
-from support import system
+from support import cli, programs, system, topology
 from support.wait import TIMEOUT, wait_until
 
 # The order of the broker's ports in compose.yaml.
@@ -18,11 +22,11 @@ def connect():
     context = zmq.Context()
 
     def open_socket(kind: int, index: int) -> zmq.Socket:
-        socket = context.socket(kind)
+        opened = context.socket(kind)
         # In milliseconds.
-        socket.rcvtimeo = 1000 * TIMEOUT
-        socket.connect(f"tcp://127.0.0.1:{system.port('broker', 'broker', index)}")
-        return socket
+        opened.rcvtimeo = 1000 * TIMEOUT
+        opened.connect(f"tcp://127.0.0.1:{system.port('broker', 'broker', index)}")
+        return opened
 
     yield open_socket
     context.destroy(linger=0)
@@ -65,3 +69,45 @@ def test_client_on_the_service_port_gets_responses_of_any_worker(running, connec
         assert client.recv_string() == "olleh"
         client.send_string("isprime 7")
         assert client.recv_string() == "7 is prime"
+
+
+def forward_until_reply(worker: socket.socket, port: int) -> str:
+    """Sends a request to the broker, and forwards a worker's connection until the reply arrives."""
+    address = ("127.0.0.1", port)
+    with (
+        wait_until("the broker listens", lambda: socket.create_connection(address)) as broker,
+        zmq.Context() as context,
+        context.socket(zmq.REQ) as client,
+    ):
+        client.linger = 0
+        client.connect(f"tcp://127.0.0.1:{port}")
+        client.send_string("reverse hello")
+
+        def reply_has_arrived() -> bool:
+            for source in select.select([worker, broker], [], [], 0)[0]:
+                (broker if source is worker else worker).sendall(source.recv(4096))
+            return bool(client.poll(0))
+
+        wait_until("the worker replies", reply_has_arrived, interval=0.01)
+        return client.recv_string()
+
+
+def test_worker_of_the_readme_reconnects_when_its_connection_goes_silent(tmp_path):
+    """When the broker's machine loses power, nothing closes the worker's connection. A relay
+    imitates that: it keeps the first connection open, but stops forwarding it."""
+    names = ["CLIENT_INPUTS", "CLIENT_OUTPUTS", "WORKER_INPUTS", "WORKER_OUTPUTS", "SIDE_PORT"]
+    ports = {f"BROKER_{name}": str(programs.free_port()) for name in names}
+    port = programs.free_port()
+    ports["BROKER_SERVICE_PORT"] = str(port)
+    readme = (topology.ROOT / "services/broker/README.md").read_text()
+    [code] = re.findall(r"^```python\n(.*?)^```$", readme, re.MULTILINE | re.DOTALL)
+    with contextlib.ExitStack() as stack:
+        relay = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        relay.settimeout(TIMEOUT)
+        code = code.replace(":5559", f":{relay.getsockname()[1]}")
+        broker = programs.Process(tmp_path / "broker.log", cli.build(), "role", "broker", **ports)
+        stack.enter_context(broker)
+        stack.enter_context(programs.Process(tmp_path / "worker.log", sys.executable, "-c", code))
+        for _ in range(2):
+            connection = stack.enter_context(relay.accept()[0])
+            assert forward_until_reply(connection, port) == "olleh"
