@@ -207,6 +207,7 @@ fn full_store_accepts_puts_after_the_remedy() {
     assert!(text(&rejected.stderr).contains("`alarm disarm`"), "{}", text(&rejected.stderr));
     assert_eq!(cluster.json(&["alarm", "list"]), [json!({ "alarm": "NOSPACE" })]);
     assert!(cluster.succeed(&["status"]).contains("alarm NOSPACE"));
+    assert!(cluster.fail(&["check", "--during", "0.3"], 4).contains("alarm NOSPACE"));
     let revision = cluster.json(&["delete", "k", "--prefix"])[0]["revision"].to_string();
     cluster.succeed(&["compact", &revision]);
     cluster.fail(&["put", "k", "v"], 1);

@@ -195,7 +195,7 @@ impl Run for Raft {
                 // Each of two separate clusters would pass the other checks.
                 let rows = status::rows(session, client).await;
                 status::require_one_cluster(&rows).map_err(|failure| failure.code(VIOLATED))?;
-                check.run(session, &PANEL, probe(client)).await?;
+                check.run(session, &PANEL, probe(client, &rows)).await?;
             }
             Self::Getleader => {
                 let leader = client.leader_of(&connected_address(session, client).await?).await?;
@@ -222,7 +222,11 @@ impl Run for Raft {
 }
 
 /// The request of `check`. It is a linearizable read, which needs a leader with a majority.
-async fn probe(client: &Client) -> Result<(), Failure> {
+/// A full store still serves reads, so its alarm counts as a failure too.
+async fn probe(client: &Client, rows: &[status::Row]) -> Result<(), Failure> {
+    if status::latest(rows).is_some_and(|status| status.is_full) {
+        return Err(Failure::new(maintenance::NO_SPACE));
+    }
     let read = RangeRequest { key: "check".into(), count_only: true, ..RangeRequest::default() };
     client.send(read).await.map(drop).map_err(failure("get"))
 }
