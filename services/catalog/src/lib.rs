@@ -34,6 +34,11 @@ pub fn membership(system: &str) -> &'static Membership {
     found.map_or(&Membership::AUTOMATIC, |(_, membership)| membership)
 }
 
+/// Returns the roles that keep the users' data in memory only.
+pub fn in_memory_roles() -> impl Iterator<Item = &'static str> {
+    IN_MEMORY_ROLES.iter().copied().flatten()
+}
+
 /// Returns the leaders of the systems that have one.
 pub fn leaders() -> impl Iterator<Item = &'static Leader> {
     LEADERS.iter().flatten()
@@ -79,6 +84,7 @@ macro_rules! systems {
         static TEXTBOOKS: &[Option<&Textbook>] = enabled![$($feature => $system.textbook,)*];
         static MEMBERSHIPS: &[(&str, &Membership)] =
             enabled![$($feature => ($feature, $system.membership),)*];
+        static IN_MEMORY_ROLES: &[Option<&str>] = enabled![$($feature => $system.in_memory_role,)*];
         static LEADERS: &[Option<Leader>] = enabled![$($feature => $system.leader,)*];
         static FILES: &[&[(&str, &str)]] = enabled![$($feature => $system.files,)*];
         static WARNINGS: &[Option<Warnings>] = enabled![$($feature => $system.warnings,)*];

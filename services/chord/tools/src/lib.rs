@@ -35,6 +35,7 @@ pub const SYSTEM: System = System {
         repairs: REPAIRS,
     }),
     membership: &scale::MEMBERSHIP,
+    in_memory_role: Some("chord-node"),
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(chord::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::targets::Candidates;
 use super::up::detach;
 use super::{Context, containers};
+use crate::compose::roles::system_of;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{Phase, State, StateDirectory};
 use crate::terminal::time::short;
@@ -38,6 +39,7 @@ impl From<Vec<String>> for Arguments {
 
 pub(crate) async fn stop(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let target = Target::new("stop", arguments, context).await?;
+    target.warn_if_data_is_lost().await?;
     target.stop().await?;
     target.print_outcome("stopped")
 }
@@ -50,6 +52,7 @@ pub(crate) async fn start(arguments: &Arguments, context: &Context) -> Result<Ex
 
 pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let target = Target::new("restart", arguments, context).await?;
+    target.warn_if_data_is_lost().await?;
     target.stop().await?;
     target.start().await?;
     target.print_outcome("healthy again")
@@ -73,6 +76,7 @@ pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<Exi
         let pid = service.pid.with_context(|| format!("{name} is not running: it is {phase}"))?;
         killed.push((name, pid));
     }
+    target.warn_if_data_is_lost().await?;
     let request = Request::Kill { names: target.names.clone(), downtime: Duration::ZERO };
     control::send(&target.directory, &request).await?;
     for (name, pid) in killed {
@@ -144,6 +148,23 @@ impl Target {
         Self { directory, names: state.names(), state, started: Stopwatch::start(), timeout }
     }
 
+    /// Warns if the targets include the last running nodes of a system that has nothing on disk.
+    async fn warn_if_data_is_lost(&self) -> Result<()> {
+        let state = self.cluster_state().await?;
+        for role in catalog::in_memory_roles() {
+            let nodes = state.services.iter().filter(|service| service.role == role);
+            let mut running = nodes.filter(|node| node.pid.is_some()).peekable();
+            if running.peek().is_some() && running.all(|node| self.names.contains(&node.service)) {
+                let system = system_of(role).unwrap_or(role);
+                eprintln!(
+                    "ensemble: this takes down every running node of {system}, which keeps its \
+                     data only in memory, so that data is lost"
+                );
+            }
+        }
+        Ok(())
+    }
+
     async fn stop(&self) -> Result<()> {
         control::send(&self.directory, &Request::Stop(self.names.clone())).await?;
         resume(&self.state);
@@ -175,8 +196,11 @@ impl Target {
     }
 
     async fn state(&self) -> Result<State> {
-        let state = control::state(&self.directory).await?.context("the cluster has stopped")?;
-        Ok(state.only(&self.names))
+        Ok(self.cluster_state().await?.only(&self.names))
+    }
+
+    async fn cluster_state(&self) -> Result<State> {
+        control::state(&self.directory).await?.context("the cluster has stopped")
     }
 
     /// Waits briefly. After the timeout, fails with the message that `problem` returns.

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::sandbox::{Sandbox, eventually, is_alive, send};
+use crate::sandbox::{Sandbox, eventually, free_ports, is_alive, send};
 
 /// Two overlay workers, each in its own profile.
 fn two_profiles() -> Sandbox {
@@ -82,6 +82,29 @@ fn stopped_service_stays_down_until_start() {
     assert_eq!(sandbox.wait_for_exit(), Some(0));
     let error = sandbox.fail(&["start", "green"], 1);
     assert_eq!(error, "ensemble: the cluster is not running; start it with `ensemble up`\n");
+}
+
+#[test]
+fn taking_down_the_last_node_with_data_in_memory_prints_a_warning() {
+    let mut sandbox = Sandbox::new();
+    let mut text = "services:\n".to_owned();
+    for (id, port) in (1..).zip(free_ports(2)) {
+        text += &format!(
+            "  gossip-{id}:\n    image: ensemble/gossip-node\n    \
+             environment: {{ GOSSIP_ID: '{id}', GOSSIP_ADDRESS: '127.0.0.1:{port}' }}\n"
+        );
+    }
+    sandbox.use_topology(&text);
+    sandbox.up(&[]);
+    let warns = |arguments: &[&str]| {
+        let output = sandbox.run(arguments);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("only in memory, so that data is lost")
+    };
+    assert!(warns(&["restart", "gossip"]));
+    assert!(!warns(&["stop", "gossip-1"]));
+    assert!(warns(&["stop", "gossip-2"]));
+    assert!(!warns(&["stop", "gossip"]), "nothing was left to lose");
 }
 
 #[test]

@@ -28,6 +28,7 @@ pub const SYSTEM: System = System {
     simulation: Some(&gossip_model::SIMULATION),
     textbook: Some(&TEXTBOOK),
     membership: &scale::MEMBERSHIP,
+    in_memory_role: Some("gossip-node"),
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(gossip::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

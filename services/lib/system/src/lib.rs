@@ -30,6 +30,9 @@ pub struct System {
     pub textbook: Option<&'static Textbook>,
     /// `ensemble scale SYSTEM`.
     pub membership: &'static Membership,
+    /// The role whose processes keep the users' data in memory only. `ensemble stop`, `restart` and
+    /// `kill` warn when they take down the last one.
+    pub in_memory_role: Option<&'static str>,
     /// The process that `SYSTEM:leader` names.
     pub leader: Option<Leader>,
     /// The files that `compose.yaml` mounts, by their path from the root, with their content.
@@ -58,6 +61,7 @@ impl System {
             simulation: None,
             textbook: None,
             membership: &Membership::AUTOMATIC,
+            in_memory_role: None,
             leader: None,
             files: &[],
             warnings: None,

@@ -27,6 +27,7 @@ pub const SYSTEM: System = System {
     simulation: Some(&multicast_model::SIMULATION),
     textbook: Some(&TEXTBOOK),
     membership: &scale::MEMBERSHIP,
+    in_memory_role: Some("multicast-node"),
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(multicast::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
