@@ -192,6 +192,8 @@ x-gossip-node: &gossip-node
   <<: *role
   profiles: [gossip]
   image: localhost/ensemble/gossip-node:dev
+  # Ready once it has caught up with the other members.
+  healthcheck: { <<: *health, test: [CMD, /role, health, ensemble.gossip.v1.GossipService] }
 
 # ── multicast: five nodes of an ordered chat ────────────────────────────────────────────────────
 

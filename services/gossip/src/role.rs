@@ -199,7 +199,8 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
     let me = MemberId { node, address, started_ms: start.as_millis() as u64, rejoins: 0 };
     let (inbox, receiver) = Inbox::new();
     let peers = Peers::new(&chassis, identity, inbox.clone());
-    let service = Service::new(&chassis, inbox.clone(), peers.clone());
+    let protocol = Gossip::new(config, me.clone(), seeds, chassis::seed());
+    let service = Service::new(&chassis, inbox.clone(), peers.clone(), !protocol.is_catching_up());
     let word_ms = settings.word_ms.unwrap_or(if machines.is_some() { COMPAT_WORD_MS } else { 0 });
     if word_ms > 0 {
         tokio::spawn(service.clone().send_words(Words::new(Duration::from_millis(word_ms))?));
@@ -208,8 +209,7 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
         print(format_args!("node {} starts at {}", node.0, me.address));
         tokio::spawn(service.print_texts(machines));
     }
-    let services = Services::default().with(service.server()).with(peers.service());
-    let protocol = Gossip::new(config, me, seeds, chassis::seed());
+    let services = service.add_to(Services::default().with(peers.service()));
     let driver = drive(node, protocol, service, receiver, chassis.faults.clone());
     let driver = async {
         tokio::select! {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chassis::peers::{Peer, Peers};
 use chassis::process::compat::{Words, print};
 use chassis::server::status::invalid;
-use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Shutdown};
+use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown};
 use gossip_protocol::{
     Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumor, Spread, State,
     TEXT_LIMIT,
@@ -14,7 +14,7 @@ use gossip_protocol::{
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_server::{GossipService, GossipServiceServer};
 use protocol::{NodeId, RequestId};
-use tokio::sync::{broadcast, mpsc};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
@@ -30,6 +30,8 @@ struct Shared {
     peers: Peers<Gossip>,
     pending: PendingRequests<Gossip, Outcome>,
     learned: broadcast::Sender<Rumor>,
+    /// False while the node is catching up after its start.
+    is_ready: watch::Sender<bool>,
     events: Events,
     shutdown: Shutdown,
 }
@@ -63,6 +65,9 @@ fn missing(key: &str) -> Status {
 
 fn rejected(key: &str, rejection: Rejection) -> Status {
     match rejection {
+        Rejection::CatchingUp => Status::unavailable(
+            "this node has just started, and is still catching up with the other members",
+        ),
         Rejection::UnknownKey => missing(key),
         Rejection::MapFull => Status::failed_precondition(format!(
             "{key}: the map has reached its limit of {MAP_LIMIT} keys, and deleted keys count; \
@@ -85,10 +90,16 @@ fn to_message(rumor: Rumor) -> pb::Rumor {
 }
 
 impl Service {
-    pub(crate) fn new(chassis: &Chassis, inbox: Inbox<Gossip>, peers: Peers<Gossip>) -> Self {
+    pub(crate) fn new(
+        chassis: &Chassis,
+        inbox: Inbox<Gossip>,
+        peers: Peers<Gossip>,
+        is_ready: bool,
+    ) -> Self {
         Self(Arc::new(Shared {
             pending: PendingRequests::new(inbox.clone(), Request::Cancel),
             learned: broadcast::Sender::new(WATCH_LIMIT),
+            is_ready: watch::Sender::new(is_ready),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
             inbox,
@@ -96,12 +107,14 @@ impl Service {
         }))
     }
 
-    pub(crate) fn server(&self) -> GossipServiceServer<Self> {
-        GossipServiceServer::new(self.clone())
+    pub(crate) fn add_to(&self, services: Services) -> Services {
+        services.with_ready(GossipServiceServer::new(self.clone()), self.0.is_ready.subscribe())
     }
 
     /// Sends random words, as in the course document (`docs/origin.md`).
     pub(crate) async fn send_words(self, mut words: Words) {
+        // This cannot fail, because the service holds the sender.
+        let _ = self.0.is_ready.subscribe().wait_for(|is_ready| *is_ready).await;
         let mut text = words.next().await;
         loop {
             let request = tonic::Request::new(pb::PublishRequest { key: None, text });
@@ -161,7 +174,8 @@ impl Service {
     async fn read(&self, prefix: &str) -> Result<Vec<Rumor>, Status> {
         match self.0.pending.call(|request_id| Request::Read(request_id, prefix.into())).await {
             Some(Outcome::Read(found)) => Ok(found),
-            Some(Outcome::Published(_) | Outcome::Rejected(_)) | None => Err(stopping()),
+            Some(Outcome::Rejected(rejection)) => Err(rejected(prefix, rejection)),
+            Some(Outcome::Published(_)) | None => Err(stopping()),
         }
     }
 }
@@ -177,6 +191,13 @@ impl EffectHandler<Gossip> for Service {
             }
             Notification::Down(node) => {
                 self.0.events.publish(&format!("considers node {} down", node.0))
+            }
+            Notification::CaughtUp => {
+                self.0.is_ready.send_replace(true);
+            }
+            Notification::GaveUpCatchingUp => {
+                self.0.events.publish("could not catch up, and may lack what the others have");
+                self.0.is_ready.send_replace(true);
             }
             // This fails if there are no watchers.
             Notification::Learned(rumor) => drop(self.0.learned.send(rumor)),

@@ -49,7 +49,7 @@ struct CompareCounts {
 
 impl Mutation<Gossip> for CompareCounts {
     fn input(&mut self, gossip: &Gossip, mut input: Input<Gossip>) -> Option<Input<Gossip>> {
-        if let Input::Message(from, Message::Checksum { checksum }) = &mut input
+        if let Input::Message(from, Message::Checksum { checksum, .. }) = &mut input
             && *checksum == gossip.rumors().count() as u64
         {
             self.same_count = Some(*from);
@@ -60,7 +60,7 @@ impl Mutation<Gossip> for CompareCounts {
 
     fn effects(&mut self, node: NodeId, gossip: &Gossip, effects: &mut Effects) -> Option<String> {
         for effect in effects {
-            if let Effect::Send(_, Message::Checksum { checksum }) = effect {
+            if let Effect::Send(_, Message::Checksum { checksum, .. }) = effect {
                 *checksum = gossip.rumors().count() as u64;
             }
         }

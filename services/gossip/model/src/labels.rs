@@ -75,11 +75,11 @@ pub(crate) fn label(message: &Message) -> Label {
         Message::Pull => Label { is_routine: true, ..label("Pull", 4, "", Vec::new()) },
         Message::Register { .. } => label("Register", 0, "register", Vec::new()),
         Message::Registered => Label { is_response: true, ..label("Register", 0, "", Vec::new()) },
-        Message::Checksum { checksum } => {
+        Message::Checksum { checksum, .. } => {
             let fields = vec![("checksum", format!("{checksum:016x}"))];
             Label { is_routine: true, ..label("Checksum", 1, "", fields) }
         }
-        Message::Versions { versions: all } => {
+        Message::Versions { versions: all, .. } => {
             let fields = vec![("versions", versions(all))];
             Label { is_response: true, ..label("Versions", 1, "versions", fields) }
         }

@@ -32,6 +32,16 @@ const PUSH_PULL: Rule = rule!(
     "protocol/src/anti_entropy.rs",
     on_push_pull
 );
+const CATCH_UP: Rule = rule!(
+    "A node that has just started serves no requests until it has what another member has",
+    "protocol/src/catch_up.rs",
+    check_catch_up
+);
+const GIVE_UP: Rule = rule!(
+    "A node that cannot catch up within five seconds serves what it has",
+    "protocol/src/catch_up.rs",
+    on_catch_up_timer
+);
 const OFFER: Rule = rule!(
     "A large difference is only offered (the addition bulk_transfer)",
     "protocol/src/bulk_transfer.rs",
@@ -101,7 +111,7 @@ fn describe_input(step: &Step) -> Sentence {
             Sentence::routine(format!("notices that its connection to {peer} broke"), Rule::NONE)
         }
         Trigger::Timeout(Timer::Round) => mongering::round(step),
-        Trigger::Timeout(Timer::Period | Timer::AntiEntropy) => period(step),
+        Trigger::Timeout(Timer::Period | Timer::AntiEntropy | Timer::CatchUp) => period(step),
         Trigger::Timeout(Timer::ReportTimeout(_)) => {
             Sentence::routine("stops waiting for reports", RESPOND)
         }
@@ -126,6 +136,10 @@ fn receive(step: &Step, from: NodeId, message: &Message) -> Sentence {
         Message::Checksum { .. } if step.sent().next().is_none() => {
             Sentence::routine(format!("finds no difference from the store of {from}"), CHECKSUM)
         }
+        Message::Checksum { is_catching_up: true, .. } => Sentence::routine(
+            format!("sends its versions to {from}, which is catching up"),
+            CATCH_UP,
+        ),
         Message::Checksum { .. } => {
             let text = format!("has another checksum than {from}, and sends it its versions");
             Sentence::new(text, CHECKSUM)
@@ -197,12 +211,16 @@ fn response(step: &Step) -> Option<Sentence> {
         Notification::Read(_, values) => Some((format!("responds {}", rumors(values)), READ)),
         Notification::Rejected(_, rejection) => {
             let reason = match rejection {
+                Rejection::CatchingUp => "it is still catching up",
                 Rejection::MapFull => "its map is full",
                 Rejection::UnknownKey => "it does not know the key",
                 Rejection::ClockExhausted => "its clock is exhausted",
             };
-            Some((format!("rejects it, because {reason}"), REJECT))
+            let rule = if *rejection == Rejection::CatchingUp { CATCH_UP } else { REJECT };
+            Some((format!("rejects it, because {reason}"), rule))
         }
+        Notification::CaughtUp => Some(("has caught up".to_owned(), CATCH_UP)),
+        Notification::GaveUpCatchingUp => Some(("gives up catching up".to_owned(), GIVE_UP)),
         Notification::Address(..)
         | Notification::Up(_)
         | Notification::Down(_)

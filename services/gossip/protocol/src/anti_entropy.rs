@@ -21,20 +21,28 @@ impl Gossip {
             && !self.is_pulling(now)
             && let Some(member) = self.group.random_member()
         {
-            out.send(member, Message::Checksum { checksum: self.checksum() });
+            self.send_checksum(member, out);
         }
     }
 
-    /// Step 2: if the checksums differ, sends all versions, so that the other node can compare.
+    pub(crate) fn send_checksum(&self, to: NodeId, out: &mut Outbox<Self>) {
+        let is_catching_up = self.is_catching_up();
+        out.send(to, Message::Checksum { checksum: self.checksum(), is_catching_up });
+    }
+
+    /// Step 2: if the checksums differ, sends all versions, so that the other node can compare. A
+    /// node that is catching up always gets them, because silence would tell it nothing.
     pub(crate) fn on_checksum(
         &self,
         now: Duration,
         from: NodeId,
         checksum: u64,
+        is_sender_catching_up: bool,
         out: &mut Outbox<Self>,
     ) {
-        if !self.is_pulling(now) && checksum != self.checksum() {
-            out.send(from, Message::Versions { versions: self.versions().collect() });
+        if !self.is_pulling(now) && (checksum != self.checksum() || is_sender_catching_up) {
+            let versions = self.versions().collect();
+            out.send(from, Message::Versions { versions, is_catching_up: self.is_catching_up() });
         }
     }
 
@@ -80,7 +88,7 @@ impl Gossip {
         let has_more = !rumors.is_empty() && self.continue_pull(now, from, out);
         if has_learned && !has_more {
             // The other node may have learned more meanwhile.
-            out.send(from, Message::Checksum { checksum: self.checksum() });
+            self.send_checksum(from, out);
         }
     }
 

@@ -4,7 +4,7 @@
 //! registration is symmetric, as in the course document (`docs/origin.md`): a node also becomes a
 //! peer of each node that it names. Nothing removes a peer. The addition `swim` replaces this list.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use protocol::{NodeId, Outbox};
@@ -66,6 +66,11 @@ impl Group {
             None => self.peers.choose(&mut self.random).map(|peer| peer.node),
             Some(swim) => swim.active().choose(&mut self.random),
         }
+    }
+
+    pub(crate) fn random_member_except(&mut self, excluded: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let members = active(&self.peers, self.swim.as_ref());
+        members.filter(|member| !excluded.contains(member)).choose(&mut self.random)
     }
 
     pub(crate) fn start(&self, out: &mut Outbox<Gossip>) {

@@ -15,6 +15,7 @@
 //! |---|---|
 //! | `anti_entropy` | a node that has missed a rumor never gets it |
 //! | `bulk_transfer` | all members push the same rumors to a restarted node |
+//! | `catch_up`, with anti-entropy and SWIM | a restarted node serves its empty store |
 //! | `membership` (SWIM) | nodes keep sending to a dead member, and never find a new one |
 //! | `reports` | a write returns before any other node has it |
 //! | `shuffle` | chance skips a member of a small group |
@@ -25,6 +26,7 @@
 
 mod anti_entropy;
 mod bulk_transfer;
+mod catch_up;
 mod config;
 mod course;
 mod group;
@@ -50,6 +52,7 @@ use rand10::rngs::StdRng;
 use rand10::{RngExt as _, SeedableRng as _};
 
 use self::bulk_transfer::Pull;
+use self::catch_up::CatchUp;
 pub use self::config::{Additions, Config, Variant};
 use self::group::Group;
 use self::membership::Membership;
@@ -79,7 +82,8 @@ const BATCH_LIMIT: usize = 256;
 /// SWIM's protocol period: the interval between pings, and here also between announcements and
 /// between anti-entropy exchanges.
 const PROTOCOL_PERIOD: Duration = Duration::from_secs(1);
-/// The interval between announcements while a node knows no live member.
+/// The interval between announcements while a node knows no live member, and between its attempts
+/// to catch up.
 const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A member.
@@ -88,6 +92,7 @@ pub struct Gossip {
     site: Site,
     group: Group,
     pull: Option<Pull>,
+    catch_up: Option<CatchUp>,
     reports: Reports,
     extra_copies: ExtraCopies,
     /// For observers: see [`Self::newest`].
@@ -111,6 +116,7 @@ impl Protocol for Gossip {
             Input::Timeout(Timer::Period) => self.on_period(now, out),
             // The rest belongs to the additions.
             Input::Timeout(Timer::AntiEntropy) => self.start_anti_entropy(now, out),
+            Input::Timeout(Timer::CatchUp) => self.on_catch_up_timer(now, out),
             Input::Synced(_) => (),
             Input::Transferring(node) => self.on_transferring(now, node),
             Input::Timeout(Timer::ReportTimeout(version)) => self.reports.respond(version, out),
@@ -142,11 +148,13 @@ impl Gossip {
         if config.additions.shuffle {
             group.add_shuffle();
         }
+        let can_catch_up = config.additions.anti_entropy && config.additions.swim;
         Self {
             config,
             site,
             group,
             pull: None,
+            catch_up: can_catch_up.then(CatchUp::default),
             reports: Reports::default(),
             extra_copies: ExtraCopies::new(),
             newest: None,
@@ -158,6 +166,7 @@ impl Gossip {
     #[must_use]
     pub fn with_members(mut self, members: &[MemberId]) -> Self {
         self.group.set_members(members);
+        self.catch_up = None;
         self
     }
 
@@ -165,6 +174,7 @@ impl Gossip {
         self.site.schedule_round(now, out);
         self.group.start(out);
         self.on_period(now, out);
+        self.on_catch_up_timer(now, out);
     }
 
     fn on_message(
@@ -181,8 +191,13 @@ impl Gossip {
             Message::Register { address } => self.group.on_register(from, address, out),
             Message::Registered => self.group.on_registered(from),
             // The rest belongs to the additions.
-            Message::Checksum { checksum } => self.on_checksum(now, from, checksum, out),
-            Message::Versions { versions } => self.resolve_difference(now, from, versions, out),
+            Message::Checksum { checksum, is_catching_up } => {
+                self.on_checksum(now, from, checksum, is_catching_up, out);
+            }
+            Message::Versions { versions, is_catching_up } => {
+                self.check_catch_up(from, &versions, is_catching_up, out);
+                self.resolve_difference(now, from, versions, out);
+            }
             Message::PushPull { rumors, wanted } => {
                 self.on_push_pull(now, from, &rumors, wanted, out);
             }

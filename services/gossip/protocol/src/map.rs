@@ -15,6 +15,13 @@ impl Gossip {
     /// Serves a request from the store of this node, so a read may return an old value.
     pub(crate) fn on_request(&mut self, now: Duration, request: Request, out: &mut Outbox<Self>) {
         match request {
+            Request::Publish(request_id, ..)
+            | Request::Delete(request_id, _)
+            | Request::Read(request_id, _)
+                if self.is_catching_up() =>
+            {
+                out.notify(Notification::Rejected(request_id, Rejection::CatchingUp));
+            }
             Request::Publish(request_id, key, text) => {
                 self.write(now, request_id, key, Some(text), out)
             }

@@ -50,11 +50,17 @@ pub enum Message {
     Checksum {
         /// The checksum of the sender's store.
         checksum: u64,
+        /// Whether the sender has yet to catch up after its start.
+        #[serde(default)]
+        is_catching_up: bool,
     },
-    /// Anti-entropy, step 2: the checksums differ.
+    /// Anti-entropy, step 2: the checksums differ, or the receiver is catching up.
     Versions {
         /// All versions in the sender's store.
         versions: Vec<Version>,
+        /// Whether the sender has yet to catch up after its start.
+        #[serde(default)]
+        is_catching_up: bool,
     },
     /// Anti-entropy, step 3: resolves the difference in both directions.
     PushPull {
@@ -82,8 +88,8 @@ impl Debug for Message {
             Self::Pull => f.write_str("Pull"),
             Self::Register { address } => write!(f, "Register({address})"),
             Self::Registered => f.write_str("Registered"),
-            Self::Checksum { checksum } => write!(f, "Checksum({checksum:016x})"),
-            Self::Versions { versions } => write!(f, "Versions{versions:?}"),
+            Self::Checksum { checksum, .. } => write!(f, "Checksum({checksum:016x})"),
+            Self::Versions { versions, .. } => write!(f, "Versions{versions:?}"),
             Self::PushPull { rumors, wanted } => write!(f, "PushPull{rumors:?}, wants {wanted:?}"),
             Self::Offer { versions } => write!(f, "Offer{versions:?}"),
             Self::Report(report) => report.fmt(f),
@@ -98,6 +104,8 @@ pub enum Timer {
     Period,
     /// Starts anti-entropy with a random member.
     AntiEntropy,
+    /// Makes another attempt to catch up after the start.
+    CatchUp,
     /// Forwards the hot rumors.
     Round,
     /// Responds to the caller that published a rumor, although some members have not reported.
@@ -130,19 +138,25 @@ pub enum Notification {
     Up(NodeId),
     /// A member is down.
     Down(NodeId),
+    /// This node has what the others have, and begins to serve requests.
+    CaughtUp,
+    /// This node begins to serve requests, although it may lack what the others have.
+    GaveUpCatchingUp,
     /// A rumor that is new to this node.
     Learned(Rumor),
     /// A rumor has reached all members, or the node waits for no more reports.
     Published(RequestId, Spread),
-    /// A write was rejected, and has changed nothing.
+    /// A request was rejected, and has changed nothing.
     Rejected(RequestId, Rejection),
     /// The result of a read.
     Read(RequestId, Vec<Rumor>),
 }
 
-/// Why a node rejects a write.
+/// Why a node rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
+    /// The node has just started, and may lack what the others have.
+    CatchingUp,
     /// The key is new, and the map has reached [`MAP_LIMIT`](crate::MAP_LIMIT).
     MapFull,
     /// The key to delete has neither a value nor a tombstone.

@@ -102,6 +102,53 @@ fn restarted_member_can_write_although_its_clock_was_set_back() {
     }
 }
 
+#[test]
+fn restarted_members_serve_nothing_until_they_have_caught_up() {
+    let mut group = joined_group(1, 3);
+    publish(&mut group, 2, Some("key"), "old");
+    run(&mut group, 1);
+    // Node 1 is the only one that still has the key, and the restarted nodes cannot reach it.
+    group.partition([NodeId(1)]);
+    for node in [2, 3].map(NodeId) {
+        group.crash(node);
+        group.start(node);
+    }
+    run(&mut group, 1);
+    group.request(NodeId(2), Request::Read(RequestId(0), "".into()));
+    publish(&mut group, 2, Some("key"), "new");
+    delete(&mut group, 2, "key");
+    assert_eq!(run(&mut group, 1), [Rejection::CatchingUp; 3]);
+
+    group.heal_all_links();
+    group.run_until(group.now() + SECOND * 2, |group, step| {
+        let gossip = group.node(step.node).expect("it runs");
+        assert!(gossip.is_catching_up() || gossip.rumors().count() == 1, "{}", step.node);
+    });
+    assert!(group.nodes().all(|(_, gossip)| !gossip.is_catching_up()));
+}
+
+#[test]
+fn restarted_member_that_stays_partitioned_serves_again_after_five_seconds() {
+    let mut group = joined_group(1, 2);
+    group.partition([NodeId(2)]);
+    group.crash(NodeId(2));
+    group.start(NodeId(2));
+    run(&mut group, 6);
+    publish(&mut group, 2, Some("key"), "value");
+    assert_eq!(run(&mut group, 1), []);
+}
+
+#[test]
+fn members_that_all_start_at_once_do_not_wait_for_the_timeout() {
+    let members = (1..=6).map(|node| member(NodeId(node), 1));
+    let seeds: BTreeMap<_, _> = members.map(|member| (member.node, member.address)).collect();
+    let mut group = Simulator::new(1, (1..=6).map(NodeId), move |node, _, seed| {
+        Gossip::new(Config::default(), member(node, 1), seeds.clone(), seed)
+    });
+    run(&mut group, 1);
+    assert!(group.nodes().all(|(_, gossip)| !gossip.is_catching_up()));
+}
+
 fn delete(group: &mut Simulator<Gossip>, node: u64, key: &str) {
     group.request(NodeId(node), Request::Delete(RequestId(0), key.into()));
 }
