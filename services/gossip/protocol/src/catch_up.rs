@@ -18,6 +18,9 @@ use crate::{Gossip, JOIN_INTERVAL, Notification, Timer, Version};
 
 /// How many intervals a node waits before it gives up. Those of a bulk transfer do not count.
 const INTERVALS_LIMIT: u32 = 50;
+/// How many intervals a node waits if it knows no other member. Members that remember it need up to
+/// two seconds to declare its old process down, and to announce themselves to the new one.
+const LONE_INTERVALS: u32 = 25;
 
 /// The progress of a node that has not caught up yet.
 #[derive(Debug, Default)]
@@ -67,7 +70,10 @@ impl Gossip {
     }
 
     fn compare_with_next_member(&mut self, out: &mut Outbox<Self>) {
-        let Some(CatchUp { compared, .. }) = &self.catch_up else { return };
+        let Some(CatchUp { compared, intervals }) = &self.catch_up else { return };
+        if self.group.all().next().is_none() && *intervals < LONE_INTERVALS {
+            return;
+        }
         if self.group.all().all(|(member, _)| compared.contains(&member.node)) {
             self.end_catch_up(Notification::CaughtUp, out);
         } else if let Some(member) = self.group.random_member_except(compared) {

@@ -128,6 +128,21 @@ fn restarted_members_serve_nothing_until_they_have_caught_up() {
 }
 
 #[test]
+fn restarted_member_that_names_no_peer_waits_until_the_others_find_it() {
+    for seed in 0..20 {
+        let mut group = joined_group(seed, 2);
+        publish(&mut group, 1, Some("key"), "value");
+        group.run_until(SECOND * 2 + SECOND / 20 * seed as u32, |_, _| ());
+        group.crash(NodeId(1));
+        group.start(NodeId(1));
+        group.run_until(SECOND * 10, |group, step| {
+            let gossip = group.node(step.node).expect("it runs");
+            assert!(gossip.is_catching_up() || gossip.rumors().count() == 1, "seed {seed}");
+        });
+    }
+}
+
+#[test]
 fn restarted_member_that_stays_partitioned_serves_again_after_five_seconds() {
     let mut group = joined_group(1, 2);
     group.partition([NodeId(2)]);
@@ -224,6 +239,7 @@ fn write_wins_against_a_member_whose_clock_is_a_century_ahead() {
 #[test]
 fn write_that_cannot_win_is_rejected() {
     let mut group = group(1, 1, || u64::MAX);
+    run(&mut group, 3);
     publish(&mut group, 1, Some("key"), "text");
     assert_eq!(run(&mut group, 1), [Rejection::ClockExhausted]);
 }
