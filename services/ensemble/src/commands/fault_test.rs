@@ -7,6 +7,7 @@ mod history;
 mod kubectl;
 pub(super) mod output;
 mod pods;
+mod scaling;
 pub(super) mod show;
 mod topology;
 
@@ -64,7 +65,7 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with = "running")]
     quick: bool,
     /// The kinds of faults to inject [default: all that the system tolerates at its size, except
-    /// scale]
+    /// those that change its size]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Vec<FaultKind>,
     /// Inject no faults, to compare
@@ -128,7 +129,7 @@ impl Args for Arguments {
             let has_bugs = !bugs.is_empty();
             let bugs = bugs.into_iter().map(|bug| PossibleValue::new(bug.name).help(bug.about));
             let bugs = PossibleValuesParser::new(bugs);
-            let kinds = workload.nemesis.kinds.iter().chain(&[FaultKind::Scale]);
+            let kinds = workload.nemesis.kinds.iter().chain(size_faults(workload.system));
             let kinds = kinds.filter_map(ValueEnum::to_possible_value);
             let kinds = PossibleValuesParser::new(kinds);
             let kinds = kinds.try_map(|kind| FaultKind::from_str(&kind, false));
@@ -205,8 +206,9 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         return bug::run(workload, name, options.seed, &output, context.palette);
     }
     let plan = plan(workload, &options)?;
-    if plan.kinds.contains(&FaultKind::Scale) {
-        check_scalable(workload.system, &options, context).context("--faults scale")?;
+    if let Some(kind) = plan.kinds.iter().find(|kind| kind.changes_size()) {
+        let scalable = check_scalable(workload.system, &options, context);
+        scalable.with_context(|| format!("--faults {}", kind.name()))?;
     }
     let mut test_run = if options.kubernetes {
         let pods = Pods::connect(workload, &options, &plan.kinds).await?;
@@ -248,6 +250,15 @@ fn check_size(workload: &Workload, options: &Options, nodes: usize) -> Result<()
         }
     }
     Ok(())
+}
+
+/// The faults that change the size of a system. They run only if `--faults` names them.
+fn size_faults(system: &str) -> &'static [FaultKind] {
+    // Only a system that stores its members and their addresses can get them wrong.
+    match catalog::membership(system).remove {
+        Some(_) => &[FaultKind::Scale, FaultKind::UnsafeRemoval, FaultKind::Move],
+        None => &[FaultKind::Scale],
+    }
 }
 
 /// Fails unless the test may add nodes to the system.
@@ -333,7 +344,10 @@ async fn test_processes(
     output: &Output,
     signals: StopSignals,
 ) -> Result<TestRun> {
-    let processes = Processes::new(workload.system, context, volumes).await?;
+    let mut processes = Processes::new(workload.system, context, volumes).await?;
+    if plan.kinds.iter().any(|kind| kind.changes_size()) {
+        processes.allow_scaling(context)?;
+    }
     processes.check_faults_are_enabled(&plan.kinds, workload.nemesis.role).await?;
     test(workload, options, plan, Arc::new(processes), output, signals).await
 }

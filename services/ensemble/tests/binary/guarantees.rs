@@ -32,10 +32,14 @@ fn every_other_system_passes_its_fault_test() {
 
 #[test]
 #[ignore = "takes half a minute; CI runs it with --ignored"]
-fn interrupted_scale_keeps_the_guarantees() {
-    four_at_once(&["raft", "tokenring"], |system| {
-        let options = ["--nodes=2", "--quick", "--rate=5", "--faults=scale,partition"];
-        Sandbox::new().succeed(&[&["test", system], &options[..]].concat());
+fn changes_of_the_size_keep_the_guarantees() {
+    let runs = [
+        ["raft", "--nodes=2", "--faults=scale,partition"],
+        ["raft", "--nodes=1", "--faults=unsafe-removal,move"],
+        ["tokenring", "--nodes=2", "--faults=scale,partition"],
+    ];
+    four_at_once(&runs, |run| {
+        Sandbox::new().succeed(&[&["test"], &run[..], &["--quick", "--rate=5"]].concat());
     });
 }
 

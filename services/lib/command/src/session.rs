@@ -337,6 +337,11 @@ impl Session {
         Ok(views.into_iter().map(|(_, node, view)| (node, view)).collect())
     }
 
+    /// The terminal or console in which the command runs.
+    pub fn frontend(&self) -> &dyn Frontend {
+        &*self.frontend
+    }
+
     /// Makes connections, with the certificates that the nodes expect.
     pub fn connector(&self) -> &Connector {
         self.frontend.connector()

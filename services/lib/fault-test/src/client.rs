@@ -157,9 +157,14 @@ impl Client {
         self.frontend.connector().clone()
     }
 
-    /// Whether the nodes are this user's own processes on this machine.
-    pub fn has_own_processes(&self) -> bool {
-        self.frontend.has_own_processes()
+    /// The nodes and the settings of the system under test.
+    pub fn frontend(&self) -> &dyn Frontend {
+        &*self.frontend
+    }
+
+    /// Whether the nemesis adds and removes nodes in this run.
+    pub fn is_size_changing(&self) -> bool {
+        self.recorder.is_size_changing
     }
 
     /// How long one operation may take, retries included. It is shorter than most outages, so that

@@ -36,7 +36,7 @@ pub use self::client::{Client, PendingOperation};
 pub use self::endpoints::{AtEndpoints, Endpoints, Probe, run_at_endpoints};
 pub use self::faults::{NemesisConfig, Timing};
 pub use self::load::Load;
-pub use self::nemesis::{Cluster, EXTRA_NODES};
+pub use self::nemesis::{Cluster, EXTRA_NODES, Ports, Scalable, Step};
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::recorder::STALE_READ;
 pub use self::report::{html, is_report};

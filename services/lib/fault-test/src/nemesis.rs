@@ -1,19 +1,20 @@
 //! The nemesis: injects faults, confirms that they took effect, and heals them.
 
+mod scaling;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{anyhow, bail};
 use chassis::client::inject::{self, Injection};
 use chassis::platform::Signal;
-use command::Failure;
-use command::{Frontend, Node};
+use command::{Failure, Frontend, Node};
 use history::{Fault, FaultKind};
-use rand::Rng as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+pub use self::scaling::{EXTRA_NODES, Ports, Scalable, Step};
 use crate::faults::NemesisConfig;
 use crate::observer::Observer;
 use crate::recorder::Recorder;
@@ -26,10 +27,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const DELAY: Injection = Injection::Delay { min_ms: 0, max_ms: 200 };
 const BANDWIDTH: Injection = Injection::Bandwidth { kilobits_per_second: 1_000 };
 const LOSS: Injection = Injection::Loss { probability: 0.3 };
-/// The most nodes that the fault `scale` adds.
-pub const EXTRA_NODES: u32 = 2;
-/// About as long as `ensemble scale` takes to add or remove that many nodes.
-const SCALE_TIME: Duration = Duration::from_millis(1_500);
 
 /// The processes under test.
 pub trait Cluster: Send + Sync {
@@ -60,10 +57,9 @@ pub trait Cluster: Send + Sync {
     /// Starts a service that is down, or waits until its deleted pod is replaced.
     fn start(&self, service: &str) -> Work;
 
-    /// Runs `ensemble scale` for this many nodes beyond the original size. Dropping the future
-    /// kills the command.
-    fn scale(&self, _extra_nodes: u32) -> Work {
-        Box::pin(async { Err(Failure::new("only local processes can be scaled")) })
+    /// Returns `None` if the test must not change the system's size.
+    fn scalable(&self) -> Option<Arc<dyn Scalable>> {
+        None
     }
 }
 
@@ -79,8 +75,10 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) faults: Vec<Fault>,
     /// The faults that are not healed yet, from the oldest to the newest.
     pub(crate) active: Vec<ActiveFault>,
-    /// Why `ensemble scale` could not finish an interrupted change, although no fault was active.
-    pub(crate) scale_failure: Option<Failure>,
+    /// The index of a fault after which the original size has yet to be restored.
+    pub(crate) resized: Option<usize>,
+    /// The first promise that the system broke during such a fault.
+    pub(crate) scale_failure: Option<anyhow::Error>,
 }
 
 pub(crate) struct ActiveFault {
@@ -126,12 +124,7 @@ impl Nemesis<'_> {
         while !self.active.is_empty() {
             self.heal_newest().await;
         }
-        let unrecovered = self.faults.last_mut().filter(|fault| fault.recovered_us == u64::MAX);
-        if let Some(fault) = unrecovered.filter(|fault| fault.kind == FaultKind::Scale) {
-            let result = self.cluster.scale(0).await;
-            self.scale_failure = self.scale_failure.take().or(result.err());
-            fault.ended_us = self.recorder.elapsed_us();
-        }
+        self.restore_size().await;
     }
 
     fn nodes(&self) -> Vec<Node> {
@@ -146,7 +139,11 @@ impl Nemesis<'_> {
             hit.sort_by_key(|node| !targets.contains(&node.service));
         }
         let max_faulty = (self.config.max_faulty)(hit.len());
-        self.schedule.split(kind, hit, max_faulty)
+        let mut groups = self.schedule.split(kind, hit, max_faulty);
+        if let Some(system) = self.cluster.scalable().filter(|_| kind == FaultKind::Scale) {
+            groups.hit = system.nodes_after(system.smallest_size());
+        }
+        groups
     }
 
     async fn begin(&mut self, kind: FaultKind, duration: Duration) {
@@ -215,26 +212,11 @@ impl Nemesis<'_> {
             FaultKind::Delay => self.request(hit, DELAY).await,
             FaultKind::Loss => self.request(hit, LOSS).await,
             FaultKind::Bandwidth => self.request(hit, BANDWIDTH).await,
-            FaultKind::Scale => self.interrupt_scaling().await,
+            FaultKind::Scale | FaultKind::UnsafeRemoval | FaultKind::Move => {
+                self.resize(kind).await
+            }
             FaultKind::Duplication => Err(anyhow!("a connection delivers no message twice")),
         }
-    }
-
-    /// Grows and shrinks the system, and kills each command at a random point. The test restores
-    /// the original size after all faults are healed.
-    async fn interrupt_scaling(&mut self) -> anyhow::Result<()> {
-        let mut was_interrupted = false;
-        for extra_nodes in [EXTRA_NODES, 0, EXTRA_NODES, 1, 0] {
-            let lifetime = self.schedule.random.random_range(Duration::ZERO..SCALE_TIME);
-            was_interrupted |= timeout(lifetime, self.cluster.scale(extra_nodes)).await.is_err();
-            // During another fault, the command might wait for that one to be healed.
-            if extra_nodes == EXTRA_NODES && self.active.len() == 1 {
-                let result = self.cluster.scale(extra_nodes).await;
-                self.scale_failure = self.scale_failure.take().or(result.err());
-            }
-        }
-        ensure!(was_interrupted, "every command ended before it could be killed");
-        Ok(())
     }
 
     /// Pauses the local processes. Returns them, and the processes that run elsewhere.
@@ -315,10 +297,11 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Whether a fault after the newest active one has killed this service.
+    /// Whether a fault after the newest active one may have ended this service's process.
     fn was_killed_meanwhile(&self, service: &String) -> bool {
         let later = self.active.last().map_or(&[][..], |active| &self.faults[active.index..]);
-        later.iter().any(|fault| fault.kind.kills_process() && fault.nodes.contains(service))
+        let may_end = |kind: FaultKind| kind.kills_process() || kind == FaultKind::Scale;
+        later.iter().any(|fault| may_end(fault.kind) && fault.nodes.contains(service))
     }
 
     /// Fails if a process that should have died has not.
@@ -356,7 +339,8 @@ impl Nemesis<'_> {
 
     fn mark_faulty_nodes(&self) {
         let nodes = self.active.iter().flat_map(|active| services(&active.nodes));
-        self.observer.set_faulty(&nodes.collect::<BTreeSet<_>>());
+        let absent = self.resized.iter().flat_map(|index| self.faults[*index].nodes.clone());
+        self.observer.set_faulty(&nodes.chain(absent).collect::<BTreeSet<_>>());
     }
 }
 

@@ -191,6 +191,10 @@ impl ObserverState {
     fn add(&mut self, index: usize, report: Report) {
         let at_us = self.recorder.elapsed_us();
         let node = &mut self.nodes[index];
+        // A Chord node may return with another id, and its old one would count as faulty forever.
+        if node.key != report.key {
+            self.checker.forget(now(), &node.key);
+        }
         node.key = report.key;
         // Only a new connection can lead to a new process.
         let is_new_connection = !std::mem::replace(&mut node.is_connected, true);

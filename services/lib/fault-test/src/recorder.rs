@@ -13,6 +13,8 @@ use tokio::time::Instant;
 pub(crate) struct Recorder {
     /// An id that no other history has.
     pub(crate) run: String,
+    /// Whether the nemesis will add and remove nodes.
+    pub(crate) is_size_changing: bool,
     started: Instant,
     clients: AtomicU64,
     operations: Mutex<Vec<Operation>>,
@@ -23,7 +25,14 @@ impl Recorder {
     pub(crate) fn new(started: Instant) -> Self {
         let run = format!("{:x}", chassis::seed());
         let clients = AtomicU64::new(0);
-        Self { run, started, clients, operations: Mutex::default(), faults: OnceLock::new() }
+        Self {
+            run,
+            is_size_changing: false,
+            started,
+            clients,
+            operations: Mutex::default(),
+            faults: OnceLock::new(),
+        }
     }
 
     /// Returns the number of a new client.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use command::{Failure, Panel};
 use history::{CheckResult, Fault, FaultKind, Violation};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::Workload;
 use crate::faults::Timing;
@@ -89,7 +89,9 @@ pub async fn run(
     let (kinds, mut not_checked) = faults_at_size(workload, &options.kinds, size);
     let options = &Options { kinds, ..*options };
     let Options { seed, clients, period, short_fault, timing, .. } = *options;
-    let mut load = Load::start(workload, frontend.clone(), seed, clients, period);
+    let mut recorder = Recorder::new(Instant::now());
+    recorder.is_size_changing = options.kinds.iter().any(|kind| kind.changes_size());
+    let mut load = Load::start_with(recorder, workload, frontend.clone(), seed, clients, period);
     let recorder = load.recorder.clone();
     let observer = Observer::start(&recorder, &frontend, panel, workload.nemesis.is_target);
     let nemesis = Nemesis {
@@ -101,6 +103,7 @@ pub async fn run(
         on_fault: &|fault| on_progress(Progress::Fault(fault.clone())),
         faults: Vec::new(),
         active: Vec::new(),
+        resized: None,
         scale_failure: None,
     };
     let mut test = Test { options, size, nemesis, stuck: None, failovers: 0, outage: None };
@@ -291,7 +294,7 @@ impl Test<'_> {
     /// operations have succeeded as there are clients. Returns false if that takes too long.
     async fn recover(&mut self) -> bool {
         if let Some(failure) = &self.nemesis.scale_failure {
-            self.stuck = Some(format!("an interrupted change could not be finished: {failure}"));
+            self.stuck = Some(format!("{failure:#}"));
             return false;
         }
         let Nemesis { config, observer, recorder, faults, .. } = &mut self.nemesis;

@@ -102,7 +102,7 @@ impl Schedule {
         wanted.choose(&mut self.random).copied()
     }
 
-    fn draw_short(&mut self) -> Duration {
+    pub(crate) fn draw_short(&mut self) -> Duration {
         self.random.random_range(self.short / 2..=self.short * 3 / 2)
     }
 
@@ -124,8 +124,11 @@ impl Schedule {
     pub fn split<T>(&mut self, kind: FaultKind, mut hit: Vec<T>, max_faulty: usize) -> Groups<T> {
         let count = hit.len();
         let size = match kind {
-            FaultKind::KillAll | FaultKind::RestartAll | FaultKind::PowerLoss => count,
-            FaultKind::Scale => 0,
+            FaultKind::KillAll | FaultKind::RestartAll | FaultKind::PowerLoss | FaultKind::Move => {
+                count
+            }
+            // These depend on the numbers of the nodes, so the nemesis chooses them itself.
+            FaultKind::Scale | FaultKind::UnsafeRemoval => 0,
             FaultKind::Stall => 1,
             FaultKind::MajorityLoss => count / 2 + 1,
             FaultKind::Kill | FaultKind::Restart | FaultKind::Wipe | FaultKind::Pause => {
@@ -171,7 +174,8 @@ impl<T> Groups<T> {
             (None, Direction::In) => format!("no messages to {left}"),
             (None, Direction::Out) => format!("no messages from {left}"),
             _ if kind == FaultKind::Partition && !right.is_empty() => format!("{left} | {right}"),
-            _ if kind == FaultKind::Scale => "extra nodes join and leave".to_owned(),
+            _ if kind == FaultKind::Scale => "nodes leave and join".to_owned(),
+            _ if kind == FaultKind::UnsafeRemoval => "node 3, while node 2 of 3 is dead".to_owned(),
             _ => left,
         }
     }

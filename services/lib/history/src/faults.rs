@@ -41,8 +41,12 @@ pub enum FaultKind {
     Bandwidth,
     /// Delivers 30 % of the messages of some nodes twice
     Duplication,
-    /// Adds and removes nodes with `ensemble scale`, which is killed at random points
+    /// Removes and adds nodes with `ensemble scale`, which is killed at random points
     Scale,
+    /// Kills one of three members, and asks to remove another one, which must be refused
+    UnsafeRemoval,
+    /// Adds nodes, and restarts all nodes on other ports
+    Move,
 }
 
 /// One fault, from its injection until the system has recovered.
@@ -124,7 +128,12 @@ impl FaultKind {
 
     /// Whether the fault ends processes in any way, so that they lose their memory.
     pub fn ends_process(self) -> bool {
-        self.kills_process() || matches!(self, Self::Restart | Self::RestartAll)
+        self.kills_process() || matches!(self, Self::Restart | Self::RestartAll | Self::Move)
+    }
+
+    /// Whether the fault runs `ensemble scale`.
+    pub fn changes_size(self) -> bool {
+        matches!(self, Self::Scale | Self::UnsafeRemoval | Self::Move)
     }
 
     /// Whether a process applies the fault to itself until it is healed.

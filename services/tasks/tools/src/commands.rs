@@ -12,13 +12,13 @@ use std::time::Duration;
 use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;
-use tasks::TokenSource;
 use tasks::client::Client;
 use tasks::task::State;
 use tokio::time::{Instant, sleep};
 
 use self::options::{FilterOptions, SpecOptions};
 use crate::PANEL;
+use crate::connect::connect;
 
 /// The commands of the job runner.
 pub(crate) static COMMANDS: Commands = Commands::of::<Tasks>();
@@ -104,12 +104,7 @@ impl Run for Tasks {
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let client = session.client("task-master", |addresses| {
-            let token = TokenSource::from_settings(|name| session.setting(name)).read()?;
-            let mut connector = session.connector().clone();
-            if session.has_own_processes() {
-                connector = connector.to_own_user();
-            }
-            Client::new(connector, addresses, session.deadline(), token.as_deref())
+            connect(session.frontend(), addresses, session.deadline())
         })?;
         match self {
             Self::Run(spec) => run::run(&client, spec.read(session).await?, session).await?,

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `commands.rs` | `ensemble tasks …`, in the terminal, the shell and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
+//! | `connect.rs` | the client of the masters, with its API token |
 //! | `scale.rs` | `ensemble scale tasks`: how nodes join and leave |
 //! | `workload.rs` | `ensemble test tasks`: its clients and its checkers |
 //! | `../panel/` | the drawing and the actions in the console |
 
 mod checks;
 mod commands;
+mod connect;
 mod scale;
 mod workload;
 

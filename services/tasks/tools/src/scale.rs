@@ -5,8 +5,9 @@
 
 use command::{Failure, Frontend, Node};
 use system::membership::{Departure, Membership, Progress, view};
-use tasks::TokenSource;
 use tasks::client::Client;
+
+use crate::connect;
 
 pub(crate) static MEMBERSHIP: Membership = Membership {
     admit: |frontend, workers| Box::pin(resume(frontend, workers)),
@@ -52,9 +53,7 @@ async fn drain(frontend: &dyn Frontend, departure: &Departure) -> Result<Progres
 }
 
 fn connect(frontend: &dyn Frontend) -> Result<Client, Failure> {
-    let token = TokenSource::from_settings(|name| frontend.setting(name)).read()?;
     let masters = frontend.nodes("task-master").into_iter();
     let addresses: Vec<_> = masters.map(|master| master.address).collect();
-    let connector = frontend.connector().clone().to_own_user();
-    Ok(Client::new(connector, &addresses, frontend.deadline(), token.as_deref())?)
+    Ok(connect::connect(frontend, &addresses, frontend.deadline())?)
 }

@@ -12,12 +12,12 @@ use chassis::client::CallError;
 use fault_test::{Client, Failure, InKubernetes, NemesisConfig, Timing, Workload};
 use rand::Rng as _;
 use serde_json::{Value, json};
-use tasks::TokenSource;
 use tasks::client;
 use tasks::task::{Attempt, Event, Filter, Labels, Spec, State, Task};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::journal::Journal;
+use crate::connect;
 
 /// The label that identifies the tasks of one test run.
 const RUN_LABEL: &str = "test";
@@ -114,14 +114,7 @@ fn is_recovered(views: &[Value]) -> bool {
 }
 
 fn connect(client: &Client, deadline: Duration) -> anyhow::Result<client::Client> {
-    let token = TokenSource::from_settings(|name| client.setting(name)).read()?;
-    let addresses = client.addresses("task-master");
-    let mut connector = client.connector();
-    // While the nemesis keeps a master down, another user could take its port and read the token.
-    if client.has_own_processes() {
-        connector = connector.to_own_user();
-    }
-    client::Client::new(connector, &addresses, deadline, token.as_deref())
+    connect::connect(client.frontend(), &client.addresses("task-master"), deadline)
 }
 
 fn filter(label: &str, client: &Client) -> Filter {

@@ -3,26 +3,23 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use chassis::Environment;
 use chassis::client::inject::Injection;
 use chassis::platform::{Signal, send_signal};
-use command::{Frontend, Node, is_of_system};
-use fault_test::{Cluster, Failure, FaultKind, Work};
-use tokio::process::Command;
+use command::{Frontend, Node};
+use fault_test::{Cluster, FaultKind, Scalable, Work};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
+use super::scaling::ScalableSystem;
+use super::topology::{plan_system, stop_services, wait_until_over};
 use crate::commands::system::frontend::Terminal;
 use crate::commands::up::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
 use crate::commands::{Context, sizes, up};
-use crate::compose::plan::{PortChoice, Ports, Unit};
-use crate::compose::settings::Conflict;
-use crate::compose::topology::Selection;
+use crate::compose::plan::Unit;
 use crate::supervisor::Supervisor;
 use crate::supervisor::child::Launcher;
 use crate::supervisor::control::{self, Request};
@@ -30,10 +27,7 @@ use crate::supervisor::ports::Claims;
 use crate::supervisor::preflight;
 use crate::supervisor::state::{Files, StateDirectory};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long each step of `ensemble scale` may take, in seconds.
-const SCALE_TIMEOUT: &str = "120";
 /// How long one operation of a client may take, in seconds.
 pub(super) const OPERATION_TIMEOUT: f64 = 1.0;
 
@@ -53,19 +47,10 @@ pub(super) async fn with_topology<T>(
     let lock = directory.lock().await?;
     let topology = context.topology()?;
     up::warn_about_dotenv(&topology, context);
-    let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
-    let sizes = sizes::choose(&topology, &directory, None, &selection.names, nodes)?;
+    let sizes = sizes::choose(&topology, &directory, None, &[system.to_owned()], nodes)?;
     let mut claims = Claims::new(directory.path());
-    let assign = async |mut wanted: Ports| {
-        // The documented ports and those that the user has set are for the user's own cluster.
-        wanted.values_mut().for_each(|port| port.choice = PortChoice::Other);
-        claims.assign(wanted, &Ports::new())
-    };
-    let mut plan =
-        up::plan(topology.with_sizes(&sizes)?, &selection, Conflict::Reject, assign).await?;
-    plan.units.retain(|unit| is_of_system(unit.role.name, system));
-    // The commands of the clients must not write into the directory of the user.
-    plan.units.iter_mut().for_each(|unit| unit.directory = directory.path().to_owned());
+    let topology = topology.with_sizes(&sizes)?;
+    let plan = plan_system(system, topology, &directory, &mut claims, &BTreeMap::new()).await?;
     let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
     preflight::check(&plan, None).await?;
     sizes.iter().try_for_each(|(system, size)| directory.write_size(system, *size))?;
@@ -143,6 +128,7 @@ pub(super) struct Processes {
     terminal: Arc<Terminal>,
     /// Empty for a topology that the user has started, whose data must not be deleted.
     volumes: Volumes,
+    scalable: Option<Arc<dyn Scalable>>,
 }
 
 impl Processes {
@@ -152,7 +138,14 @@ impl Processes {
             !terminal.nodes(system).is_empty(),
             "{system} is not running; start it with `ensemble up {system}`"
         );
-        Ok(Self { system: system.to_owned(), directory: context.directory()?, terminal, volumes })
+        let directory = context.directory()?;
+        Ok(Self { system: system.to_owned(), directory, terminal, volumes, scalable: None })
+    }
+
+    /// Lets the nemesis change the size and the ports of the system.
+    pub(super) fn allow_scaling(&mut self, context: &Context) -> Result<()> {
+        self.scalable = Some(Arc::new(ScalableSystem::new(&self.system, context)?));
+        Ok(())
     }
 
     /// Checks that the nodes run and accept faults of these kinds.
@@ -207,7 +200,7 @@ impl Cluster for Processes {
             // cannot shut down gracefully.
             control::send(&directory, &Request::Stop(vec![service.clone()])).await?;
             send_signal(pid.context("the process has ended")?, Signal::Kill)?;
-            wait_until_over(&directory, &[service]).await
+            Ok(wait_until_over(&directory, &[service]).await?)
         })
     }
 
@@ -215,10 +208,7 @@ impl Cluster for Processes {
         self.pid(services.first()?)?;
         let directory = self.directory.clone();
         let services = services.to_vec();
-        Some(Box::pin(async move {
-            control::send(&directory, &Request::Stop(services.clone())).await?;
-            wait_until_over(&directory, &services).await
-        }))
+        Some(Box::pin(async move { Ok(stop_services(&directory, services).await?) }))
     }
 
     fn wipe(&self, service: &str) -> Work {
@@ -238,36 +228,7 @@ impl Cluster for Processes {
         Box::pin(async move { Ok(control::send(&directory, &request).await?) })
     }
 
-    fn scale(&self, extra_nodes: u32) -> Work {
-        let command = self.terminal.ensemble();
-        let size = self.directory.size(&self.system);
-        let system = self.system.clone();
-        Box::pin(async move {
-            let nodes = size?.context("the system has only one size")?.initial + extra_nodes;
-            let mut command = Command::from(command?);
-            // The ports that the user has set are for the user's own cluster.
-            for (name, _) in Environment::of_process().iter().filter(|it| it.0.ends_with("_PORT")) {
-                command.env_remove(name);
-            }
-            command.args(["scale", &system, &nodes.to_string(), "--timeout", SCALE_TIMEOUT]);
-            let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await?;
-            // Ctrl-C reaches the command too, and says nothing about the system.
-            if output.status.code().is_none_or(|code| code == 0) {
-                return Ok(());
-            }
-            let printed = String::from_utf8_lossy(&output.stderr);
-            Err(Failure::new(printed.lines().last().unwrap_or_default()))
-        })
-    }
-}
-
-/// Waits until these services have ended. The supervisor kills one that exceeds its grace period.
-async fn wait_until_over(directory: &StateDirectory, services: &[String]) -> Result<(), Failure> {
-    loop {
-        let state = directory.running()?.context("the processes have ended")?;
-        if state.only(services).services.iter().all(|service| service.state.is_over()) {
-            return Ok(());
-        }
-        sleep(POLL_INTERVAL).await;
+    fn scalable(&self) -> Option<Arc<dyn Scalable>> {
+        self.scalable.clone()
     }
 }

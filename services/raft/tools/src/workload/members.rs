@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use fault_test::{CheckResult, Client, Failure, FaultKind, History, Outcome};
+use fault_test::{CheckResult, Client, Failure, History, Outcome};
 use pb::member::MemberRole;
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb as etcd;
@@ -73,8 +73,11 @@ struct Operator {
 pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
     let mut operator = Operator::new(&client, connect(&client)?);
     let mut leader_due = Instant::now() + PAUSE;
-    let is_large = operator.nodes.len() >= MIN_VOTERS;
-    while is_large && client.wait_for(sleep(STEP_INTERVAL)).await.is_some() {
+    // The members in the end are compared with this first listing.
+    while operator.list(&client).await.is_none() && client.next().await {}
+    // `ensemble scale` would take this client for an operator who undoes its changes.
+    let may_change = operator.nodes.len() >= MIN_VOTERS && !client.is_size_changing();
+    while may_change && client.wait_for(sleep(STEP_INTERVAL)).await.is_some() {
         let Some(listing) = operator.list(&client).await else { continue };
         if !operator.repair(&client, &listing).await {
             continue;
@@ -307,13 +310,15 @@ pub(super) fn check_listings(history: &History) -> CheckResult {
 fn was_scaled_between(history: &History, first: usize, last: usize) -> bool {
     let began_us = history.operations[first].began_us;
     let ended_us = history.operations[last].ended_us;
-    let mut scalings = history.faults.iter().filter(|fault| fault.kind == FaultKind::Scale);
+    let mut scalings = history.faults.iter().filter(|fault| fault.kind.changes_size());
     scalings.any(|fault| fault.began_us <= ended_us && began_us <= fault.ended_us)
 }
 
 /// Checks that each node lists the same members in the end as the first one did at the start.
 pub(super) fn check_complete(history: &History) -> CheckResult {
     let first = history.succeeded("list_members").next();
+    let is_late = first.is_some_and(|(index, ..)| was_scaled_between(history, index, index));
+    let first = first.filter(|_| !is_late);
     let last = || history.of("list_members").filter(|(_, call)| call.input["is_final"] == true);
     let found = last().find_map(|(index, call)| {
         let (first_index, _, first) = first?;
@@ -327,6 +332,9 @@ pub(super) fn check_complete(history: &History) -> CheckResult {
     });
     let title = "A removed node can be added again, and then catches up and votes";
     let result = CheckResult::new("raft/rejoin", title, last().count(), found).timing_dependent();
+    if is_late {
+        return result.inconclusive("no node listed its members before the size changed");
+    }
     if last().any(|(_, call)| call.response().is_none()) {
         return result.inconclusive("a node did not list its members in the end");
     }

@@ -2,7 +2,7 @@
 //!
 //! Five nodes tolerate two faulty ones, but the workload may have removed a member.
 
-use fault_test::{CheckResult, Fault, History, Operation, Violation};
+use fault_test::{CheckResult, Fault, FaultKind, History, Operation, Violation};
 
 use super::calls::{SECOND_US, violation};
 
@@ -18,7 +18,9 @@ const OUTAGE_LIMITS: [(&str, &[&str], u64); 3] = [
 pub(super) fn check(history: &History) -> CheckResult {
     let is_severe = |fault: &&Fault| {
         let overlaps = |it: &&Fault| it.began_us <= fault.ended_us && fault.began_us <= it.ended_us;
-        fault.nodes.len() > 1 || history.faults.iter().filter(overlaps).count() > 1
+        // `ensemble scale` stops a node only after its removal, so the store must keep serving.
+        let hits_many = fault.nodes.len() > 1 && fault.kind != FaultKind::Scale;
+        hits_many || history.faults.iter().filter(overlaps).count() > 1
     };
     let faults = history.faults.iter().filter(is_severe).cloned().collect();
     let periods = History { operations: Vec::new(), faults }.fault_free_periods();

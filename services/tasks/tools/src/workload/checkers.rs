@@ -240,7 +240,8 @@ impl Tasks<'_> {
         let hits_worker = |fault: &Fault| hits(fault, worker);
         let hits_master = |fault: &Fault| fault.nodes.iter().any(|node| node.contains("master"));
         let period = |fault: &Fault| fault.began_us..fault.recovered_us;
-        let faults = || self.history.faults.iter();
+        // `ensemble scale` waits for a worker's tasks, so it explains no loss.
+        let faults = || self.history.faults.iter().filter(|fault| !fault.kind.changes_size());
         let was_killed =
             faults().any(|it| ends(it, attempt) && hits_worker(it) && meets_task(&period(it)));
         let faulty = faults().filter(|it| hits_worker(it) || hits_master(it)).map(period);

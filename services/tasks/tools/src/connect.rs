@@ -1,0 +1,22 @@
+//! Creates the client that the commands, `ensemble scale` and the fault test all use.
+
+use std::time::Duration;
+
+use command::Frontend;
+use tasks::TokenSource;
+use tasks::client::Client;
+
+/// Creates a client of these masters, with the API token from the frontend's settings.
+pub(crate) fn connect(
+    frontend: &dyn Frontend,
+    masters: &[String],
+    deadline: Duration,
+) -> anyhow::Result<Client> {
+    let token = TokenSource::from_settings(|name| frontend.setting(name)).read()?;
+    let mut connector = frontend.connector().clone();
+    // While a master is down, another user could take its port and read the token.
+    if frontend.has_own_processes() {
+        connector = connector.to_own_user();
+    }
+    Client::new(connector, masters, deadline, token.as_deref())
+}
