@@ -7,6 +7,9 @@ use chassis::client::channel::{self, TransportError, is_address, transport_error
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
+/// How long a silent voter gets to respond, before a refused membership change is sent again.
+const QUORUM_RETRY_DELAY: Duration = Duration::from_millis(250);
+
 /// Why a call failed, whether it may have been executed, and whether to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
@@ -113,7 +116,7 @@ pub(crate) enum Failure {
     Removed(Vec<String>),
     /// Not executed, and safe to retry.
     NotExecuted,
-    /// Not executed because the node is overloaded. Retry after this time.
+    /// Not executed because the node is overloaded or lacks voters. Retry there after this time.
     Busy(Duration),
     /// Not executed: there was no connection.
     NotConnected,
@@ -166,6 +169,8 @@ pub(crate) fn classify(status: &Status) -> Failure {
             Failure::Removed(members.collect())
         }
         (Code::Unavailable, "UNKNOWN") => Failure::OutcomeUnknown,
+        // Only the leader refuses this. Another node's redirect would hide the reason.
+        (Code::Unavailable, "WOULD_LOSE_QUORUM") => Failure::Busy(QUORUM_RETRY_DELAY),
         (Code::Unavailable | Code::Aborted, _) => Failure::NotExecuted,
         (Code::ResourceExhausted, _) => {
             match status.get_details_retry_info().and_then(|info| info.retry_delay) {
