@@ -237,7 +237,7 @@ impl System<'_> {
     async fn retire(&self, size: Size) -> Result<()> {
         let number = size.nodes;
         let started = Instant::now();
-        let limit = self.timeout.unwrap_or(Duration::from_secs(DEFAULT_TIMEOUT_S));
+        let limit = or_default(self.timeout);
         let skips_checks = self.is_forced && self.membership.remove.is_none();
         loop {
             if !skips_checks {
@@ -328,13 +328,13 @@ impl System<'_> {
         timeout: Option<Duration>,
         step: impl AsyncFn(&dyn Frontend) -> Result<Progress, Failure>,
     ) -> Result<()> {
-        let limit = timeout.unwrap_or(Duration::from_secs(DEFAULT_TIMEOUT_S));
+        let limit = or_default(timeout);
         let mut started = Instant::now();
         let mut shown = String::new();
         let mut shown_at = started;
+        let terminal = Terminal::with_timeout(REQUEST_TIMEOUT, self.name, self.context).await?;
         loop {
             self.state().await?;
-            let terminal = Terminal::with_timeout(REQUEST_TIMEOUT, self.name, self.context).await?;
             let (reason, hint) = match step(&terminal).await {
                 Ok(Progress::Done) => return Ok(()),
                 Ok(Progress::Working(reason)) => {
@@ -356,6 +356,10 @@ impl System<'_> {
             sleep((started.elapsed() / 8).clamp(RETRY_INTERVAL, PROGRESS_INTERVAL)).await;
         }
     }
+}
+
+fn or_default(timeout: Option<Duration>) -> Duration {
+    timeout.unwrap_or(Duration::from_secs(DEFAULT_TIMEOUT_S))
 }
 
 /// Describes the first of these services that is not ready for requests.
