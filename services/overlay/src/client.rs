@@ -63,6 +63,8 @@ pub struct Visit {
     pub role: String,
     /// Its team.
     pub team: String,
+    /// The number of its host, from 1.
+    pub host: u32,
     /// The process that forwarded the request to it. Empty if a client sent it.
     pub parent: String,
     /// Time in its queue, in microseconds.
@@ -262,6 +264,7 @@ impl Response {
             process: visit.process_id,
             role: visit.role,
             team: visit.team,
+            host: visit.host,
             parent: visit.parent,
             queued_us: visit.queued_us,
             total_us: visit.total_us,

@@ -37,6 +37,10 @@ pub struct Process {
     pub team: Team,
     /// An IP address or a host name.
     pub host: String,
+    /// The position of that host among the hosts in the file, from 1. It stays the same when
+    /// `OVERLAY_ADDRESSES` moves the process, as `ensemble up` does to run both hosts on loopback.
+    #[serde(skip)]
+    pub host_number: u32,
     /// The port of its gRPC server.
     pub port: u16,
     /// The ids of its neighbours, in the order of their results.
@@ -82,9 +86,14 @@ impl Config {
     ///
     /// The text is invalid.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        let config: Self = serde_json::from_str(text)?;
+        let mut config: Self = serde_json::from_str(text)?;
         if config.processes.is_empty() || config.processes.len() > PROCESS_LIMIT {
             bail!("processes: {}; there must be 1 to {PROCESS_LIMIT}", config.processes.len());
+        }
+        let mut numbers = BTreeMap::new();
+        for process in config.processes.values_mut() {
+            let next = numbers.len() as u32 + 1;
+            process.host_number = *numbers.entry(process.host.clone()).or_insert(next);
         }
         Ok(config)
     }
@@ -140,8 +149,8 @@ impl Config {
                 }
                 neighbours.push(neighbour);
             }
-            let Process { role, team, .. } = *process;
-            let info = ProcessInfo { name: key.clone(), role, team, neighbours };
+            let Process { role, team, host_number: host, .. } = *process;
+            let info = ProcessInfo { name: key.clone(), role, team, host, neighbours };
             topology.processes.insert(numbers[key.as_str()], info);
         }
         Ok(topology)

@@ -43,7 +43,7 @@ fn every_operation_returns_its_result() {
     let response: Value = serde_json::from_str(&response).expect("JSON");
     assert_eq!(response["result"], "E|F-processed;D-processed;E-processed");
     assert_eq!(response["complete"], true);
-    let tested = sandbox.succeed(&["overlay", "test"]);
+    let tested = sandbox.succeed(&["overlay", "test", "--stress"]);
     assert!(tested.contains("5 steps, 0 failed"), "{tested}");
 }
 

@@ -245,6 +245,7 @@ impl Protocol for Overlay {
             id: info.name.clone(),
             role: info.role.name(),
             team: info.team.name(),
+            host: info.host,
             active: self.active_requests.len(),
             active_limit: self.config.active_limit,
             queued: self.queue.len(),

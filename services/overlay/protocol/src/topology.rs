@@ -39,6 +39,8 @@ pub struct ProcessInfo {
     pub role: Role,
     /// Its team.
     pub team: Team,
+    /// The number of its host, from 1. It is only shown to people, and does not affect routing.
+    pub host: u32,
     /// Its neighbours in the order of the configuration, which is also the order of the results.
     pub neighbours: Vec<NodeId>,
 }
@@ -202,19 +204,20 @@ impl Topology {
 
     /// Returns the topology of the course document (`docs/origin.md`): A to F are n1 to n6.
     pub fn two_hosts() -> Self {
-        let info = |name: &str, role, team, neighbours: &[u64]| ProcessInfo {
+        let info = |name: &str, role, team, host, neighbours: &[u64]| ProcessInfo {
             name: name.into(),
             role,
             team,
+            host,
             neighbours: neighbours.iter().copied().map(NodeId).collect(),
         };
         let processes = [
-            info("A", Role::Leader, Team::Green, &[2, 5]),
-            info("B", Role::TeamLeader, Team::Green, &[1, 3, 4]),
-            info("C", Role::Worker, Team::Green, &[2]),
-            info("D", Role::Worker, Team::Pink, &[2, 5]),
-            info("E", Role::TeamLeader, Team::Pink, &[1, 6, 4]),
-            info("F", Role::Worker, Team::Pink, &[5]),
+            info("A", Role::Leader, Team::Green, 1, &[2, 5]),
+            info("B", Role::TeamLeader, Team::Green, 1, &[1, 3, 4]),
+            info("C", Role::Worker, Team::Green, 2, &[2]),
+            info("D", Role::Worker, Team::Pink, 1, &[2, 5]),
+            info("E", Role::TeamLeader, Team::Pink, 2, &[1, 6, 4]),
+            info("F", Role::Worker, Team::Pink, 2, &[5]),
         ];
         Self { processes: (1..).map(NodeId).zip(processes).collect() }
     }

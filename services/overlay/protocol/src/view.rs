@@ -13,6 +13,8 @@ pub struct View {
     pub role: &'static str,
     /// `green` or `pink`.
     pub team: &'static str,
+    /// The number of its host, from 1.
+    pub host: u32,
     /// Active requests.
     pub active: usize,
     /// The limit of active requests.

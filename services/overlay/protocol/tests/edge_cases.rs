@@ -102,6 +102,7 @@ fn team_leader_without_workers_reports_the_part_as_missing() {
         name: name.into(),
         role,
         team: Team::Green,
+        host: 1,
         neighbours: neighbours.to_vec(),
     };
     let leader = info("A", Role::Leader, &[B]);

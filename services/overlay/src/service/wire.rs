@@ -127,6 +127,7 @@ pub(crate) fn response(
             process_id: info.name.clone(),
             role: info.role.name().into(),
             team: info.team.name().into(),
+            host: info.host,
             parent: visit.parent.map(name).unwrap_or_default(),
             queued_us: micros(visit.queued),
             total_us: micros(visit.total),

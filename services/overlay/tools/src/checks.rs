@@ -127,6 +127,7 @@ fn parse_process(view: &Value) -> Option<Process> {
         role: Role::deserialize(&view["role"]).ok()?,
         team: config::team(&view["team"]).ok()?,
         host: String::new(),
+        host_number: 0,
         port: 0,
         neighbors: neighbours.collect::<Option<_>>()?,
     })

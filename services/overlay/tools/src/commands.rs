@@ -18,14 +18,8 @@ pub(crate) static COMMANDS: Commands = Commands::of::<Overlay>();
 #[derive(Debug, Parser)]
 #[command(
     name = "overlay",
-    after_help = "Examples:
-  ensemble overlay forward hello
-  ensemble overlay status
-  ensemble overlay forward --operation word-count 'to be or not to be'
-  ensemble overlay forward --operation digest --team pink hello
-
-In a terminal:
-  ensemble overlay test"
+    after_help = "In a terminal:
+  ensemble overlay test --stress"
 )]
 enum Overlay {
     Forward(forward::Forward),
@@ -37,7 +31,7 @@ enum Overlay {
 }
 
 impl Run for Overlay {
-    const USAGE: Usage = Usage { escaped: true, ..Usage::REQUEST };
+    const USAGE: Usage = Usage { escaped: true, value: true, ..Usage::REQUEST };
 
     fn usage(&self) -> Usage {
         match self {

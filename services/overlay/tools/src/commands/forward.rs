@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::{Args, ValueEnum};
 use command::{Failure, File, Session, Usage};
 use overlay::PAYLOAD_LIMIT;
-use overlay::client::{self, Error, Part, Response, Visit};
+use overlay::client::{self, Detour, Error, Missing, Part, Response, Visit};
 use serde::Serialize;
 use serde_json::json;
 
@@ -57,7 +57,7 @@ enum Operation {
 impl Forward {
     pub(super) fn usage(&self) -> Usage {
         let escaped = self.text.as_ref().is_some_and(|text| text != "-");
-        Usage { endpoints: self.at.is_none(), escaped, ..Usage::REQUEST }
+        Usage { endpoints: self.at.is_none(), escaped, value: true, ..Usage::REQUEST }
     }
 
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
@@ -84,8 +84,10 @@ impl Forward {
         let prefix = if response.complete { "" } else { "incomplete: " };
         let mut json = json!(response);
         json["team"] = json!(self.team);
-        session.respond(format!("{prefix}{}", response.result), json).await;
-        for line in details(&response) {
+        let result = format!("{prefix}{}", response.result);
+        let text = [vec![result.clone()], path(&response)].concat().join("\n");
+        session.value(result + "\n", text, json).await;
+        for line in problems(&response) {
             session.progress(line).await;
         }
         if response.complete { Ok(()) } else { Err(Failure::silent(INCOMPLETE)) }
@@ -104,36 +106,45 @@ impl Forward {
     }
 }
 
-/// Describes the processes that took part, their times, and the missing ones.
-fn details(response: &Response) -> Vec<String> {
-    let bytes = |part: Option<Part>| match part {
-        Some(Part { offset, length }) if length > 0 => {
-            format!(", bytes {offset} to {}", offset + length)
-        }
-        _ => String::new(),
-    };
-    let visit = |visit: &Visit| {
-        let Visit { process, team, role, queued_us, total_us, part, .. } = visit;
+/// Returns a line for each process that took part, indented below the one that called it.
+fn path(response: &Response) -> Vec<String> {
+    let describe = |visit: &Visit| {
+        let Visit { process, team, role, host, queued_us, total_us, part, .. } = visit;
         let queued = match queued_us {
             0..100 => String::new(),
             queued => format!(", {:.3} ms of it in the queue", *queued as f64 / 1e3),
         };
         format!(
-            "{:indent$}{process} {team} {}: {:.3} ms{queued}{}",
+            "{:indent$}{process} on host {host}, {team} {}: {:.3} ms{queued}{}",
             "",
             role.replace('_', " "),
             *total_us as f64 / 1e3,
             bytes(*part),
-            indent = 2 * depth(response, process),
+            indent = 2 * (depth(response, process) + 1),
         )
     };
-    let detours = response.detours.iter();
-    let detours =
-        detours.map(|it| format!("detour: {} was reached through {}", it.team, it.through));
-    let missing = response.missing.iter();
-    let missing =
-        missing.map(|it| format!("missing: {} ({}{})", it.process, it.reason, bytes(it.part)));
-    response.visits.iter().map(visit).chain(detours).chain(missing).collect()
+    response.visits.iter().map(describe).collect()
+}
+
+/// Returns a line for each detour and each missing process.
+fn problems(response: &Response) -> Vec<String> {
+    let detours = response
+        .detours
+        .iter()
+        .map(|Detour { team, through }| format!("detour: {team} was reached through {through}"));
+    let missing = response.missing.iter().map(|Missing { process, reason, part }| {
+        format!("missing: {process} ({reason}{})", bytes(*part))
+    });
+    detours.chain(missing).collect()
+}
+
+fn bytes(part: Option<Part>) -> String {
+    match part {
+        Some(Part { offset, length }) if length > 0 => {
+            format!(", bytes {offset} to {}", offset + length)
+        }
+        _ => String::new(),
+    }
 }
 
 /// The number of processes between `process` and the client.

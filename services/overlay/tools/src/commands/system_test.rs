@@ -1,5 +1,4 @@
-//! `ensemble overlay test`: the system test of the course document (`docs/origin.md`), and a larger
-//! one.
+//! `ensemble overlay test`: the original project's `test_system.py`, and a stress test.
 
 use std::time::{Duration, Instant};
 
@@ -16,14 +15,15 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// The deadline for a legacy server, whose requests are small.
 const COMPAT_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Run the system test; exit with 1 if a step fails
-///
-/// A legacy server gets only the three steps of the course document.
+/// Send one request, read the queue status, and send ten requests at once; exit with 1 on a failure
 #[derive(Debug, Args)]
 pub(super) struct Test {
     /// The process that receives the requests, by its id or as HOST:PORT [default: the leader]
     #[arg(long, value_name = "NODE")]
     at: Option<String>,
+    /// Also send 1,000 requests and the largest payload, which needs Ensemble's own processes
+    #[arg(long)]
+    stress: bool,
 }
 
 impl Test {
@@ -35,6 +35,10 @@ impl Test {
         let client = &super::connect(session, self.at.as_deref()).await?;
         let started = Instant::now();
         let is_native = matches!(client.load(session.deadline()).await?, Load::Native(_));
+        if self.stress && !is_native {
+            let reason = "--stress uses calls that this server does not have";
+            return Err(Failure::new(reason).remedy("run the test without it"));
+        }
         let deadline =
             session.timeout().unwrap_or(if is_native { DEADLINE } else { COMPAT_DEADLINE });
         let mut results = vec![
@@ -42,7 +46,7 @@ impl Test {
             step(session, "queue status", status(client, deadline)).await,
             step(session, "10 concurrent requests", concurrent(client, deadline, 10, 10)).await,
         ];
-        if is_native {
+        if self.stress {
             let many = concurrent(client, deadline, 1_000, 64);
             results.push(step(session, "1,000 requests, 64 at once", many).await);
             results.push(
