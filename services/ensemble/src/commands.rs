@@ -4,6 +4,7 @@ mod certs;
 mod completions;
 mod config;
 mod containers;
+mod demo;
 mod down;
 mod env;
 mod fault;
@@ -22,6 +23,7 @@ mod system;
 mod targets;
 mod textbook;
 mod up;
+mod welcome;
 
 use std::fs;
 use std::io;
@@ -41,7 +43,8 @@ use crate::terminal::palette::Palette;
 
 /// Classic distributed systems as real services, on this machine.
 ///
-/// Without a command, runs `up`: the default system and the web console, until Ctrl-C.
+/// Without a command, starts the overlay and the web console, sends a few requests, and keeps
+/// running until Ctrl-C.
 ///
 /// Your cluster keeps its data and logs in your state directory, or in ENSEMBLE_HOME. Every command
 /// finds it from any directory.
@@ -76,8 +79,9 @@ struct ClusterOptions {
 const WITHOUT_CLUSTER: [&str; 3] = ["role", "simulate", "completions"];
 
 const EXAMPLES: &str = "Examples:
-  ensemble                     run the default system until Ctrl-C
-  ensemble up --detach         the same in the background
+  ensemble                     run the overlay until Ctrl-C
+  ensemble demo                see every system work, and survive a crash
+  ensemble up --detach         start the overlay in the background
   ensemble list                list the systems
   ensemble ps                  list the services with address and health
   ensemble logs --follow       follow the logs of all services
@@ -104,6 +108,7 @@ Exit codes: 0 passed; 1 the test could not run; 2 wrong usage; 3 failed; 4 incon
 #[derive(Debug, Subcommand)]
 enum Command {
     Up(up::Arguments),
+    Demo(demo::Arguments),
     List(list::Arguments),
     #[command(visible_alias = "status")]
     Ps(ps::Arguments),
@@ -132,8 +137,8 @@ enum Command {
     #[command(after_help = "Examples:
   ensemble kill overlay-e
   ensemble kill raft-1 raft-2
-  ensemble kill raft:leader")]
-    Kill(services::Arguments),
+  ensemble kill raft:leader --for 30")]
+    Kill(services::KillArguments),
     Fault(fault::Arguments),
     Health(health::Arguments),
     /// Run a fault test: inject faults into a system, and check its guarantees
@@ -292,7 +297,7 @@ impl Cli {
         chassis::platform::raise_file_limit();
         let is_for_cluster = match &self.command {
             Some(Command::Test(arguments)) => arguments.is_for_running_cluster(),
-            Some(Command::Config(_) | Command::Maelstrom(_)) => false,
+            Some(Command::Config(_) | Command::Demo(_) | Command::Maelstrom(_)) => false,
             _ => true,
         };
         let context = Context::new(self.cluster, is_for_cluster)?;
@@ -302,7 +307,8 @@ impl Cli {
             .context("cannot start the runtime")?;
         let code = runtime.block_on(async {
             match self.command {
-                None => up::run(up::Arguments::default(), &context).await,
+                None => welcome::run(&context).await,
+                Some(Command::Demo(arguments)) => demo::run(&arguments, &context).await,
                 Some(Command::Up(arguments)) => {
                     let background = self.background;
                     up::run(up::Arguments { background, ..arguments }, &context).await

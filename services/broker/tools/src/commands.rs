@@ -10,21 +10,17 @@ use command::{Certs, Check, Commands, Failure, Load, Run, Session, Usage};
 use serde_json::Map;
 
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 use crate::load::Generator;
 
 /// The commands of the broker.
-pub(crate) static COMMANDS: Commands = Commands::of::<Broker>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Broker>(&EXAMPLES);
 
 /// Send requests to workers through the broker
 #[derive(Debug, Parser)]
 #[command(
     name = "broker",
-    after_help = "Examples:
-  ensemble broker isprime 15492781 15492810
-  ensemble broker gcd 12 18
-  ensemble broker load --seconds 2 --work-ms 400
-
-In a terminal:
+    after_help = "In a terminal:
   ensemble broker --endpoints 127.0.0.1:5555,127.0.0.1:5556 gcd 12 18
 
 --endpoints takes the service port, or client_inputs and client_outputs of a legacy server.

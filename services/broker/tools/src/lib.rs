@@ -3,6 +3,7 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `commands.rs` | `ensemble broker …`, in the terminal, the shell and the console |
+//! | `examples.rs` | the example commands, for the demo, the help and the console |
 //! | `load.rs` | the clients of `ensemble broker load` |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test broker`: its clients and its checkers |
@@ -11,6 +12,7 @@
 
 mod checks;
 mod commands;
+mod examples;
 mod fuzz;
 mod load;
 mod workload;

@@ -15,26 +15,20 @@ use command::{Commands, Failure, Run, Session, Usage};
 
 use self::keys::Wording;
 use self::snapshot::RingSnapshot;
+use crate::examples::EXAMPLES;
 
 /// The maximum number of nodes of a registry that a client uses.
 const ENDPOINTS_LIMIT: usize = 16;
 
 /// The commands of the hash ring.
-pub(crate) static COMMANDS: Commands = Commands::of::<Chord>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Chord>(&EXAMPLES);
 
 /// Use the hash ring, and inspect its nodes
 #[derive(Debug, Parser)]
 #[command(
     name = "chord",
-    after_help = "Examples:
-  ensemble chord put Kazan 'capital of Tatarstan'
-  ensemble chord get Kazan --path
-  ensemble chord ring
-  ensemble chord list
-  ensemble chord check
-
-Exit codes: 0 success; 1 failure; 2 wrong usage; 3 the key does not exist, a condition does not
-hold, or a guarantee is violated"
+    after_help = "Exit codes: 0 success; 1 failure; 2 wrong usage; 3 the key does not exist, a \
+                  condition does not hold, or a guarantee is violated"
 )]
 struct Chord {
     /// Use the nodes that this registry lists, as HOST:PORT
@@ -80,7 +74,7 @@ enum Action {
     /// `delete`, in the words of the legacy client
     Remove(keys::Delete),
     /// Show a registry's nodes, or the neighbours of a node, as the legacy client does
-    #[command(name = "get_info", hide = true)]
+    #[command(name = "get_info")]
     GetInfo,
 }
 

@@ -109,7 +109,8 @@ impl Frontend for Browser {
 pub(super) async fn systems() -> Response {
     let system = |panel: &&command::Panel| {
         let found = find(panel.system);
-        let examples = found.as_ref().map(|(commands, _)| commands.examples());
+        let examples =
+            found.as_ref().map(|(commands, _)| Vec::from_iter(commands.examples.lines()));
         let commands = found.map(|(_, definition)| forms(definition));
         let styles = panel.scripts.iter().map(|it| it.0).filter(|name| name.ends_with(".css"));
         json!({

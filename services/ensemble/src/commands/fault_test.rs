@@ -1,7 +1,7 @@
 //! `ensemble test`: injects faults into a running system, and checks its guarantees.
 
 mod bug;
-mod cluster;
+pub(super) mod cluster;
 mod endpoints;
 mod history;
 mod kubectl;

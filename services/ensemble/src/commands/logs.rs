@@ -66,33 +66,50 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     }
     let names = names?;
     let mut logs = open(&directory, &names)?;
-    let mut last = Vec::new();
-    for log in &mut logs {
+    let raw = arguments.raw;
+    let palette = context.palette;
+    show(read_merged(&mut logs, arguments.tail)?, raw, palette)?;
+    if !arguments.follow {
+        return Ok(ExitCode::SUCCESS);
+    }
+    follow(logs, raw, palette).await
+}
+
+/// Prints the lines that are added to these logs, until an error occurs.
+pub(super) async fn follow(mut logs: Vec<Log>, raw: bool, palette: Palette) -> Result<ExitCode> {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        show(read_merged(&mut logs, usize::MAX)?, raw, palette)?;
+    }
+}
+
+/// Returns the last `tail` new lines of each log with its label, ordered by time.
+pub(super) fn read_merged(logs: &mut [Log], tail: usize) -> Result<Vec<(String, String)>> {
+    let mut merged = Vec::new();
+    for log in logs {
         let lines = log.read_new()?;
-        let skipped = lines.len().saturating_sub(arguments.tail);
+        let skipped = lines.len().saturating_sub(tail);
         let mut time = String::new();
         for line in lines.into_iter().skip(skipped) {
             // A line without a timestamp belongs to the previous one.
             time = timestamp(&line).unwrap_or(time);
-            last.push((time.clone(), (log.label.clone(), line)));
+            merged.push((time.clone(), (log.label.clone(), line)));
         }
     }
-    last.sort_by(|(one, _), (other, _)| one.cmp(other));
-    let raw = arguments.raw;
-    let palette = context.palette;
-    show(last.into_iter().map(|(_, line)| line).collect(), raw, palette)?;
-    if !arguments.follow {
-        return Ok(ExitCode::SUCCESS);
-    }
-    loop {
-        sleep(POLL_INTERVAL).await;
-        for log in &mut logs {
-            show(log.read_new_labelled()?, raw, palette)?;
-        }
-    }
+    merged.sort_by(|(one, _), (other, _)| one.cmp(other));
+    Ok(merged.into_iter().map(|(_, line)| line).collect())
 }
 
-pub(crate) fn open(directory: &StateDirectory, names: &[String]) -> Result<Vec<Log>> {
+/// Opens the logs of these services, and skips the lines that they already have.
+pub(super) fn open_at_end(directory: &StateDirectory, names: &[String]) -> Result<Vec<Log>> {
+    let mut logs = open(directory, names)?;
+    for log in &mut logs {
+        log.read_new()?;
+    }
+    Ok(logs)
+}
+
+fn open(directory: &StateDirectory, names: &[String]) -> Result<Vec<Log>> {
     let width = names.iter().map(String::len).max().unwrap_or(0);
     let open = |(position, name): (usize, &String)| {
         let label = paint(service_colour(position), format!("{name:width$} |"));
@@ -151,11 +168,6 @@ impl Log {
     fn open(path: PathBuf) -> Result<Self> {
         let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
         Ok(Self { label: String::new(), path, file, partial_line: Vec::new() })
-    }
-
-    /// Returns the new complete lines with the label of the log.
-    pub(crate) fn read_new_labelled(&mut self) -> Result<Vec<(String, String)>> {
-        Ok(self.read_new()?.into_iter().map(|line| (self.label.clone(), line)).collect())
     }
 
     /// Returns the new complete lines.

@@ -31,6 +31,16 @@ pub(crate) struct Arguments {
     timeout: u64,
 }
 
+#[derive(Debug, clap::Args)]
+pub(crate) struct KillArguments {
+    #[command(flatten)]
+    pub(super) services: Arguments,
+    /// Keep the services down for this many seconds before they restart
+    #[arg(long = "for", value_name = "SECONDS", default_value_t = 0,
+        value_parser = clap::value_parser!(u64).range(..=86_400))]
+    pub(super) downtime: u64,
+}
+
 impl From<Vec<String>> for Arguments {
     fn from(targets: Vec<String>) -> Self {
         Self { targets, timeout: detach::DEFAULT_TIMEOUT_S }
@@ -59,7 +69,9 @@ pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<
 }
 
 /// Kills services and waits until the supervisor has noticed.
-pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
+pub(crate) async fn kill(arguments: &KillArguments, context: &Context) -> Result<ExitCode> {
+    let downtime = Duration::from_secs(arguments.downtime);
+    let arguments = &arguments.services;
     let mut target = Target::new("kill", arguments, context).await?;
     if target.state.services.iter().any(|service| service.pid.is_some()) {
         // A system can be killed although some of its services are down already.
@@ -77,7 +89,7 @@ pub(crate) async fn kill(arguments: &Arguments, context: &Context) -> Result<Exi
         killed.push((name, pid));
     }
     target.warn_if_data_is_lost().await?;
-    let request = Request::Kill { names: target.names.clone(), downtime: Duration::ZERO };
+    let request = Request::Kill { names: target.names.clone(), downtime };
     control::send(&target.directory, &request).await?;
     for (name, pid) in killed {
         while target.state().await?.service(name).is_some_and(|now| now.pid == Some(pid)) {

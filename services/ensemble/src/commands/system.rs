@@ -68,7 +68,7 @@ impl System {
     }
 }
 
-fn find(name: &str) -> Option<&'static Commands> {
+pub(super) fn find(name: &str) -> Option<&'static Commands> {
     catalog::COMMANDS.iter().copied().find(|it| it.definition().get_name() == name)
 }
 

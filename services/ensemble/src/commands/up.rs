@@ -82,6 +82,9 @@ pub(crate) struct Arguments {
     pub(crate) certs: Option<PathBuf>,
     #[arg(skip)]
     pub(crate) background: bool,
+    /// Whether the caller prints the summary and the logs itself.
+    #[arg(skip)]
+    pub(crate) is_quiet: bool,
 }
 
 pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
@@ -143,7 +146,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         claims,
         lock,
         palette: context.palette,
-        background: arguments.background,
+        background: arguments.background || arguments.is_quiet,
         started,
     };
     supervisor.run(forward(stop_signals()?)).await

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use command::{Colour, Commands, Table, is_of_system, paint};
+use command::{Colour, Commands, Examples, Table, paint};
 
 use crate::supervisor::state::{ServiceState, State, StateDirectory};
 use crate::terminal::time::short;
 
 /// The line that keeps users from measuring the build of `cargo run`.
-const UNOPTIMISED: &str = "This build is not optimised. For full speed: \
+const UNOPTIMIZED: &str = "This build is not optimized. For full speed: \
                            cargo install --locked --path services/ensemble\n";
 
 /// Formats the message for healthy services: their addresses, and commands to try next.
@@ -18,24 +18,51 @@ pub(crate) fn summary(state: &State, elapsed: Duration, directory: &StateDirecto
         let pid = pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         table.row([service.into(), role.into(), address.into(), pid.into()]);
     }
+    let logs = directory.logs();
+    let details = format!("Logs: {}\n", logs.display());
+    let examples = examples(state).map(|examples| examples.lines().collect());
+    let examples = examples.unwrap_or_else(|| vec!["ensemble list"]);
+    let next = next_steps(state, directory, &details, &examples);
+    format!("\n{}\n\n{table}\n\n{next}", headline(state, elapsed))
+}
+
+/// Formats the line that says that all services are healthy.
+pub(crate) fn headline(state: &State, elapsed: Duration) -> String {
     let services = match state.services.len() {
         1 => "1 service is".to_owned(),
         count => format!("{count} services are"),
     };
     let profiles = state.profiles.join(", ");
     let prefix = if profiles.is_empty() { profiles } else { format!("{profiles}: ") };
-    let headline = format!("{prefix}{services} healthy after {}", short(elapsed));
-    let headline = paint(Colour::Green, headline);
+    paint(Colour::Green, format!("{prefix}{services} healthy after {}", short(elapsed)))
+}
+
+/// Formats the console's address, warnings and `details`, and then suggests the first two of the
+/// `commands` and a crash.
+pub(crate) fn next_steps(
+    state: &State,
+    directory: &StateDirectory,
+    details: &str,
+    commands: &[&str],
+) -> String {
     let page = console_url(state)
         .map_or_else(String::new, |page| format!("Console: {}\n", paint(Colour::Green, page)));
     let warnings = state.services.iter().flat_map(|service| &service.warnings);
     let warnings: String = warnings.map(|warning| paint(Colour::Yellow, warning) + "\n").collect();
     let warnings = directory.address_commands(&warnings);
-    let logs = directory.logs();
-    let logs = logs.display();
-    let next = suggestions(state, directory).join("\n  ");
-    let speed = if cfg!(debug_assertions) { UNOPTIMISED } else { "" };
-    format!("\n{headline}\n\n{table}\n\n{page}{warnings}{speed}Logs: {logs}\nTry next:\n  {next}\n")
+    let speed = if cfg!(debug_assertions) { UNOPTIMIZED } else { "" };
+    let mut program = std::env::args().next().unwrap_or_else(|| "ensemble".to_owned());
+    if !directory.is_default() {
+        program = format!("{program} --name {}", directory.name());
+    }
+    let crash = examples(state).and_then(|examples| examples.crash.as_ref());
+    let is_possible = |target: &&str| target.contains(':') || state.service(target).is_some();
+    let target = crash.map(|crash| crash.target).filter(is_possible);
+    let kill = target.map(|target| format!("ensemble kill {target} --for 10"));
+    let lines = commands.iter().copied().take(2).chain(kill.as_deref());
+    let next: String =
+        lines.map(|line| format!("  {}\n", line.replacen("ensemble", &program, 1))).collect();
+    format!("{page}{warnings}{speed}{details}Try next:\n{next}")
 }
 
 /// Returns the URL of the console.
@@ -45,20 +72,9 @@ fn console_url(state: &State) -> Option<String> {
     Some(format!("{scheme}://{}/", console.address))
 }
 
-/// Returns two examples for a running system, and a command that kills a service.
-fn suggestions(state: &State, directory: &StateDirectory) -> Vec<String> {
-    let mut program = std::env::args().next().unwrap_or_else(|| "ensemble".to_owned());
-    if !directory.is_default() {
-        program = format!("{program} --name {}", directory.name());
-    }
-    let runs = |commands: &&&Commands| {
-        let system = commands.definition().get_name().to_owned();
-        state.services.iter().any(|service| is_of_system(&service.role, &system))
-    };
-    let examples = catalog::COMMANDS.iter().find(runs).map(|commands| commands.examples());
-    let mut suggestions = examples.unwrap_or_else(|| vec!["ensemble list".to_owned()]);
-    suggestions.truncate(2);
-    let last = state.services.iter().rfind(|service| service.role != "console");
-    suggestions.extend(last.map(|service| format!("ensemble kill {}", service.service)));
-    suggestions.iter().map(|line| line.replacen("ensemble", &program, 1)).collect()
+/// Returns the examples of the first system that is running.
+fn examples(state: &State) -> Option<&'static Examples> {
+    let systems = state.systems();
+    let runs = |commands: &&&Commands| systems.contains(commands.definition().get_name());
+    catalog::COMMANDS.iter().find(runs).map(|commands| commands.examples)
 }

@@ -3,6 +3,7 @@
 mod clusters;
 mod commands;
 mod console;
+mod demo;
 mod faults;
 // Tests start in the order of their names, and these take longest.
 mod guarantees;

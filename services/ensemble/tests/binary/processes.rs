@@ -25,7 +25,7 @@ fn ctrl_c_stops_all_services() {
         assert!(row.contains("healthy"), "{row}");
     }
     let page = format!("Console: http://127.0.0.1:{}/\n", sandbox.console[0]);
-    let next = ["Try next:", "overlay forward hello", "kill overlay-f"];
+    let next = ["Try next:", "overlay forward hello", "kill overlay-e"];
     for expected in [&["7 services are healthy after", &page], &next[..]].concat() {
         sandbox.wait_for_output(expected);
     }

@@ -11,23 +11,16 @@ use gossip::client::{Client, MemberState, Rumor, Spread};
 use serde_json::{Value, json};
 
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 
 /// The commands of the group.
-pub(crate) static COMMANDS: Commands = Commands::of::<Gossip>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Gossip>(&EXAMPLES);
 
 /// Spread rumors in a group, and use its replicated map
 #[derive(Debug, Parser)]
 #[command(
     name = "gossip",
-    after_help = "Examples:
-  ensemble gossip send the coffee is ready
-  ensemble gossip put motd 'Welcome back'
-  ensemble gossip get motd
-  ensemble gossip list --node 3
-  ensemble gossip delete motd
-  ensemble gossip members
-
-In a terminal:
+    after_help = "In a terminal:
   ensemble gossip watch
 
 Exit codes: 0 success; 1 failure; 2 wrong usage; 3 the key does not exist, or a guarantee is

@@ -3,6 +3,7 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `commands.rs` | `ensemble gossip …`, in the terminal, the shell and the console |
+//! | `examples.rs` | the example commands, for the demo, the help and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `scale.rs` | `ensemble scale gossip`: how nodes join and leave |
 //! | `workload.rs` | `ensemble test gossip`: its clients and its checkers |
@@ -11,6 +12,7 @@
 
 mod checks;
 mod commands;
+mod examples;
 mod fuzz;
 mod scale;
 mod workload;

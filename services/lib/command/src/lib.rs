@@ -8,6 +8,7 @@
 pub mod bytes;
 mod check;
 pub mod checks;
+mod examples;
 mod execution;
 mod leader;
 mod load;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use clap::{Arg, ArgMatches, Command, Parser};
 
 pub use self::check::{Check, INCONCLUSIVE, VIOLATED, probe, report, waiting, waits};
+pub use self::examples::{Crash, Example, Examples};
 pub use self::execution::Execution;
 pub use self::leader::Leader;
 pub use self::load::{Load, LoadClient};
@@ -51,6 +53,8 @@ pub trait Run: Parser + Send + 'static {
 /// The commands of one system. A binary that does not reference them does not contain them.
 #[derive(Debug)]
 pub struct Commands {
+    /// Its example commands.
+    pub examples: &'static Examples,
     definition: fn() -> Command,
     shell_usage: Usage,
     usage: fn(&ArgMatches) -> Result<Usage, clap::Error>,
@@ -59,19 +63,22 @@ pub struct Commands {
 
 impl Commands {
     /// The commands that the clap type `T` defines.
-    pub const fn of<T: Run>() -> Self {
+    pub const fn of<T: Run>(examples: &'static Examples) -> Self {
         let start = |arguments: &ArgMatches, frontend| {
             let command = T::from_arg_matches(arguments)?;
             let work = |session| async move { command.run(&session).await };
             Ok(Execution::new(frontend, work))
         };
         let usage = |arguments: &ArgMatches| Ok(T::from_arg_matches(arguments)?.usage());
-        Self { definition: T::command, shell_usage: T::USAGE, usage, start }
+        Self { examples, definition: T::command, shell_usage: T::USAGE, usage, start }
     }
 
     /// The clap definition: it parses arguments, prints help, and describes the web form.
     pub fn definition(&self) -> Command {
-        allow_negative_numbers((self.definition)())
+        let definition = allow_negative_numbers((self.definition)());
+        let examples: String = self.examples.lines().map(|line| format!("\n  {line}")).collect();
+        let rest = definition.get_after_help().map(|rest| format!("\n\n{rest}"));
+        definition.after_help(format!("Examples:{examples}{}", rest.unwrap_or_default()))
     }
 
     /// The shared options that at least one command uses.
@@ -88,12 +95,19 @@ impl Commands {
         (self.usage)(arguments)
     }
 
-    /// The command lines in the first paragraph after the help. The console offers them, so they
-    /// are harmless, need no terminal, and end by themselves.
-    pub fn examples(&self) -> Vec<String> {
-        let help = self.definition().get_after_help().map(ToString::to_string).unwrap_or_default();
-        let lines = help.lines().map(str::trim).take_while(|line| !line.is_empty());
-        lines.filter(|line| line.starts_with("ensemble ")).map(str::to_owned).collect()
+    /// Starts one of the command lines in [`Self::examples`].
+    ///
+    /// # Errors
+    ///
+    /// The line is not a command of this system.
+    pub fn start_example(
+        &self,
+        line: &str,
+        frontend: Arc<dyn Frontend>,
+    ) -> Result<Execution, clap::Error> {
+        // Without `ensemble`, the name of the system takes the place of the program's name.
+        let words = shlex::Shlex::new(line).skip(1);
+        self.start(&self.definition().try_get_matches_from(words)?, frontend)
     }
 
     /// Starts the command that `arguments` select.

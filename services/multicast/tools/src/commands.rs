@@ -13,26 +13,19 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 
 const COLOURS: [Colour; 5] =
     [Colour::Green, Colour::Yellow, Colour::Blue, Colour::Magenta, Colour::Cyan];
 
 /// The commands of the ordered chat.
-pub(crate) static COMMANDS: Commands = Commands::of::<Multicast>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Multicast>(&EXAMPLES);
 
 /// Chat with everyone, in the same order for all
 #[derive(Debug, Parser)]
 #[command(
     name = "multicast",
-    after_help = "Examples:
-  ensemble multicast send hello
-  ensemble multicast send --node multicast-3 --name ann 'good morning'
-  ensemble multicast send --all 'me first'
-  ensemble multicast watch --count 1
-  ensemble multicast members
-  ensemble multicast check
-
-In a terminal:
+    after_help = "In a terminal:
   ensemble multicast chat ann
   echo hello | ensemble multicast chat bob"
 )]

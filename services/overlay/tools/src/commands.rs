@@ -10,9 +10,10 @@ use command::{Check, Commands, Failure, Run, Session, Usage};
 use overlay::client::{Client, Operation, Team};
 
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 
 /// The commands of the overlay.
-pub(crate) static COMMANDS: Commands = Commands::of::<Overlay>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Overlay>(&EXAMPLES);
 
 /// Send requests through the processes A to F, and observe them
 #[derive(Debug, Parser)]

@@ -13,21 +13,16 @@ use serde_json::json;
 use tokio_stream::StreamExt as _;
 
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 
 /// The commands of the pipeline.
-pub(crate) static COMMANDS: Commands = Commands::of::<Pipeline>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Pipeline>(&EXAMPLES);
 
 /// Receive numbers, square them, and list the members
 #[derive(Debug, Parser)]
 #[command(
     name = "pipeline",
-    after_help = "Examples:
-  ensemble pipeline receive --tls
-  ensemble pipeline assign 12
-  ensemble pipeline members
-  ensemble pipeline results
-
-In a terminal:
+    after_help = "In a terminal:
   ensemble pipeline results --follow"
 )]
 enum Pipeline {

@@ -9,6 +9,7 @@ use primes::client::Client;
 use serde_json::json;
 
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 
 /// The numbers that the client of the course document sends (`docs/origin.md`).
 const SAMPLE_NUMBERS: [&str; 12] = [
@@ -17,18 +18,11 @@ const SAMPLE_NUMBERS: [&str; 12] = [
 ];
 
 /// The commands of the primes server.
-pub(crate) static COMMANDS: Commands = Commands::of::<Primes>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Primes>(&EXAMPLES);
 
 /// Test numbers for primality
 #[derive(Debug, Parser)]
-#[command(
-    name = "primes",
-    after_help = "Examples:
-  ensemble primes 15492781 15492810
-  ensemble primes explain 15492810
-  ensemble primes load --seconds 2 --work-ms 400
-  ensemble primes"
-)]
+#[command(name = "primes")]
 struct Primes {
     /// Non-negative integers of at most 1,000 digits [default: twelve sample numbers]
     numbers: Vec<String>,

@@ -3,6 +3,7 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `commands.rs` | `ensemble primes …`, in the terminal, the shell and the console |
+//! | `examples.rs` | the example commands, for the demo, the help and the console |
 //! | `load.rs` | the clients of `ensemble primes load` |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test primes`: its clients and its checkers |
@@ -10,6 +11,7 @@
 
 mod checks;
 mod commands;
+mod examples;
 mod load;
 mod workload;
 

@@ -29,9 +29,10 @@ use self::maintenance::Maintenance;
 use self::members::Members;
 use self::txn::Txn;
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 
 /// The commands of the replicated store.
-pub(crate) static COMMANDS: Commands = Commands::of::<Raft>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Raft>(&EXAMPLES);
 
 /// The exit code when a condition does not hold, and when a lock is not acquired or is lost.
 const CONDITION_FAILED: u8 = 3;
@@ -40,14 +41,7 @@ const CONDITION_FAILED: u8 = 3;
 #[derive(Debug, Parser)]
 #[command(
     name = "raft",
-    after_help = "Examples:
-  ensemble raft put greeting hello
-  ensemble raft get greeting
-  ensemble raft list
-  ensemble raft status
-  ensemble raft transfer
-
-In a terminal:
+    after_help = "In a terminal:
   ensemble raft watch
   ensemble raft shell
 

@@ -3,6 +3,7 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `commands.rs` | `ensemble raft …`, in the terminal, the shell and the console |
+//! | `examples.rs` | the example commands, for the demo, the help and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `scale.rs` | `ensemble scale raft`: how nodes join and leave |
 //! | `workload.rs` | `ensemble test raft`: its clients and its checkers |
@@ -12,6 +13,7 @@
 
 mod checks;
 mod commands;
+mod examples;
 mod fuzz;
 mod scale;
 mod textbook;

@@ -19,9 +19,10 @@ use tokio::time::{Instant, sleep};
 use self::options::{FilterOptions, SpecOptions};
 use crate::PANEL;
 use crate::connect::connect;
+use crate::examples::EXAMPLES;
 
 /// The commands of the job runner.
-pub(crate) static COMMANDS: Commands = Commands::of::<Tasks>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Tasks>(&EXAMPLES);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -29,14 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug, Parser)]
 #[command(
     name = "tasks",
-    after_help = "Examples:
-  ensemble tasks run -- 'echo hello'
-  ensemble tasks run --all -- date
-  ensemble tasks submit --attempts 3 --backoff 2s -- 'sleep 2; exit 1'
-  ensemble tasks list
-  ensemble tasks workers
-
-In a terminal:
+    after_help = "In a terminal:
   ensemble tasks run -- 'make -C /src test'
   ensemble tasks retry --state failed --label team=web
   ensemble tasks schedule add disk-report '0 3 * * *' -- df -h"

@@ -3,6 +3,7 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `commands.rs` | `ensemble tasks …`, in the terminal, the shell and the console |
+//! | `examples.rs` | the example commands, for the demo, the help and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `connect.rs` | the client of the masters, with its API token |
 //! | `scale.rs` | `ensemble scale tasks`: how nodes join and leave |
@@ -12,6 +13,7 @@
 mod checks;
 mod commands;
 mod connect;
+mod examples;
 mod scale;
 mod workload;
 

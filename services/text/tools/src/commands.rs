@@ -7,19 +7,14 @@ use serde_json::json;
 use text::client::Client;
 
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 
 /// The commands of the text service.
-pub(crate) static COMMANDS: Commands = Commands::of::<Text>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Text>(&EXAMPLES);
 
 /// Reverse and split texts, and test numbers for primality
 #[derive(Debug, Parser)]
-#[command(
-    name = "text",
-    after_help = "Examples:
-  ensemble text reverse 'noël 👩‍👩‍👧'
-  ensemble text split --delimiter , a,b,c
-  ensemble text isprime 2 10 5555 14567"
-)]
+#[command(name = "text")]
 enum Text {
     /// Reverse a text
     Reverse {

@@ -3,12 +3,14 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `commands.rs` | `ensemble text …`, in the terminal, the shell and the console |
+//! | `examples.rs` | the example commands, for the demo, the help and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test text`: its clients and its checkers |
 //! | `../panel/` | the drawing and the actions in the console |
 
 mod checks;
 mod commands;
+mod examples;
 mod workload;
 
 use command::Panel;

@@ -12,9 +12,10 @@ use serde_json::{Value, json};
 use tokenring::client::{Client, Guard, Lease, LockError, LockOptions};
 
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 
 /// The commands of the lock.
-pub(crate) static COMMANDS: Commands = Commands::of::<TokenRing>();
+pub(crate) static COMMANDS: Commands = Commands::of::<TokenRing>(&EXAMPLES);
 
 /// The exit code when the lock is not acquired or is lost.
 const NOT_LOCKED: u8 = 3;
@@ -28,12 +29,7 @@ const NOT_STARTED: &str = "the ring has no token yet; create it with `ensemble t
 #[derive(Debug, Parser)]
 #[command(
     name = "tokenring",
-    after_help = "Examples:
-  ensemble tokenring lock --hold 1
-  ensemble tokenring lock --node tokenring-3 --label backup --hold 2
-  ensemble tokenring status
-
-In a terminal:
+    after_help = "In a terminal:
   ensemble tokenring lock -- ./deploy.sh
   ensemble tokenring lock --try -- rsync --archive data backup:
   ensemble tokenring --timeout 60 lock -- sh -c 'echo fencing token $ENSEMBLE_FENCE'

@@ -17,9 +17,10 @@ use transfer::client::{Addresses, Client, GetOptions, Kind, OnProgress, Summary}
 use transfer_protocol::View;
 
 use crate::PANEL;
+use crate::examples::EXAMPLES;
 
 /// The commands of the file transfer.
-pub(crate) static COMMANDS: Commands = Commands::of::<Transfer>();
+pub(crate) static COMMANDS: Commands = Commands::of::<Transfer>(&EXAMPLES);
 
 /// The width of the progress bar, in characters.
 const BAR_WIDTH: usize = 24;
@@ -32,12 +33,7 @@ const GENERATED_NAME: &str = "ensemble-generated.bin";
 #[derive(Debug, Parser)]
 #[command(
     name = "transfer",
-    after_help = "Examples:
-  ensemble transfer generate --size 1M
-  ensemble transfer generate --size 2M --limit 1M
-  ensemble transfer list
-
-In a terminal:
+    after_help = "In a terminal:
   ensemble transfer put notes.txt
   ensemble transfer put *.jpg 10.0.0.7:12300 --limit 20M
   ensemble transfer put photos 10.0.0.7:12300/backup/

@@ -3,6 +3,7 @@
 //! | file | what it contains |
 //! |---|---|
 //! | `commands.rs` | `ensemble transfer …`, in the terminal, the shell and the console |
+//! | `examples.rs` | the example commands, for the demo, the help and the console |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test transfer`: its clients and its checkers |
 //! | `fuzz.rs` | the fuzz targets |
@@ -10,6 +11,7 @@
 
 mod checks;
 mod commands;
+mod examples;
 mod fuzz;
 mod workload;
 

@@ -32,11 +32,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const OPERATION_TIMEOUT: f64 = 1.0;
 
 /// The data directories of each service.
-pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
+pub(crate) type Volumes = BTreeMap<String, Vec<PathBuf>>;
 
 /// Starts a system on free ports, runs `work` with it, and stops it. [`prepare`] has returned the
 /// context.
-pub(super) async fn with_topology<T>(
+pub(crate) async fn with_topology<T>(
     system: &str,
     nodes: Option<u32>,
     context: &Context,
@@ -87,7 +87,7 @@ pub(super) async fn with_topology<T>(
 }
 
 /// Empties a directory, and returns the context of a cluster in it that has the built-in topology.
-pub(super) fn prepare(
+pub(crate) fn prepare(
     home: &Path,
     settings: &[(&str, &str)],
     context: &Context,

@@ -65,7 +65,11 @@ pub(crate) async fn run(
     sizes::store(&topology, directory, Some(&state), &sizes)?;
     let signals = stop_signals()?;
     let added = AddedServices::start(plan, directory, context).await?;
-    if arguments.detach { added.wait(arguments.timeout).await } else { added.follow(signals).await }
+    if arguments.detach {
+        added.wait(arguments.timeout).await
+    } else {
+        added.follow(signals, arguments.is_quiet).await
+    }
 }
 
 /// Lets the supervisor choose ports, because it must hold the claims on them.
@@ -157,15 +161,13 @@ impl<'a> AddedServices<'a> {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Shows the logs until the services have exited. Ctrl-C stops them.
-    async fn follow(&self, mut signals: StopSignals) -> Result<ExitCode> {
+    /// Waits until the services have exited, and shows their logs unless `is_quiet`. Ctrl-C stops
+    /// them.
+    async fn follow(&self, mut signals: StopSignals, is_quiet: bool) -> Result<ExitCode> {
         let palette = self.context.palette;
-        let mut logs = logs::open(self.directory, &self.names)?;
-        for log in &mut logs {
-            // Skips the lines of earlier processes.
-            log.read_new()?;
-        }
-        let mut is_summary_shown = false;
+        let shown = if is_quiet { &[] } else { &self.names[..] };
+        let mut logs = logs::open_at_end(self.directory, shown)?;
+        let mut is_summary_shown = is_quiet;
         loop {
             tokio::select! {
                 _ = signals.next() => {
@@ -173,9 +175,7 @@ impl<'a> AddedServices<'a> {
                 }
                 () = sleep(POLL_INTERVAL) => (),
             }
-            for log in &mut logs {
-                logs::show(log.read_new_labelled()?, false, palette)?;
-            }
+            logs::show(logs::read_merged(&mut logs, usize::MAX)?, false, palette)?;
             let Some(state) = self.state().await? else {
                 eprintln!("ensemble: the cluster has stopped, including these services");
                 return Ok(ExitCode::SUCCESS);

@@ -1,0 +1,78 @@
+//! `ensemble` without a command, which is what `cargo run` runs. It starts the default system,
+//! shows that system's examples working, and then follows the logs until Ctrl-C.
+
+use std::future::pending;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+use chassis::clock::Stopwatch;
+
+use super::demo::{Runner, print};
+use super::up::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
+use super::{Context, logs, system, up};
+use crate::supervisor::state::State;
+use crate::supervisor::{SUPERVISOR_NAME, control, summary};
+
+pub(crate) async fn run(context: &Context) -> Result<ExitCode> {
+    // The examples of another system would write to the user's data.
+    if context.files.compose.is_some() || context.environment.get("COMPOSE_PROFILES").is_some() {
+        return up::run(up::Arguments::default(), context).await;
+    }
+    let topology = context.topology()?;
+    let (systems, services) = topology.select(&[])?;
+    let system = systems.first().context("there is no default system")?;
+    let directory = context.directory()?;
+    let roles = topology.role_services().filter(|service| services.contains(service));
+    let services: Vec<_> = roles.map(str::to_owned).collect();
+    if own_state(&services, context).await?.is_some() {
+        introduce(system, &services, context).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let tour = async {
+        if let Err(error) = introduce(system, &services, context).await {
+            eprintln!("ensemble: {error:#}");
+        }
+        let names = [&services[..], &[SUPERVISOR_NAME.to_owned()]].concat();
+        // The services keep running even if their logs cannot be shown.
+        if let Ok(logs) = logs::open_at_end(&directory, &names) {
+            let _ = logs::follow(logs, false, context.palette).await;
+        }
+        pending().await
+    };
+    let arguments = up::Arguments { is_quiet: true, ..up::Arguments::default() };
+    tokio::select! {
+        code = up::run(arguments, context) => code,
+        never = tour => never,
+    }
+}
+
+/// Returns the state of these services, if all of them are running or starting.
+async fn own_state(services: &[String], context: &Context) -> Result<Option<State>> {
+    let state = control::state(&context.directory()?).await?.map(|state| state.only(services));
+    let runs = |state: &State| {
+        services.iter().all(|name| state.service(name).is_some_and(|known| !known.state.is_over()))
+    };
+    Ok(state.filter(runs))
+}
+
+/// Waits until the services are healthy, runs the system's examples, and says what to try next.
+async fn introduce(system: &str, services: &[String], context: &Context) -> Result<()> {
+    let started = Stopwatch::start();
+    let state = async || own_state(services, context).await;
+    let mut state = wait_until_healthy(DEFAULT_TIMEOUT_S, state).await?;
+    state.profiles = vec![system.to_owned()];
+    print(&summary::headline(&state, started.elapsed()), context)?;
+    let commands = system::find(system).context("the default system has no commands")?;
+    let runner = Runner::new(system, commands, context).await?;
+    let mut result = Ok(());
+    for example in commands.examples.demo {
+        print("", context)?;
+        result = result.and(runner.run(example).await);
+    }
+    let suggestions: Vec<_> =
+        ["ensemble demo"].into_iter().chain(commands.examples.more.iter().copied()).collect();
+    let details = "Leave this running, and use a second terminal. Ctrl-C stops everything.\n";
+    let next = summary::next_steps(&state, &context.directory()?, details, &suggestions);
+    print(&format!("\n{}", next.trim_end()), context)?;
+    result
+}
