@@ -199,7 +199,11 @@ def test_every_output_follows_a_block_that_runs_as_written():
     assert len(with_output) == TEXT.count(markdown.OUTPUT_FENCE)
     for block in with_output:
         assert block.tag not in ADAPTED_TAGS, block.commands
-        assert block.commands.strip() != RUN
+
+
+@pytest.mark.smoke
+def test_readme_is_short():
+    assert len((ROOT / "README.md").read_text().splitlines()) <= 150
 
 
 @pytest.mark.smoke
@@ -223,12 +227,13 @@ def test_path_of_the_readme_has_the_program_that_cargo_run_built():
 def test_commands_succeed_against_the_default_topology(new_terminal):
     terminal = new_terminal()
     with terminal.foreground("ensemble") as process:
-        probe = "ensemble ps && ensemble health && ensemble overlay forward hello"
+        log = terminal.directory / "foreground.log"
         wait_until(
-            "all services are healthy and connected",
-            lambda: process.poll() is not None or terminal.run(probe),
+            "it has shown its requests",
+            lambda: process.poll() is not None or "Try next" in log.read_text(),
         )
         assert process.poll() is None, f"{RUN} has exited"
+        assert markdown.output_matches(tagged("")[0].output, log.read_text()), log.read_text()
         blocks = [*tagged("")[1:], *tagged("grpcurl")]
         # The block that stops everything runs last.
         for block in sorted(blocks, key=lambda block: "ensemble down" in block.commands):

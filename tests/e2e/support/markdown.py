@@ -34,7 +34,7 @@ def blocks(text: str) -> list[Block]:
 def normalize(output: str, is_exact: bool) -> list[str]:
     """The lines of an output, with one space between words, and 0 for each duration. Other numbers
     become 0 too, unless the output is exact."""
-    output = re.sub(r"[\d.]+ m?s\b" if is_exact else r"\d+( m?s\b)?", "0", output)
+    output = re.sub(r"[\d.]+ m?s\b" if is_exact else r"\d+( ?m?s\b)?", "0", output)
     return [" ".join(line.split()) for line in output.strip().splitlines()]
 
 

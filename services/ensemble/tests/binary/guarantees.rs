@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::sandbox::{Sandbox, send};
 
-/// The system whose fault test the README shows.
+/// The system whose fault test the README names.
 const FIRST: &str = "raft";
 
 #[test]
