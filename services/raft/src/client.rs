@@ -7,6 +7,7 @@
 //! Calls are plain futures without background tasks.
 
 mod error;
+mod lab;
 pub mod members;
 mod nodes;
 mod request;
@@ -30,6 +31,7 @@ use self::nodes::{Destination, Nodes, Target};
 use self::request::{LeaderRequest, Request, route};
 
 pub use self::error::Error;
+pub use self::lab::LabService;
 pub use self::request::{Command, InSession};
 pub use self::session::Session;
 pub use self::watch::Watch;

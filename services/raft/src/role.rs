@@ -15,9 +15,10 @@ use raft_store::replicated::Raft;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
+use crate::client::LabService;
 use crate::config::{Members, parse_id};
 use crate::service::rights::Rights;
-use crate::service::{Bootstrap, Node, Service, metrics};
+use crate::service::{Bootstrap, Node, Service, metrics, usual_path};
 use crate::storage::{Owner, Storage};
 
 /// The default file of the initial members.
@@ -78,6 +79,9 @@ chassis::settings! {
         /// This is faster, but correct only if the clocks of all nodes drift by at most a tenth.
         /// All nodes need the same value.
         lease_reads: Switch = "off",
+        /// The gRPC service name that students' Lab 6 servers use, with its package if their
+        /// `raft.proto` declares one, such as `RaftNode` or `raft.RaftNode`.
+        lab_service: String = "RaftService",
     }
 }
 
@@ -149,6 +153,7 @@ fn address(environment: &Environment) -> anyhow::Result<SocketAddr> {
     let identity = Identity::from_settings(&settings)?;
     let common: CommonSettings = environment.read()?;
     protocol_config(&settings, identity.me, common.is_textbook())?;
+    LabService::new(Some(&settings.lab_service))?;
     chassis::resolve(&identity.address, &format!("node {}", settings.id))
 }
 
@@ -200,6 +205,15 @@ fn data_directory(settings: &Settings, me: NodeId, is_textbook: bool) -> PathBuf
     if is_textbook { directory.join(TEXTBOOK_DIRECTORY) } else { directory }
 }
 
+/// The legacy client's `suspend` (see `docs/origin.md`) needs no setting on loopback, whose clients
+/// can remove members anyway.
+fn accepts_suspend(chassis: &Chassis) -> bool {
+    match chassis.environment.get("ENSEMBLE_FAULTS") {
+        Some(_) => chassis.common.faults == Switch::On,
+        None => chassis.address.ip().is_loopback(),
+    }
+}
+
 async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
     let identity = Identity::from_settings(&settings)?;
@@ -224,12 +238,6 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let random = StdRng::seed_from_u64(chassis::seed());
     let protocol = Raft::new(config, initial_members, records, random);
     let (inbox, receiver) = Inbox::new();
-    // The legacy client's `suspend` (see `docs/origin.md`) needs no setting on loopback, whose
-    // clients can remove members anyway.
-    let accepts_suspend = match chassis.environment.get("ENSEMBLE_FAULTS") {
-        Some(_) => chassis.common.faults == Switch::On,
-        None => chassis.address.ip().is_loopback(),
-    };
     let Identity { me, initial_members, address } = identity;
     let quota_bytes = settings.store_mib << 20;
     let node = Node {
@@ -241,12 +249,15 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         storage,
         is_marked_new,
         quota_bytes,
-        accepts_suspend,
+        accepts_suspend: accepts_suspend(&chassis),
         is_textbook,
+        lab_service: LabService::new(Some(&settings.lab_service))?,
     };
     let service = Service::new(&chassis, inbox.clone(), node, &protocol).await;
     let rights = Rights::new(&settings.peers, &settings.admins, &settings.clients);
-    let services = service.services().with_rights(move |name, path| rights.check(name, path));
+    let check_rights =
+        move |name: &str, path: &str| rights.check(name, &usual_path(&settings.lab_service, path));
+    let services = service.services().with_rights(check_rights);
     service.spawn_tasks(settings.bootstrap, settings.learner == Switch::On);
     let driver = drive(me, protocol, service.clone(), receiver, chassis.faults.clone());
     let parse_peer = |name: &str| parse_id(name).ok();
@@ -294,6 +305,7 @@ mod tests {
             (&[("RAFT_ID", "1"), members, ("RAFT_ELECTION_MAX_MS", "150")], "more than"),
             (&[("RAFT_ID", "1"), members, ("RAFT_STORE_MIB", "0")], "RAFT_STORE_MIB=0"),
             (&[("RAFT_ID", "1"), members, textbook, ("RAFT_LEASE_READS", "on")], "an addition"),
+            (&[("RAFT_ID", "1"), members, ("RAFT_LAB_SERVICE", "/Raft")], "a gRPC service name"),
             (&[("RAFT_ID", "1"), members, ("RAFT_COLOUR", "red")], "RAFT_COLOUR"),
         ] {
             let error = format!("{:#}", check(variables).unwrap_err());

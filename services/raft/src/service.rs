@@ -55,6 +55,8 @@ use self::etcd::budget::ResponseBudget;
 pub use self::etcd::gateway::fuzz::run as fuzz_gateway;
 use self::etcd::watch::EventLog;
 use self::lab::LabServers;
+pub(crate) use self::lab::dialects::usual_path;
+use self::lab::dialects::{Dialect, explain_unknown_call};
 use self::metrics::Metrics;
 use self::peer::UnaryCallers;
 pub(crate) use self::peers::Bootstrap;
@@ -93,6 +95,7 @@ pub(crate) struct Node {
     pub(crate) accepts_suspend: bool,
     /// Whether it runs the paper's algorithm without additions.
     pub(crate) is_textbook: bool,
+    pub(crate) lab_service: client::LabService,
 }
 
 /// All services of one node. Clones share their state.
@@ -184,12 +187,16 @@ impl Service {
         let cluster = ClusterServiceServer::new(self.clone());
         let service = self.clone();
         let services = etcd::add_services(self, Services::default())
+            .with_unknown_method_error(|path| {
+                explain_unknown_call(path).unwrap_or_else(|| etcd::left_out::error(path))
+            })
             .explained_by(move || std::future::ready(service.waiting()))
             .with(self.0.peers.service())
             .with(SessionServiceServer::new(self.clone()))
             .with(cluster.max_decoding_message_size(MESSAGE_LIMIT))
-            .with(RaftServiceServer::new(self.clone()))
-            .with(compat::server(self.clone()));
+            .with(RaftServiceServer::new(self.clone()));
+        let dialects = Dialect::all(&self.0.node.lab_service, compat::server(self.clone()));
+        let services = dialects.fold(services, Services::with);
         // These calls take the word of the caller for who it is.
         match self.0.connector.tls() {
             Some(_) => services,

@@ -5,7 +5,7 @@ pub(super) mod convert;
 mod election;
 pub(super) mod gateway;
 mod lease;
-mod left_out;
+pub(super) mod left_out;
 mod maintenance;
 mod members;
 pub(super) mod watch;
@@ -44,7 +44,6 @@ pub(super) fn add_services(service: &Service, services: Services) -> Services {
         .with(LockServer::new(service.clone()))
         .with(ElectionServer::new(service.clone()))
         .with(AuthServer::new(service.clone()))
-        .with_unknown_method_error(left_out::error)
         .with_http(gateway::routes(service.clone()))
         .with_json_health()
 }

@@ -14,6 +14,8 @@
 //! The bridge cannot repair a lab server that votes twice in a term, by a bug or after a restart.
 //! A term can then have two leaders.
 
+pub(super) mod dialects;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,7 +23,6 @@ use std::time::Duration;
 use chassis::client::channel::Channel;
 use chassis::server::status::invalid;
 use proto::compat;
-use proto::compat::raft_service_client::RaftServiceClient;
 use protocol::{Input, NodeId};
 use raft_protocol::{
     AppendEntriesResponse, EntryId, Index, RequestVote, RequestVoteResponse, Term, Time,
@@ -31,10 +32,12 @@ use tokio::sync::Semaphore;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
+use self::dialects::warn_once;
 use super::error::status_with_reason;
 use super::peer::RpcKind;
 use super::peers::list;
 use super::{Service, lock, unexpected_response};
+use crate::client::LabService;
 
 /// The metadata key that marks the calls of our own nodes.
 const ENSEMBLE_KEY: &str = "ensemble-node";
@@ -50,7 +53,7 @@ pub(super) struct LabServers(Mutex<BTreeMap<NodeId, LabServer>>);
 #[derive(Clone)]
 struct LabServer {
     address: String,
-    client: RaftServiceClient<Channel>,
+    channel: Channel,
     calls: Arc<Semaphore>,
     /// Whether it has made a call of the lab, or has responded to one.
     is_confirmed: bool,
@@ -106,6 +109,7 @@ impl Service {
         if !self.0.node.is_textbook {
             let message = "a lab server can take part only in textbook mode; start every node \
                            with ENSEMBLE_TEXTBOOK=on, or use `ensemble up raft --textbook`";
+            warn_once(message);
             return reject("NOT_TEXTBOOK", message.to_owned());
         }
         let from = NodeId(id.cast_unsigned());
@@ -137,16 +141,20 @@ impl Service {
         } else {
             return;
         };
-        let Some(LabServer { client, calls, .. }) = self.lab_server(to) else { return };
+        let Some(LabServer { channel, calls, .. }) = self.lab_server(to) else { return };
         let Ok(permit) = calls.try_acquire_owned() else { return };
         let service = self.clone();
         tokio::spawn(async move {
-            match call(client, kind, service.0.node.id, term).await {
+            let node = &service.0.node;
+            match call(channel, &node.lab_service, kind, node.id, term).await {
                 Ok(response) => {
                     service.confirm_lab_server(to);
                     if let Some(response) = response {
                         service.0.inbox.put(Input::Message(to, response)).await;
                     }
+                }
+                Err(status) if status.code() == Code::Unimplemented => {
+                    warn_once(&format!("node {} cannot take part: {}", to.0, status.message()));
                 }
                 Err(status) => tracing::debug!(to = to.0, %status, "no response of a lab server"),
             }
@@ -164,9 +172,8 @@ impl Service {
         let scheme = if self.0.connector.tls().is_some() { "https" } else { "http" };
         let url = format!("{scheme}://{address}");
         let channel = self.0.connector.connect_lazily(&url, CALL_TIMEOUT).ok()?;
-        let client = RaftServiceClient::new(channel);
         let calls = Arc::new(Semaphore::new(CALLS_LIMIT));
-        let server = LabServer { address, client, calls, is_confirmed: false };
+        let server = LabServer { address, channel, calls, is_confirmed: false };
         servers.insert(id, server.clone());
         Some(server)
     }
@@ -219,7 +226,8 @@ impl Service {
 
 /// Makes one of the lab's calls, and returns what the protocol may learn from its response.
 async fn call(
-    mut client: RaftServiceClient<Channel>,
+    channel: Channel,
+    service: &LabService,
     kind: RpcKind,
     me: NodeId,
     term: Term,
@@ -229,7 +237,8 @@ async fn call(
         RpcKind::RequestVote => {
             let request =
                 compat::RequestVoteRequest { term: term.0.cast_signed(), candidate_id: id };
-            let response = client.request_vote(mark(request)).await?.into_inner();
+            let response: compat::RequestVoteResponse =
+                service.call(channel, "RequestVote", mark(request)).await?;
             let voter_term = decode_term(response.term)?;
             Ok(Some(Message::RequestVoteResponse(RequestVoteResponse {
                 term: voter_term,
@@ -241,7 +250,8 @@ async fn call(
         RpcKind::AppendEntries => {
             let request =
                 compat::AppendEntriesRequest { term: term.0.cast_signed(), leader_id: id };
-            let response = client.append_entries(mark(request)).await?.into_inner();
+            let response: compat::AppendEntriesResponse =
+                service.call(channel, "AppendEntries", mark(request)).await?;
             let follower_term = decode_term(response.term)?;
             // `success` does not mean that anything is stored. Only a later term matters, because
             // it deposes this leader. The response confirms no entry and no round of heartbeats.

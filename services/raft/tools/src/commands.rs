@@ -15,10 +15,11 @@ use std::fmt::Display;
 
 use chassis::client::channel::is_address;
 use clap::Parser;
+use command::bytes::escape;
 use command::{Check, Commands, Failure, Run, Session, Usage, VIOLATED};
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::{RangeRequest, ResponseHeader};
-use raft::client::{Client, Command, Error, Options};
+use raft::client::{Client, Command, Error, LabService, Options};
 use serde_json::json;
 
 use self::backup::Backups;
@@ -74,7 +75,8 @@ enum Raft {
     },
     /// Disconnect a node from all others and from clients for a while
     ///
-    /// A node that does not listen on loopback must run with ENSEMBLE_FAULTS=on.
+    /// A node that does not listen on loopback must run with ENSEMBLE_FAULTS=on. This also works on
+    /// a student's Lab 6 server; set RAFT_LAB_SERVICE if its gRPC service isn't named RaftService.
     #[command(allow_missing_positional = true)]
     Suspend {
         /// The node: its id, its service or HOST:PORT [default: the node that the shell is
@@ -176,8 +178,9 @@ impl Run for Raft {
                             .code(2)
                     })?,
                 };
-                let request = pb::SuspendRequest { period: seconds };
-                client.send_to(&node, request).await.map_err(failure("suspend"))?;
+                let service = lab_service(session)?;
+                let suspended = client.suspend_any_server(&node, &service, seconds).await;
+                suspended.map_err(failure("suspend"))?;
                 let response = json!({ "done": true, "suspended": seconds });
                 session.respond(format!("suspended for {seconds} s"), response).await;
             }
@@ -191,14 +194,7 @@ impl Run for Raft {
                 status::require_one_cluster(&rows).map_err(|failure| failure.code(VIOLATED))?;
                 check.run(session, &PANEL, probe(client, &rows)).await?;
             }
-            Self::Getleader => {
-                let leader = client.leader_of(&connected_address(session, client).await?).await?;
-                let text =
-                    leader.as_ref().map(|leader| format!("{} {}", leader.id, leader.address));
-                let text = text.unwrap_or_else(|| "there is no leader".into());
-                session.respond(text, json!({ "leader": leader })).await;
-                require_success(leader.is_some())?;
-            }
+            Self::Getleader => getleader(session, client).await?,
             Self::Setval { key, text } => {
                 let request = pb::SetValRequest { key, value: text.join(" ") };
                 let success = client
@@ -225,6 +221,18 @@ async fn probe(client: &Client, rows: &[status::Row]) -> Result<(), Failure> {
     client.send(read).await.map(drop).map_err(failure("get"))
 }
 
+/// Asks one of our nodes or a student's server for its leader, as the legacy client does.
+async fn getleader(session: &Session, client: &Client) -> Result<(), Failure> {
+    let address = connected_address(session, client).await?;
+    let leader = client.leader_of_any_server(&address, &lab_service(session)?).await?;
+    let text = match &leader {
+        Some(leader) => format!("{} {}", leader.id, escape(leader.address.as_bytes())),
+        None => "there is no leader".to_owned(),
+    };
+    session.respond(text, json!({ "leader": leader })).await;
+    require_success(leader.is_some())
+}
+
 /// Reads a key as the legacy client does.
 async fn getval(session: &Session, client: &Client, key: String) -> Result<(), Failure> {
     let request = pb::GetValRequest { key: key.clone() };
@@ -248,6 +256,11 @@ async fn connected_address(session: &Session, client: &Client) -> Result<String,
     }
     let leader = client.leader().await.map_err(failure("leader"))?;
     members::address(session, client, &leader.id.to_string()).await
+}
+
+/// The gRPC service under which `getleader` and `suspend` call a student's server.
+fn lab_service(session: &Session) -> anyhow::Result<LabService> {
+    LabService::new(session.setting(LabService::VARIABLE).as_deref())
 }
 
 /// Returns exit code 1 if a command of the legacy client (see `docs/origin.md`) did not succeed.

@@ -11,7 +11,7 @@ use crate::service::Service;
 
 /// The error for a path that is not served: that of a gRPC method, or one of the gateway without
 /// its prefix.
-pub(super) fn error(path: &str) -> Status {
+pub(in crate::service) fn error(path: &str) -> Status {
     let remedy = match path {
         // etcd's clients continue without their password after this text.
         "/etcdserverpb.Auth/Authenticate" | "/auth/authenticate" => {

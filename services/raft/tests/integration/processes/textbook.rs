@@ -5,14 +5,25 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use axum::http::Uri;
+use axum::response::IntoResponse as _;
+use chassis::GrpcService as _;
 use chassis::client::channel::Channel;
 use proto::compat::raft_service_client::RaftServiceClient;
 use proto::compat::raft_service_server::{RaftService, RaftServiceServer};
 use proto::compat::{self as lab, AppendEntriesRequest, RequestVoteRequest};
+use proto::ensemble::raft::v1 as pb;
+use raft::client::LabService;
+use raft_tools::SYSTEM;
+use testing::commands::Shell;
 use testing::process::Process;
 use testing::wait::{until, until_logged};
+use tonic::body::Body;
+use tonic::client::Grpc;
 use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status};
+use tonic_prost::ProstCodec;
 
 use super::cluster::{RaftCluster, get, put};
 
@@ -30,14 +41,39 @@ struct LabState {
     term: i64,
     leader: i64,
     heartbeats: u64,
+    /// The period of the last `Suspend`, for a server that declares it as an integer.
+    suspended: u8,
 }
 
 impl LabServer {
-    fn start(address: &str) -> Self {
+    /// Starts a server whose gRPC service has this name.
+    fn start(address: &str, name: &str) -> Self {
         let server = Self::default();
-        let router = Server::builder().add_service(RaftServiceServer::new(server.clone()));
-        tokio::spawn(router.serve(address.parse().unwrap()));
+        let handler = server.clone();
+        let routes = axum::Router::new()
+            .route(&format!("/{name}/{{method}}"), axum::routing::post(|call| handler.serve(call)))
+            .fallback(async || Status::unimplemented("Method not found!").into_http::<Body>());
+        let router = Server::builder().add_routes(routes.into());
+        tokio::spawn(
+            router.serve_with_incoming(TcpIncoming::bind(address.parse().unwrap()).unwrap()),
+        );
         server
+    }
+
+    async fn serve(self, call: axum::extract::Request) -> axum::response::Response {
+        let (mut head, mut body) = call.into_parts();
+        let method = head.uri.path().rsplit('/').next().unwrap().to_owned();
+        head.uri = Uri::try_from(format!("/RaftService/{method}")).unwrap();
+        if method == "Suspend" {
+            // After gRPC's five-byte prefix, the tag 8 begins field 1 as an integer. Like Python's
+            // protobuf, this server skips the field in any other encoding.
+            if let [8, seconds, ..] = axum::body::to_bytes(body, 100).await.unwrap()[5..] {
+                self.0.lock().unwrap().suspended = seconds;
+            }
+            body = vec![0; 5].into();
+        }
+        let call = axum::http::Request::from_parts(head, Body::new(body));
+        RaftServiceServer::new(self).handle(call).await.into_response()
     }
 
     fn state(&self) -> LabState {
@@ -65,7 +101,8 @@ impl RaftService for LabServer {
         let mut state = self.0.lock().unwrap();
         let success = state.term <= term;
         if success {
-            *state = LabState { term, leader: leader_id, heartbeats: state.heartbeats + 1 };
+            *state =
+                LabState { term, leader: leader_id, heartbeats: state.heartbeats + 1, ..*state };
         }
         Ok(Response::new(lab::AppendEntriesResponse { term: state.term, success }))
     }
@@ -74,14 +111,16 @@ impl RaftService for LabServer {
         &self,
         _: Request<lab::GetLeaderRequest>,
     ) -> Result<Response<lab::GetLeaderResponse>, Status> {
-        Err(Status::unimplemented("only clients call it"))
+        let leader_id = self.state().leader.try_into().unwrap();
+        let address = if leader_id == 0 { "" } else { "leader:1" }.to_owned();
+        Ok(Response::new(lab::GetLeaderResponse { leader_id, address }))
     }
 
     async fn suspend(
         &self,
         _: Request<lab::SuspendRequest>,
     ) -> Result<Response<lab::SuspendResponse>, Status> {
-        Err(Status::unimplemented("only clients call it"))
+        Ok(Response::new(lab::SuspendResponse {}))
     }
 
     async fn set_val(
@@ -204,7 +243,7 @@ async fn node_votes_once_for_a_lab_server_and_follows_its_heartbeats() {
 #[tokio::test]
 async fn lab_server_elects_a_node_but_holds_no_copy_of_an_entry() {
     let mut cluster = RaftCluster::new(3, &[TEXTBOOK]);
-    let server = LabServer::start(cluster.nodes.address(3));
+    let server = LabServer::start(cluster.nodes.address(3), "RaftService");
     cluster.nodes.run(1);
     let node = &cluster.nodes[1];
     until(node, async || (server.state().leader == 1).then_some(())).await;
@@ -240,6 +279,53 @@ async fn lab_server_gets_no_vote_from_a_node_with_entries_and_deletes_none() {
     response(node, async || caller.heartbeat(2_000, 3).await).await;
     let found = until(node, async || cluster.client().send(get("k")).await.ok()).await;
     assert_eq!(found.count, 1);
+}
+
+#[tokio::test]
+async fn lab_server_with_another_service_name_is_explained_and_joins_with_the_setting() {
+    let mut cluster = RaftCluster::new(3, &[TEXTBOOK]);
+    let server = LabServer::start(cluster.nodes.address(3), "lab.RaftNode");
+    // The period is an integer, as in most students' clients. `GetLeader` ignores it.
+    let call = async |cluster: &RaftCluster, path: &'static str| {
+        cluster.status(1).await;
+        let mut client = Grpc::new(cluster.channel(1).await);
+        client.ready().await.unwrap();
+        let request = Request::new(pb::SuspendRequest { period: 1 });
+        let codec = ProstCodec::<_, ()>::default();
+        client.unary(request, path.parse().unwrap(), codec).await
+    };
+    cluster.nodes.run(1);
+    let advice = "no method RequestVote in a service named RaftService; set RAFT_LAB_SERVICE";
+    until_logged(&cluster.nodes[1], advice).await;
+    for (path, advice) in [
+        ("/lab.RaftNode/GetLeader", "start it with RAFT_LAB_SERVICE=lab.RaftNode"),
+        ("/RaftService/get_leader", "the lab spells that method GetLeader"),
+    ] {
+        assert!(call(&cluster, path).await.unwrap_err().message().contains(advice));
+        until_logged(&cluster.nodes[1], advice).await;
+    }
+
+    cluster.nodes.kill(1);
+    cluster.nodes.run_with(1, &[("RAFT_LAB_SERVICE", "lab.RaftNode")]);
+    until(&cluster.nodes[1], async || (server.state().leader == 1).then_some(())).await;
+    call(&cluster, "/lab.RaftNode/Suspend").await.unwrap();
+}
+
+#[tokio::test]
+async fn getleader_and_suspend_work_on_a_lab_server() {
+    let cluster = RaftCluster::new(2, &[]);
+    let server = LabServer::start(cluster.nodes.address(1), "RaftService");
+    let shell = Shell::at_endpoint(SYSTEM.commands, cluster.nodes.address(1));
+    assert_eq!(shell.run("getleader").await.text, "there is no leader\n");
+    server.0.lock().unwrap().leader = 2;
+    assert_eq!(shell.succeed("getleader").await.text, "2 leader:1\n");
+    shell.succeed("suspend 7").await;
+    assert_eq!(server.state().suspended, 7);
+
+    let other = LabService::new(Some("server")).unwrap();
+    let result = cluster.client().leader_of_any_server(cluster.nodes.address(1), &other).await;
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("service named server; set RAFT_LAB_SERVICE"), "{error}");
 }
 
 #[tokio::test]
