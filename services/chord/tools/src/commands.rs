@@ -95,6 +95,7 @@ impl Action {
 
 impl Run for Chord {
     const USAGE: Usage = Usage { value: true, escaped: true, ..Usage::REQUEST };
+    const OVERVIEW: Option<&str> = Some("ring --columns 0");
 
     fn usage(&self) -> Usage {
         let endpoints = self.registry.is_none() && !self.entry.as_deref().is_some_and(is_address);

@@ -83,6 +83,7 @@ enum Action {
 
 impl Run for Gossip {
     const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
+    const OVERVIEW: Option<&str> = Some("members");
 
     fn usage(&self) -> Usage {
         Usage {

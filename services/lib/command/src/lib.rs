@@ -16,12 +16,15 @@ mod output;
 mod panel;
 mod program;
 mod session;
+mod status;
 mod table;
 mod usage;
 pub mod watch;
 
 use std::sync::Arc;
 
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 
 pub use self::check::{Check, INCONCLUSIVE, VIOLATED, probe, report, waiting, waits};
@@ -33,6 +36,7 @@ pub use self::output::{Failure, INTERRUPTED, Output, OutputStream, Response};
 pub use self::panel::Panel;
 pub use self::program::{Program, exit_result};
 pub use self::session::{Cache, File, Frontend, Node, Secret, Session, has_role, is_of_system};
+pub use self::status::require_responses;
 pub use self::table::{Cell, Colour, Table, paint, strip};
 pub use self::usage::{Certs, Usage};
 
@@ -40,6 +44,10 @@ pub use self::usage::{Certs, Usage};
 pub trait Run: Parser + Send + 'static {
     /// The shared options that at least one command uses. The shell accepts these.
     const USAGE: Usage = Usage::REQUEST;
+
+    /// The command whose table follows the nodes in `status`, such as `members`. Every system gets
+    /// that `status`, unless it defines its own.
+    const OVERVIEW: Option<&str> = None;
 
     /// The shared options that this command uses.
     fn usage(&self) -> Usage {
@@ -56,6 +64,7 @@ pub struct Commands {
     /// Its example commands.
     pub examples: &'static Examples,
     definition: fn() -> Command,
+    overview: Option<&'static str>,
     shell_usage: Usage,
     usage: fn(&ArgMatches) -> Result<Usage, clap::Error>,
     start: fn(&ArgMatches, Arc<dyn Frontend>) -> Result<Execution, clap::Error>,
@@ -70,12 +79,16 @@ impl Commands {
             Ok(Execution::new(frontend, work))
         };
         let usage = |arguments: &ArgMatches| Ok(T::from_arg_matches(arguments)?.usage());
-        Self { examples, definition: T::command, shell_usage: T::USAGE, usage, start }
+        let overview = T::OVERVIEW;
+        Self { examples, definition: T::command, overview, shell_usage: T::USAGE, usage, start }
     }
 
     /// The clap definition: it parses arguments, prints help, and describes the web form.
     pub fn definition(&self) -> Command {
-        let definition = allow_negative_numbers((self.definition)());
+        let mut definition = allow_negative_numbers((self.definition)());
+        if definition.find_subcommand(status::NAME).is_none() {
+            definition = definition.subcommand(status::definition());
+        }
         let examples: String = self.examples.lines().map(|line| format!("\n  {line}")).collect();
         let rest = definition.get_after_help().map(|rest| format!("\n\n{rest}"));
         definition.after_help(format!("Examples:{examples}{}", rest.unwrap_or_default()))
@@ -92,7 +105,7 @@ impl Commands {
     ///
     /// The arguments contradict each other.
     pub fn usage(&self, arguments: &ArgMatches) -> Result<Usage, clap::Error> {
-        (self.usage)(arguments)
+        if self.is_shared_status(arguments) { Ok(Usage::REQUEST) } else { (self.usage)(arguments) }
     }
 
     /// Starts one of the command lines in [`Self::examples`].
@@ -120,7 +133,37 @@ impl Commands {
         arguments: &ArgMatches,
         frontend: Arc<dyn Frontend>,
     ) -> Result<Execution, clap::Error> {
-        (self.start)(arguments, frontend)
+        if self.is_shared_status(arguments) {
+            self.start_status(arguments, frontend)
+        } else {
+            (self.start)(arguments, frontend)
+        }
+    }
+
+    fn is_shared_status(&self, arguments: &ArgMatches) -> bool {
+        arguments.subcommand_name() == Some(status::NAME)
+            && (self.definition)().find_subcommand(status::NAME).is_none()
+    }
+
+    fn start_status(
+        &self,
+        arguments: &ArgMatches,
+        frontend: Arc<dyn Frontend>,
+    ) -> Result<Execution, clap::Error> {
+        let mut definition = self.definition();
+        let is_given = |option: &&Arg| {
+            arguments.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine)
+        };
+        let ignored = definition.get_arguments().filter(is_given).find_map(Arg::get_long);
+        if let Some(option) = ignored {
+            let reason = format!("--{option} has no effect, because `status` shows all nodes");
+            return Err(definition.error(ErrorKind::ArgumentConflict, reason));
+        }
+        let system = definition.get_name().to_owned();
+        let start =
+            |line| self.start_example(&format!("ensemble {system} {line}"), frontend.clone());
+        let overview = self.overview.map(start).transpose()?;
+        Ok(status::start(system, overview, frontend))
     }
 }
 

@@ -76,6 +76,8 @@ struct Start {
 }
 
 impl Run for Multicast {
+    const OVERVIEW: Option<&str> = Some("members");
+
     fn usage(&self) -> Usage {
         let until_ctrl_c = matches!(self, Self::Chat { .. } | Self::Watch { count: None, .. });
         let endpoints = !matches!(self, Self::Send { node: Some(_), .. });

@@ -59,6 +59,8 @@ enum Pipeline {
 }
 
 impl Run for Pipeline {
+    const OVERVIEW: Option<&str> = Some("members");
+
     fn usage(&self) -> Usage {
         let certs = match self {
             Self::Receive { tls: true, .. }

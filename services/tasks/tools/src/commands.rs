@@ -89,6 +89,7 @@ enum Tasks {
 
 impl Run for Tasks {
     const USAGE: Usage = Usage { value: true, ..Usage::REQUEST };
+    const OVERVIEW: Option<&str> = Some("workers");
 
     fn usage(&self) -> Usage {
         let value = matches!(self, Self::Run(_) | Self::Submit(_) | Self::Output { .. })

@@ -44,7 +44,7 @@ enum TokenRing {
     ///
     /// The ring of `ensemble up tokenring --textbook` has no token before this command.
     Start,
-    /// Show the nodes, the token and who has the lock
+    /// Show the nodes, the token and who has the lock; exit with 1 if a node does not respond
     Status,
     Check(Check),
 }
@@ -297,9 +297,7 @@ async fn status(session: &Session) -> Result<(), Failure> {
     if waits_for_start(&nodes) {
         session.progress(NOT_STARTED.to_owned()).await;
     }
-    if nodes.iter().any(|(_, view)| view.is_some()) {
-        Ok(())
-    } else {
-        Err(Failure::new("no node responds").unreachable())
-    }
+    let silent = nodes.iter().filter(|(_, view)| view.is_none());
+    let silent: Vec<_> = silent.map(|(node, _)| node.service.as_str()).collect();
+    command::require_responses(&silent, nodes.len())
 }
