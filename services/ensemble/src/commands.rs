@@ -10,6 +10,7 @@ mod env;
 mod fault;
 mod fault_test;
 mod health;
+mod help;
 mod list;
 mod logs;
 mod maelstrom;
@@ -26,7 +27,7 @@ mod up;
 mod welcome;
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf, absolute};
 use std::process::ExitCode;
 
@@ -76,7 +77,7 @@ struct ClusterOptions {
 }
 
 /// The commands that have no cluster and read no files.
-const WITHOUT_CLUSTER: [&str; 3] = ["role", "simulate", "completions"];
+const WITHOUT_CLUSTER: [&str; 4] = ["role", "simulate", "completions", "version"];
 
 const EXAMPLES: &str = "Examples:
   ensemble                     run the overlay until Ctrl-C
@@ -155,6 +156,8 @@ enum Command {
     Certs(certs::Arguments),
     Role(role::Arguments),
     Completions(completions::Arguments),
+    /// Print the version
+    Version,
     #[command(flatten)]
     System(system::System),
 }
@@ -255,7 +258,7 @@ impl Cli {
     /// no option of the same name, such as the `--name` of a chat.
     fn definition() -> clap::Command {
         let options = ClusterOptions::augment_args(clap::Command::default());
-        Self::command().mut_subcommands(|command| {
+        help::with_groups(Self::command()).mut_subcommands(|command| {
             let name = command.get_name();
             let is_free = |option: &&Arg| {
                 !WITHOUT_CLUSTER.contains(&name) && !has_option(&command, option.get_long())
@@ -268,7 +271,12 @@ impl Cli {
 
     /// Parses the arguments of this process. Exits after the help, or an error in the usage.
     pub(crate) fn from_arguments() -> Result<Self> {
-        let matches = Self::definition().try_get_matches();
+        let arguments: Vec<_> = std::env::args_os().collect();
+        // This precedes parsing, because `primes` would take `up` for a number.
+        if let Some(correction) = help::correct_order(&arguments) {
+            clap::Error::raw(ErrorKind::InvalidSubcommand, correction + "\n").exit();
+        }
+        let matches = Self::definition().try_get_matches_from(arguments);
         matches.and_then(|matches| Self::from_arg_matches(&matches)).or_else(|error| {
             // clap would call a system that this build leaves out unknown.
             for kind in [ContextKind::InvalidSubcommand, ContextKind::InvalidValue] {
@@ -280,15 +288,24 @@ impl Cli {
         })
     }
 
-    pub(crate) fn run(self) -> Result<ExitCode> {
+    /// Exits if a command without a cluster is given options that select one.
+    fn reject_unused_options(&self) {
         let ClusterOptions { cluster_name, compose_file, env_file } = &self.cluster;
         if (cluster_name.is_some() || compose_file.is_some() || env_file.is_some())
-            && let Some(Command::Role(_) | Command::Simulate(_) | Command::Completions(_)) =
-                self.command
+            && let Some(
+                Command::Role(_)
+                | Command::Simulate(_)
+                | Command::Completions(_)
+                | Command::Version,
+            ) = self.command
         {
             let reason = "this command has no cluster: remove --name, --file and --env-file";
             Self::command().error(ErrorKind::ArgumentConflict, reason).exit();
         }
+    }
+
+    pub(crate) fn run(self) -> Result<ExitCode> {
+        self.reject_unused_options();
         // A role creates its own runtime.
         if let Some(Command::Role(arguments)) = self.command {
             return role::run(arguments);
@@ -332,6 +349,10 @@ impl Cli {
                 Some(Command::Maelstrom(arguments)) => maelstrom::run(arguments, &context).await,
                 Some(Command::Role(arguments)) => role::run(arguments),
                 Some(Command::Completions(arguments)) => completions::run(&arguments),
+                Some(Command::Version) => {
+                    write!(io::stdout(), "{}", Self::command().render_version())?;
+                    Ok(ExitCode::SUCCESS)
+                }
                 Some(Command::System(system)) => system.run(&context).await,
             }
         });

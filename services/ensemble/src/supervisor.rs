@@ -1,6 +1,7 @@
 //! Runs all services of a plan, each with its own runner, and records their state. Other commands
 //! can add, stop and start services through the control socket.
 
+mod build;
 pub(crate) mod child;
 mod console_requests;
 pub(crate) mod control;
@@ -14,6 +15,7 @@ pub(crate) mod summary;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use chassis::platform::{self, Signal, StopSignals, local_socket};
+use chassis::platform::{self, Signal, StopSignal, StopSignals, local_socket};
 use command::Colour;
 use command::watch::now;
 use serde_json::json;
@@ -30,6 +32,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::build::Build;
 use self::child::Launcher;
 use self::control::{PendingRequest, Request, Responder, Setting, respond};
 use self::output::{LogFile, Screen, ScreenHandle, Sink, Stream};
@@ -66,13 +69,15 @@ pub(crate) struct Supervisor {
     pub(crate) palette: Palette,
     /// Whether to write only to the log files.
     pub(crate) background: bool,
+    /// Whether this process is a user's command, so that SIGINT means Ctrl-C in its terminal.
+    pub(crate) is_foreground: bool,
     pub(crate) started: Instant,
 }
 
 impl Supervisor {
     /// Runs until all services have ended. The first message in `signals` stops them, and the
-    /// second kills them.
-    pub(crate) async fn run(mut self, mut signals: mpsc::Receiver<()>) -> Result<ExitCode> {
+    /// second kills them, unless Ctrl-C needs a confirmation first.
+    pub(crate) async fn run(mut self, mut signals: mpsc::Receiver<StopSignal>) -> Result<ExitCode> {
         platform::end_children_with_this_process();
         platform::raise_file_limit();
         let requests = control::listen(&self.directory);
@@ -112,12 +117,11 @@ pub(crate) fn stop_signals() -> Result<StopSignals> {
 }
 
 /// Passes each signal on as a message.
-pub(crate) fn forward(mut signals: StopSignals) -> mpsc::Receiver<()> {
+pub(crate) fn forward(mut signals: StopSignals) -> mpsc::Receiver<StopSignal> {
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
         loop {
-            signals.next().await;
-            if sender.send(()).await.is_err() {
+            if sender.send(signals.next().await).await.is_err() {
                 return;
             }
         }
@@ -154,6 +158,10 @@ struct Services {
     paused: BTreeSet<String>,
     /// The services that were told to start while they were still stopping.
     pending_starts: BTreeSet<String>,
+    /// The services that other commands have added, apart from the extra nodes of `scale`.
+    guests: BTreeSet<String>,
+    /// Whether Ctrl-C has named the current guests, so that the next one stops them.
+    has_warned_about_guests: bool,
     /// The latest events, for the console.
     events: VecDeque<console::supervisor::Event>,
     /// The runners of active services.
@@ -190,6 +198,8 @@ impl Services {
                 files: supervisor.files.clone(),
                 client_certs: supervisor.client_certs.clone(),
                 keeps_console: plan.units.iter().all(|it| it.role.name == console::CONSOLE.name),
+                is_foreground: supervisor.is_foreground,
+                build: Build::current(),
                 services: Vec::new(),
             },
             is_state_unsaved: false,
@@ -202,6 +212,8 @@ impl Services {
             downtimes: BTreeMap::new(),
             paused: BTreeSet::new(),
             pending_starts: BTreeSet::new(),
+            guests: BTreeSet::new(),
+            has_warned_about_guests: false,
             events: VecDeque::new(),
             runners: JoinSet::new(),
             ended: Vec::new(),
@@ -470,6 +482,9 @@ impl Services {
                 self.log("INFO", format!("adding {}", names.join(", ")));
                 self.started = Instant::now();
                 self.is_summary_shown = false;
+                let guests = units.iter().filter(|unit| unit.copy_of.is_none());
+                self.guests.extend(guests.map(|unit| unit.service.clone()));
+                self.has_warned_about_guests = false;
                 // The other command shows their logs.
                 return self.add(profiles, units, None);
             }
@@ -505,7 +520,7 @@ impl Services {
     async fn watch(
         &mut self,
         reports: &mut mpsc::Receiver<Report>,
-        signals: &mut mpsc::Receiver<()>,
+        signals: &mut mpsc::Receiver<StopSignal>,
         requests: &mut mpsc::Receiver<PendingRequest>,
     ) -> Result<()> {
         let health_timeout = chassis::clock::sleep(HEALTH_TIMEOUT);
@@ -523,7 +538,7 @@ impl Services {
                 Some(runner) = self.runners.join_next() => {
                     self.on_ended(runner.context("a service runner failed")?);
                 }
-                Some(()) = signals.recv() => self.request_stop(),
+                Some(signal) = signals.recv() => self.on_signal(signal),
                 Some(pending) = requests.recv() => {
                     if let Some((request, responder)) = pending.accept().await {
                         self.serve(request, responder);
@@ -550,6 +565,35 @@ impl Services {
     fn is_over(&self) -> bool {
         let stopped = self.state.services.iter().any(|service| service.state == Phase::Stopped);
         self.runners.is_empty() && (self.stopping != StopMode::No || !stopped)
+    }
+
+    /// Stops all services, unless Ctrl-C would surprise the user by also stopping those that other
+    /// commands have started. They are children of this process, so they cannot outlive it.
+    fn on_signal(&mut self, signal: StopSignal) {
+        let is_running_guest = |service: &&ServiceState| {
+            self.guests.contains(&service.service) && !service.state.is_over()
+        };
+        let guests = self.state.services.iter().filter(is_running_guest);
+        let guests: BTreeSet<_> = guests
+            .map(|guest| roles::system_of(&guest.service).unwrap_or(&guest.service))
+            .collect();
+        if guests.is_empty() || !self.state.is_foreground || self.stopping != StopMode::No {
+            return self.request_stop();
+        }
+        let guests = Vec::from_iter(guests).join(", ");
+        let message = if signal == StopSignal::Interrupt && !self.has_warned_about_guests {
+            self.has_warned_about_guests = true;
+            self.directory.address_commands(&format!(
+                "nothing has stopped yet, because this would also stop {guests}, which another \
+                 command started. Press Ctrl-C again to stop everything, or leave this running and \
+                 stop one system with `ensemble down SYSTEM` in another terminal."
+            ))
+        } else {
+            self.request_stop();
+            format!("also stopping {guests}, which another command started")
+        };
+        // The terminal may have been closed.
+        let _ = writeln!(io::stderr(), "\nensemble: {message}");
     }
 
     /// Stops all services. The second call kills them.

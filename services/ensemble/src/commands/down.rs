@@ -10,6 +10,7 @@ use chassis::clock::Stopwatch;
 use chassis::platform::{Signal, send_signal};
 use tokio::time::sleep;
 
+use super::targets::ALL;
 use super::up::temporary;
 use super::{Context, containers, services};
 use crate::compose::roles::{system_of, systems};
@@ -23,14 +24,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// Logs are kept, and without --volumes the data on disk too. The console stops with the last
 /// system, unless it was started alone.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble down
   ensemble down raft
   ensemble down raft --volumes
   ensemble down --timeout 60")]
 pub(crate) struct Arguments {
-    /// A system, a service from `ensemble ps`, or SYSTEM:leader [default: everything]
+    /// A system, a service from `ensemble ps`, or SYSTEM:leader [default: all]
     #[arg(value_name = "TARGET")]
     targets: Vec<String>,
     /// Delete their data too, even if they are not running
@@ -42,8 +43,12 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
+    let mut arguments = arguments.clone();
+    if arguments.targets.iter().any(|target| target == ALL) {
+        arguments.targets.clear();
+    }
     let directory = context.directory()?;
-    let stopped = stop(arguments, context, &directory).await?;
+    let stopped = stop(&arguments, context, &directory).await?;
     if arguments.volumes {
         let names: Vec<_> = arguments.targets.iter().cloned().chain(stopped).collect();
         delete_data(&names, context, &directory).await?;

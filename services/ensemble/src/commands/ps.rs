@@ -49,6 +49,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         }
         return Ok(ExitCode::SUCCESS);
     };
+    directory.warn_about_build(&state);
     let addresses = state.services.iter().map(|service| service.address);
     let results = check_all(addresses, state.client_certs.as_deref()).await;
     for (service, health) in state.services.iter_mut().zip(&results) {

@@ -58,14 +58,14 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble scale chord 20
-  ensemble scale raft 3
+  ensemble scale raft=3
   ensemble scale tasks +1")]
 pub(crate) struct Arguments {
-    /// A system from `ensemble list`
+    /// A system from `ensemble list`, or SYSTEM=NUMBER as in Docker Compose
     system: String,
     /// The new number, or a difference such as +1 or -2
     #[arg(value_name = "NUMBER", allow_negative_numbers = true, value_parser = change)]
-    nodes: Change,
+    nodes: Option<Change>,
     /// Stop nodes without waiting for their tasks, locks or keys, which may be lost
     ///
     /// This never skips a Raft membership change.
@@ -74,6 +74,17 @@ pub(crate) struct Arguments {
     /// How many seconds to wait for each step [default: 60; no limit for running tasks and locks]
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
+}
+
+impl Arguments {
+    /// Returns the system and its change, from either `raft 7` or `raft=7`.
+    fn target(&self) -> Result<(&str, Change), &'static str> {
+        match (self.system.split_once('='), self.nodes) {
+            (None, Some(nodes)) => Ok((&self.system, nodes)),
+            (Some((system, nodes)), None) => Ok((system, change(nodes)?)),
+            _ => Err("name one system and one number, as in `ensemble scale raft 7`"),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -93,14 +104,21 @@ fn change(text: &str) -> Result<Change, &'static str> {
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let started = Instant::now();
-    let Arguments { system, nodes, force, timeout } = arguments;
+    let Arguments { force, timeout, .. } = arguments;
+    let (system, nodes) = match arguments.target() {
+        Ok(target) => target,
+        Err(remedy) => {
+            eprintln!("ensemble: {remedy}");
+            return Ok(ExitCode::from(2));
+        }
+    };
     let topology = context.topology()?;
     let scaling = topology.scaling(system)?;
     let directory = context.directory()?;
     if directory.running()?.is_none_or(|state| scaling.count(state.names()) == 0) {
         let in_containers = containers::projects().await;
         ensure!(
-            in_containers.values().all(|project| !project.systems.contains(&**system)),
+            in_containers.values().all(|project| !project.systems.contains(system)),
             "{system} runs under Docker Compose; `ensemble config {system} --nodes NUMBER` prints \
              a file for a new cluster of another size"
         );
@@ -109,7 +127,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     directory.running()?.iter().try_for_each(|state| textbook::check_scaling(system, state))?;
     let _lock = directory.lock_size(system)?;
     let size = sizes::present(&topology, &directory, system)?;
-    let nodes = match *nodes {
+    let nodes = match nodes {
         Change::To(nodes) => nodes,
         Change::By(difference) => size.nodes.saturating_add_signed(difference),
     };

@@ -1,4 +1,5 @@
-//! Finds the services that a user means by `SERVICE`, `SYSTEM`, `SYSTEM:all` or `SYSTEM:leader`.
+//! Finds the services that a user means by `SERVICE`, `SYSTEM`, `SYSTEM:all`, `SYSTEM:leader` or
+//! `all`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,6 +17,8 @@ use crate::compose::roles::{system_of, systems};
 use crate::supervisor::state::{ServiceState, State};
 use crate::terminal::suggest::suggestion;
 
+/// The name for all systems at once.
+pub(super) const ALL: &str = "all";
 /// How long to wait for the end of an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a paused process delays the search for the leader.
@@ -69,6 +72,7 @@ impl Candidates {
         for target in targets {
             match target.split_once(':').unwrap_or((target, "all")) {
                 _ if self.names().any(|name| name == target) => _ = names.insert(target.clone()),
+                _ if target == ALL => names.extend(self.names().map(str::to_owned)),
                 (system, "all") => names.extend(self.members(system)?.map(|it| it.service.clone())),
                 (system, "leader") => _ = names.insert(self.leader(system).await?),
                 (system, _) => bail!("{target} is not a target; use {system} or {system}:leader"),
@@ -149,6 +153,7 @@ mod tests {
         for (targets, expected) in [
             ("chord chord-1", "chord-1 chord-7"),
             ("broker", "broker"),
+            ("all", "broker broker-gcd chord-1 chord-7 task-master task-worker"),
             ("broker:all", "broker broker-gcd"),
             ("tasks:leader", "task-master"),
             ("chord:leader", "chord has no leader; use one of chord-1, chord-7"),

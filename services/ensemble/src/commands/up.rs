@@ -13,8 +13,10 @@ use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 
 use self::temporary::Temporary;
+use super::targets::ALL;
 use super::{Context, certs, sizes, textbook};
 use crate::compose::plan::{Plan, Ports};
+use crate::compose::roles::systems;
 use crate::compose::settings::Conflict;
 use crate::compose::topology::{Selection, Topology};
 use crate::supervisor::child::Launcher;
@@ -34,11 +36,14 @@ const DOTENV_LIMIT: u64 = 1 << 20;
 /// A system whose documented ports are in use moves to free ones, which `ensemble env` prints.
 ///
 /// If the cluster is already running, the services are added to it, and Ctrl-C stops only them.
+/// If other commands have added services to this command's cluster, Ctrl-C names them and asks you
+/// to press it again.
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = "Examples:
   ensemble up                             the default system
   ensemble up overlay --detach            in the background
   ensemble up raft                        the replicated store as well
+  ensemble up all --detach                every system
   ensemble up console                     only the web page, which can start systems
   ensemble up raft --nodes 3              with three nodes instead of five
   ensemble up raft --textbook             as in the paper, without pre-vote and other additions
@@ -52,7 +57,7 @@ const DOTENV_LIMIT: u64 = 1 << 20;
   HOST_1=10.0.0.1 HOST_2=10.0.0.2 ensemble up --host 1
                                           the processes of host 1; use --host 2 on the other")]
 pub(crate) struct Arguments {
-    /// Systems from `ensemble list`, other profiles, or services [default: $COMPOSE_PROFILES]
+    /// Systems from `ensemble list`, `all`, profiles, or services [default: $COMPOSE_PROFILES]
     #[arg(value_name = "SYSTEM|SERVICE")]
     pub(crate) names: Vec<String>,
     /// The number of nodes or workers of each system [default: as its data has it, or the usual]
@@ -98,7 +103,8 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         Some(certs) => Some(absolute(certs).context("--certs")?),
         None => arguments.tls.then(|| directory.certs()),
     };
-    let selection = Selection { names: arguments.names.clone(), host: arguments.host, certs };
+    let names = expand_all(&arguments.names, &topology);
+    let selection = Selection { names, host: arguments.host, certs };
     warn_about_dotenv(&topology, context);
     if arguments.is_temporary {
         temporary::check(&directory)?;
@@ -147,9 +153,27 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         lock,
         palette: context.palette,
         background: arguments.background || arguments.is_quiet,
+        is_foreground: !arguments.background,
         started,
     };
     supervisor.run(forward(stop_signals()?)).await
+}
+
+/// Replaces `all` with the topology's systems. Compose's `*` would also select the profiles that
+/// are alternatives or need Docker, such as `tasks-postgres`.
+fn expand_all(names: &[String], topology: &Topology) -> Vec<String> {
+    let profiles = topology.profiles();
+    let all: Vec<_> = systems().filter(|system| profiles.contains(system)).collect();
+    let is_shorthand = !all.is_empty() && !profiles.contains(ALL);
+    let mut expanded = Vec::new();
+    for name in names {
+        if name == ALL && is_shorthand {
+            expanded.extend(all.iter().copied().map(str::to_owned));
+        } else {
+            expanded.push(name.clone());
+        }
+    }
+    expanded
 }
 
 /// Returns the plan with the user's settings, on the ports that `assign` chooses.

@@ -24,12 +24,19 @@ pub(crate) async fn run(context: &Context) -> Result<ExitCode> {
     let directory = context.directory()?;
     let roles = topology.role_services().filter(|service| services.contains(service));
     let services: Vec<_> = roles.map(str::to_owned).collect();
-    if own_state(&services, context).await?.is_some() {
-        introduce(system, &services, context).await?;
+    if let Some(state) = own_state(&services, context).await? {
+        directory.warn_about_build(&state);
+        let how_to_stop = format!("It was already running. `ensemble down {system}` stops it.\n");
+        introduce(system, &services, &directory.address_commands(&how_to_stop), context).await?;
         return Ok(ExitCode::SUCCESS);
     }
+    // If a cluster is running, `up` adds the system to it, and Ctrl-C leaves the others alone.
+    let stopped =
+        if directory.holder()?.is_some() { "what this command started" } else { "the cluster" };
+    let how_to_stop =
+        format!("Leave this running, and use a second terminal. Ctrl-C stops {stopped}.\n");
     let tour = async {
-        if let Err(error) = introduce(system, &services, context).await {
+        if let Err(error) = introduce(system, &services, &how_to_stop, context).await {
             eprintln!("ensemble: {error:#}");
         }
         let names = [&services[..], &[SUPERVISOR_NAME.to_owned()]].concat();
@@ -56,7 +63,12 @@ async fn own_state(services: &[String], context: &Context) -> Result<Option<Stat
 }
 
 /// Waits until the services are healthy, runs the system's examples, and says what to try next.
-async fn introduce(system: &str, services: &[String], context: &Context) -> Result<()> {
+async fn introduce(
+    system: &str,
+    services: &[String],
+    how_to_stop: &str,
+    context: &Context,
+) -> Result<()> {
     let started = Stopwatch::start();
     let state = async || own_state(services, context).await;
     let mut state = wait_until_healthy(DEFAULT_TIMEOUT_S, state).await?;
@@ -71,8 +83,7 @@ async fn introduce(system: &str, services: &[String], context: &Context) -> Resu
     }
     let suggestions: Vec<_> =
         ["ensemble demo"].into_iter().chain(commands.examples.more.iter().copied()).collect();
-    let details = "Leave this running, and use a second terminal. Ctrl-C stops everything.\n";
-    let next = summary::next_steps(&state, &context.directory()?, details, &suggestions);
+    let next = summary::next_steps(&state, &context.directory()?, how_to_stop, &suggestions);
     print(&format!("\n{}", next.trim_end()), context)?;
     result
 }

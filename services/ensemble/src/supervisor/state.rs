@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::compose::roles::system_of;
 use crate::compose::sizes::{Scaling, Size};
+use crate::supervisor::build::Build;
 
 /// The variable with the directory of all clusters of a user.
 const HOME: &str = "ENSEMBLE_HOME";
@@ -60,6 +61,12 @@ pub(crate) struct State {
     /// Whether the console was started alone, and so outlives the systems.
     #[serde(default)]
     pub(crate) keeps_console: bool,
+    /// Whether the supervisor is a user's command, which stops with its terminal.
+    #[serde(default)]
+    pub(crate) is_foreground: bool,
+    /// The supervisor's binary, as it was at the start.
+    #[serde(default)]
+    pub(crate) build: Option<Build>,
     pub(crate) services: Vec<ServiceState>,
 }
 
@@ -285,6 +292,13 @@ impl StateDirectory {
     pub(crate) fn warn_if_unwritable(&self) {
         if let Err(error) = self.check_writable() {
             eprintln!("ensemble: logs and data may not be saved: {error}");
+        }
+    }
+
+    /// Tells the user if the cluster doesn't run the code that they have just built.
+    pub(crate) fn warn_about_build(&self, state: &State) {
+        if let Some(warning) = state.build.as_ref().and_then(Build::warning) {
+            eprintln!("ensemble: {}", self.address_commands(&warning));
         }
     }
 
@@ -526,6 +540,8 @@ mod tests {
         };
         let state = State {
             keeps_console: false,
+            is_foreground: false,
+            build: None,
             pid: 3,
             started_unix_ms: 1,
             profiles: vec!["p".to_owned()],

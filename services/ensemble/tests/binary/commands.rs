@@ -34,6 +34,16 @@ fn usage_errors_exit_with_2() {
     assert!(sandbox.fail(&["dwon"], 2).contains("'down'"));
     sandbox.fail(&["up", "--host", "one"], 2);
     sandbox.fail(&["certs", "--days", "0"], 2);
+    assert!(sandbox.fail(&["raft", "up"], 2).contains("use `ensemble up raft`"));
+    sandbox.fail(&["scale", "raft"], 2);
+    sandbox.fail(&["scale", "raft=7", "3"], 2);
+}
+
+#[test]
+fn spellings_of_docker_are_accepted() {
+    let sandbox = Sandbox::new();
+    assert_eq!(sandbox.succeed(&["version"]), sandbox.succeed(&["--version"]));
+    assert!(sandbox.fail(&["scale", "raft=7"], 1).contains("raft is not running"));
 }
 
 #[test]
@@ -107,6 +117,7 @@ fn option_that_a_command_ignores_is_an_error() {
         ("overlay lint --timeout 3", "--timeout"),
         ("overlay forward --at a:1 --endpoints b:1 x", "--endpoints"),
         ("text reverse --escaped x", "--escaped"),
+        ("gossip --node 1 status", "--node"),
         ("primes shell --escaped", "--escaped"),
         ("primes --endpoints a:1 --certs here 7", "--certs"),
         ("tokenring --json lock -- true", "--json"),

@@ -159,6 +159,65 @@ fn up_adds_services_to_a_running_topology() {
 }
 
 #[test]
+fn ctrl_c_asks_before_it_stops_what_another_command_started() {
+    let mut sandbox = two_profiles();
+    let first = sandbox.up(&["one"]);
+    let second = sandbox.run(&["up", "two", "--detach"]);
+    let warning = String::from_utf8_lossy(&second.stderr);
+    assert!(warning.contains("in the foreground of another terminal"), "{warning}");
+    let pids = sandbox.pids();
+    send(first, Signal::INT);
+    sandbox.wait_for_output("this would also stop pink");
+    // A supervisor that is stopping would reject this request.
+    sandbox.succeed(&["start", "pink"]);
+    assert_eq!(sandbox.pids(), pids);
+    send(first, Signal::INT);
+    assert_eq!(sandbox.wait_for_exit(), Some(0));
+    sandbox.assert_all_stopped(&pids);
+}
+
+#[test]
+fn up_and_ps_say_that_the_cluster_is_an_older_build() {
+    let mut sandbox = two_profiles();
+    sandbox.up(&["one"]);
+    let warns = |command| {
+        let output = sandbox.run(&[command]);
+        String::from_utf8_lossy(&output.stderr).contains("started by an older build")
+    };
+    assert!(!warns("ps") && !warns("up"));
+    // Other tests are using the binary, so this one backdates the supervisor's record of it.
+    let path = sandbox.home().join("state.json");
+    eventually("both commands warn", || {
+        let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
+        state["build"]["modified"]["secs_since_epoch"] = 1.into();
+        fs::write(&path, state.to_string()).expect("written");
+        (warns("ps") && warns("up")).then_some(())
+    });
+}
+
+#[test]
+fn every_system_has_a_status_that_fails_without_a_node() {
+    let sandbox = Sandbox::empty();
+    sandbox.succeed(&["up", "all", "--detach", "--timeout=200"]);
+    let ps = sandbox.ps();
+    let services = ps["services"].as_array().expect("a list");
+    for system in catalog::PANELS.iter().map(|panel| panel.system) {
+        let is_node = |service: &&serde_json::Value| {
+            command::is_of_system(service["role"].as_str().expect("a role"), system)
+        };
+        let nodes: Vec<_> = services.iter().filter(is_node).collect();
+        let rows = sandbox.succeed(&[system, "status", "--json", "--timeout=60"]);
+        let rows: Vec<_> = serde_json::Deserializer::from_str(&rows).into_iter().collect();
+        assert_eq!(rows.len(), nodes.len(), "{system}: {rows:?}");
+        assert!(rows.iter().all(|row: &serde_json::Result<serde_json::Value>| row.is_ok()));
+        let last = nodes.last().expect("a node")["service"].as_str().expect("a name");
+        sandbox.succeed(&["stop", last]);
+        sandbox.fail(&[system, "status"], 1);
+    }
+    assert!(sandbox.succeed(&["down", "all"]).starts_with("stopped after"));
+}
+
+#[test]
 fn systems_are_controlled_by_name_and_the_last_one_stops_everything() {
     let mut sandbox = Sandbox::empty();
     sandbox.up(&["console"]);

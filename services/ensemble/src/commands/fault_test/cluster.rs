@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::client::inject::Injection;
+use chassis::platform::StopSignal;
 use chassis::platform::{Signal, send_signal};
 use command::{Frontend, Node};
 use fault_test::{Cluster, FaultKind, Scalable, Work};
@@ -66,6 +67,7 @@ pub(crate) async fn with_topology<T>(
         client_certs: None,
         palette: context.palette,
         background: true,
+        is_foreground: false,
         started,
     };
     let (stop, stop_requests) = mpsc::channel(1);
@@ -77,7 +79,7 @@ pub(crate) async fn with_topology<T>(
             Err(error) => Err(error),
         };
         // All services may have exited already.
-        let _ = stop.send(()).await;
+        let _ = stop.send(StopSignal::Terminate).await;
         result
     };
     let (stopped, result) = tokio::join!(supervisor.run(stop_requests), work);

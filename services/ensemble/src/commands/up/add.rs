@@ -37,6 +37,7 @@ pub(crate) async fn run(
     mut selection: Selection,
 ) -> Result<ExitCode> {
     let state = wait_for_state(directory).await?;
+    directory.warn_about_build(&state);
     let running_certs = state.certs();
     ensure!(
         arguments.host == state.host
@@ -57,6 +58,7 @@ pub(crate) async fn run(
     if plan.units.is_empty() {
         let names = if selection.names.is_empty() { plan.profiles } else { selection.names };
         writeln!(io::stdout(), "{} is already running; see `ensemble ps`", names.join(", "))?;
+        warn_about_foreground(arguments, &state);
         return Ok(ExitCode::SUCCESS);
     }
     textbook::explain(&mut plan.units, arguments.textbook)?;
@@ -66,9 +68,23 @@ pub(crate) async fn run(
     let signals = stop_signals()?;
     let added = AddedServices::start(plan, directory, context).await?;
     if arguments.detach {
-        added.wait(arguments.timeout).await
+        let code = added.wait(arguments.timeout).await?;
+        warn_about_foreground(arguments, &state);
+        Ok(code)
     } else {
         added.follow(signals, arguments.is_quiet).await
+    }
+}
+
+/// Says that `--detach` cannot make services outlive the command that runs their cluster.
+fn warn_about_foreground(arguments: &Arguments, state: &State) {
+    if arguments.detach && state.is_foreground {
+        eprintln!(
+            "ensemble: these services belong to a cluster that runs in the foreground of another \
+             terminal (process {}), and they stop when it does. To avoid that, stop it there, and \
+             start every system with --detach.",
+            state.pid
+        );
     }
 }
 
