@@ -77,18 +77,21 @@ impl Run for Pipeline {
     }
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
-        let registry = session.client("pipeline-registry", |addresses| {
-            AnyNode::new(session.connector().clone(), addresses, session.deadline())
-                .map(Client::new)
-        })?;
+        // A command with `--at` needs no registry.
+        let registry = || {
+            session.client("pipeline-registry", |addresses| {
+                AnyNode::new(session.connector().clone(), addresses, session.deadline())
+                    .map(Client::new)
+            })
+        };
         match self {
             Self::Receive { tls, trust, at } => {
                 let field = if tls { "tls_port" } else { "port" };
                 let is_named = at.is_some() || has_endpoints(session);
                 let address = address(session, at, "pipeline-source", field).await?;
                 let number = if tls {
-                    let registry = (!is_named).then_some(&registry);
-                    receive_by_tls(session, &address, trust, registry).await?
+                    let registry = (!is_named).then(registry).transpose()?;
+                    receive_by_tls(session, &address, trust, registry.as_ref()).await?
                 } else {
                     receive(&address, session.deadline()).await.context(address)?
                 };
@@ -103,16 +106,16 @@ impl Run for Pipeline {
                 session.respond(square, json).await;
             }
             Self::Members => {
-                let members = registry.members().await?;
+                let members = registry()?.members().await?;
                 session.respond(table(&members), &members).await;
             }
             Self::Results { follow: false } => {
-                for result in registry.results().await? {
+                for result in registry()?.results().await? {
                     session.respond(&result, &result).await;
                 }
             }
-            Self::Results { follow: true } => follow(&registry, session).await?,
-            Self::Check(check) => check.run(session, &PANEL, probe(session, &registry)).await?,
+            Self::Results { follow: true } => follow(&registry()?, session).await?,
+            Self::Check(check) => check.run(session, &PANEL, probe(session, &registry()?)).await?,
         }
         Ok(())
     }
