@@ -23,6 +23,7 @@ mod sizes;
 mod system;
 mod targets;
 mod textbook;
+mod throwaway;
 mod up;
 mod welcome;
 

@@ -13,9 +13,9 @@ use command::{Colour, Commands, Example, INTERRUPTED, Output, paint, strip};
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt as _;
 
-use super::fault_test::cluster::{prepare, with_topology};
 use super::services::{self, KillArguments};
 use super::system::frontend::Terminal;
+use super::throwaway::{prepare, with_topology};
 use super::{Context, system};
 use crate::supervisor::state::Files;
 use crate::supervisor::stop_signals;

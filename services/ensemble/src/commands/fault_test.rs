@@ -1,7 +1,7 @@
 //! `ensemble test`: injects faults into a running system, and checks its guarantees.
 
 mod bug;
-pub(super) mod cluster;
+mod cluster;
 mod endpoints;
 mod history;
 mod kubectl;
@@ -9,7 +9,6 @@ pub(super) mod output;
 mod pods;
 mod scaling;
 pub(super) mod show;
-mod topology;
 
 use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -27,10 +26,11 @@ use fault_test::{Cluster, EXTRA_NODES, FaultKind, TestRun, Verdict, Workload};
 use jiff::SignedDuration;
 use tokio::sync::watch;
 
-use self::cluster::{Processes, Volumes};
+use self::cluster::Processes;
 use self::output::Output;
 use self::pods::{DELETIONS, Pods};
 use self::show::ProgressDisplay;
+use super::throwaway::{self, Volumes};
 use super::{Context, textbook};
 use crate::supervisor::stop_signals;
 
@@ -224,8 +224,8 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         let work = async |context: &Context, volumes| {
             test_processes(workload, &options, &plan, context, volumes, &output, signals).await
         };
-        let context = cluster::prepare(&output.cluster(), plan.timing.settings, context)?;
-        cluster::with_topology(workload.system, options.nodes, &context, work).await?
+        let context = throwaway::prepare(&output.cluster(), plan.timing.settings, context)?;
+        throwaway::with_topology(workload.system, options.nodes, &context, work).await?
     };
     for (id, repair) in textbook.iter().flat_map(|textbook| textbook.repairs) {
         let failed = test_run.results.iter_mut().filter(|result| result.violation.is_some());

@@ -1,127 +1,25 @@
 //! The cluster under test: a topology that the test starts, or the one that is running.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::client::inject::Injection;
-use chassis::platform::StopSignal;
 use chassis::platform::{Signal, send_signal};
 use command::{Frontend, Node};
 use fault_test::{Cluster, FaultKind, Scalable, Work};
-use tokio::sync::mpsc;
-use tokio::time::Instant;
 
 use super::scaling::ScalableSystem;
-use super::topology::{plan_system, stop_services, wait_until_over};
+use crate::commands::Context;
 use crate::commands::system::frontend::Terminal;
-use crate::commands::up::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
-use crate::commands::{Context, sizes, up};
-use crate::compose::plan::Unit;
-use crate::supervisor::Supervisor;
-use crate::supervisor::child::Launcher;
+use crate::commands::throwaway::{Volumes, stop_services, wait_until_over};
 use crate::supervisor::control::{self, Request};
-use crate::supervisor::ports::Claims;
-use crate::supervisor::preflight;
-use crate::supervisor::state::{Files, StateDirectory};
+use crate::supervisor::state::StateDirectory;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one operation of a client may take, in seconds.
 pub(super) const OPERATION_TIMEOUT: f64 = 1.0;
-
-/// The data directories of each service.
-pub(crate) type Volumes = BTreeMap<String, Vec<PathBuf>>;
-
-/// Starts a system on free ports, runs `work` with it, and stops it. [`prepare`] has returned the
-/// context.
-pub(crate) async fn with_topology<T>(
-    system: &str,
-    nodes: Option<u32>,
-    context: &Context,
-    work: impl AsyncFnOnce(&Context, Volumes) -> Result<T>,
-) -> Result<T> {
-    let directory = context.directory()?;
-    directory.create()?;
-    let lock = directory.lock().await?;
-    let topology = context.topology()?;
-    up::warn_about_dotenv(&topology, context);
-    let sizes = sizes::choose(&topology, &directory, None, &[system.to_owned()], nodes)?;
-    let mut claims = Claims::new(directory.path());
-    let topology = topology.with_sizes(&sizes)?;
-    let plan = plan_system(system, topology, &directory, &mut claims, &BTreeMap::new()).await?;
-    let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
-    preflight::check(&plan, None).await?;
-    sizes.iter().try_for_each(|(system, size)| directory.write_size(system, *size))?;
-    let started = Instant::now();
-    let supervisor = Supervisor {
-        plan,
-        host: None,
-        files: Files::default(),
-        directory: directory.clone(),
-        claims,
-        lock,
-        launcher: Launcher::new(directory.path(), context.environment.clone())?,
-        client_certs: None,
-        palette: context.palette,
-        background: true,
-        is_foreground: false,
-        started,
-    };
-    let (stop, stop_requests) = mpsc::channel(1);
-    let work = async {
-        let healthy =
-            wait_until_healthy(DEFAULT_TIMEOUT_S, async || control::state(&directory).await);
-        let result = match healthy.await {
-            Ok(_) => work(context, volumes).await,
-            Err(error) => Err(error),
-        };
-        // All services may have exited already.
-        let _ = stop.send(StopSignal::Terminate).await;
-        result
-    };
-    let (stopped, result) = tokio::join!(supervisor.run(stop_requests), work);
-    let result = result?;
-    stopped?;
-    Ok(result)
-}
-
-/// Empties a directory, and returns the context of a cluster in it that has the built-in topology.
-pub(crate) fn prepare(
-    home: &Path,
-    settings: &[(&str, &str)],
-    context: &Context,
-) -> Result<Context> {
-    let directory = StateDirectory::at(home);
-    let mut environment = context.environment.clone();
-    directory.select_in(&mut environment);
-    for (name, value) in settings.iter().filter(|(name, _)| context.environment.get(name).is_none())
-    {
-        environment.set(name, (*value).to_owned());
-    }
-    environment.set("ENSEMBLE_FAULTS", "on".to_owned());
-    // There is no console that receives traces.
-    environment.set("OTEL_TRACES_EXPORTER", "none".to_owned());
-    // Otherwise every local user could run commands during the test.
-    environment.set("TASKS_TOKEN", chassis::secret());
-    let shown = home.display();
-    ensure!(
-        directory.holder()?.is_none(),
-        "another test is running in {shown}; choose another directory with --output"
-    );
-    if home.exists() {
-        fs::remove_dir_all(home).with_context(|| format!("cannot empty {shown}"))?;
-    }
-    let files = Files { compose: None, ..context.files.clone() };
-    Ok(Context { files, environment, palette: context.palette })
-}
-
-fn volumes(unit: &Unit) -> Vec<PathBuf> {
-    let volumes = unit.mounts.iter().filter(|mount| mount.is_volume);
-    volumes.map(|mount| mount.path.clone()).collect()
-}
 
 /// The processes of a running topology.
 pub(super) struct Processes {

@@ -12,8 +12,8 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::topology::{plan_system, stop_services};
 use crate::commands::Context;
+use crate::commands::throwaway::{plan_system, stop_services};
 use crate::compose::sizes::{Scaling, Size};
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::ports::Claims;

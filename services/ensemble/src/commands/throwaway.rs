@@ -1,0 +1,158 @@
+//! Runs one system in a cluster of its own, for `ensemble test` and `ensemble demo`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use chassis::platform::StopSignal;
+use command::is_of_system;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use super::up::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
+use super::{Context, sizes, up};
+use crate::compose::plan::{Plan, PortChoice, Ports, Unit};
+use crate::compose::settings::Conflict;
+use crate::compose::topology::{Selection, Topology};
+use crate::supervisor::child::Launcher;
+use crate::supervisor::control::{self, Request};
+use crate::supervisor::ports::Claims;
+use crate::supervisor::state::{Files, StateDirectory};
+use crate::supervisor::{Supervisor, preflight};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The data directories of each service.
+pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
+
+/// Starts a system on free ports, runs `work` with it, and stops it. [`prepare`] has returned the
+/// context.
+pub(super) async fn with_topology<T>(
+    system: &str,
+    nodes: Option<u32>,
+    context: &Context,
+    work: impl AsyncFnOnce(&Context, Volumes) -> Result<T>,
+) -> Result<T> {
+    let directory = context.directory()?;
+    directory.create()?;
+    let lock = directory.lock().await?;
+    let topology = context.topology()?;
+    up::warn_about_dotenv(&topology, context);
+    let sizes = sizes::choose(&topology, &directory, None, &[system.to_owned()], nodes)?;
+    let mut claims = Claims::new(directory.path());
+    let topology = topology.with_sizes(&sizes)?;
+    let plan = plan_system(system, topology, &directory, &mut claims, &BTreeMap::new()).await?;
+    let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
+    preflight::check(&plan, None).await?;
+    sizes.iter().try_for_each(|(system, size)| directory.write_size(system, *size))?;
+    let started = Instant::now();
+    let supervisor = Supervisor {
+        plan,
+        host: None,
+        files: Files::default(),
+        directory: directory.clone(),
+        claims,
+        lock,
+        launcher: Launcher::new(directory.path(), context.environment.clone())?,
+        client_certs: None,
+        palette: context.palette,
+        background: true,
+        is_foreground: false,
+        started,
+    };
+    let (stop, stop_requests) = mpsc::channel(1);
+    let work = async {
+        let healthy =
+            wait_until_healthy(DEFAULT_TIMEOUT_S, async || control::state(&directory).await);
+        let result = match healthy.await {
+            Ok(_) => work(context, volumes).await,
+            Err(error) => Err(error),
+        };
+        // All services may have exited already.
+        let _ = stop.send(StopSignal::Terminate).await;
+        result
+    };
+    let (stopped, result) = tokio::join!(supervisor.run(stop_requests), work);
+    let result = result?;
+    stopped?;
+    Ok(result)
+}
+
+/// Empties a directory, and returns the context of a cluster in it that has the built-in topology.
+pub(super) fn prepare(
+    home: &Path,
+    settings: &[(&str, &str)],
+    context: &Context,
+) -> Result<Context> {
+    let directory = StateDirectory::at(home);
+    let mut environment = context.environment.clone();
+    directory.select_in(&mut environment);
+    for (name, value) in settings.iter().filter(|(name, _)| context.environment.get(name).is_none())
+    {
+        environment.set(name, (*value).to_owned());
+    }
+    environment.set("ENSEMBLE_FAULTS", "on".to_owned());
+    // There is no console that receives traces.
+    environment.set("OTEL_TRACES_EXPORTER", "none".to_owned());
+    // Otherwise every local user could run commands during the test.
+    environment.set("TASKS_TOKEN", chassis::secret());
+    let shown = home.display();
+    ensure!(
+        directory.holder()?.is_none(),
+        "another test is running in {shown}; choose another directory with --output"
+    );
+    if home.exists() {
+        fs::remove_dir_all(home).with_context(|| format!("cannot empty {shown}"))?;
+    }
+    let files = Files { compose: None, ..context.files.clone() };
+    Ok(Context { files, environment, palette: context.palette })
+}
+
+fn volumes(unit: &Unit) -> Vec<PathBuf> {
+    let volumes = unit.mounts.iter().filter(|mount| mount.is_volume);
+    volumes.map(|mount| mount.path.clone()).collect()
+}
+
+/// Plans a system on free ports, except for the port variables that have a number in `kept`.
+pub(super) async fn plan_system(
+    system: &str,
+    topology: Topology,
+    directory: &StateDirectory,
+    claims: &mut Claims,
+    kept: &BTreeMap<String, u16>,
+) -> Result<Plan> {
+    let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
+    let assign = async |mut wanted: Ports| {
+        // The documented ports and those that the user has set are for the user's own cluster.
+        wanted.values_mut().for_each(|port| port.choice = PortChoice::Other);
+        let mut assignment = claims.assign(wanted, &Ports::new())?;
+        for (variable, port) in &mut assignment.ports {
+            port.number = kept.get(variable).copied().unwrap_or(port.number);
+        }
+        Ok(assignment)
+    };
+    let mut plan = up::plan(topology, &selection, Conflict::Reject, assign).await?;
+    plan.units.retain(|unit| is_of_system(unit.role.name, system));
+    // The commands of the clients must not write into the directory of the user.
+    plan.units.iter_mut().for_each(|unit| unit.directory = directory.path().to_owned());
+    Ok(plan)
+}
+
+/// Stops these services gracefully, and waits until they have ended.
+pub(super) async fn stop_services(directory: &StateDirectory, services: Vec<String>) -> Result<()> {
+    control::send(directory, &Request::Stop(services.clone())).await?;
+    wait_until_over(directory, &services).await
+}
+
+/// Waits until these services have ended. The supervisor kills one that exceeds its grace period.
+pub(super) async fn wait_until_over(directory: &StateDirectory, services: &[String]) -> Result<()> {
+    loop {
+        let state = directory.running()?.context("the processes have ended")?;
+        if state.only(services).services.iter().all(|service| service.state.is_over()) {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
