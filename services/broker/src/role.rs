@@ -201,7 +201,7 @@ fn worker_address(environment: &Environment, side_port: u16) -> anyhow::Result<S
     resolve(&settings.host, settings.side_port.unwrap_or(side_port))
 }
 
-async fn broker(chassis: Chassis) -> anyhow::Result<()> {
+async fn broker(mut chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
     let broker = Broker::new(&chassis, settings.service_port, settings.limits()?);
     let mut tasks = JoinSet::new();
@@ -209,7 +209,7 @@ async fn broker(chassis: Chassis) -> anyhow::Result<()> {
         let address = resolve(&settings.host, number)?;
         let broker = broker.clone();
         let serve = move |stream, _| broker.clone().serve(port, stream);
-        tasks.spawn(chassis.listen_tcp(address, serve).await?);
+        tasks.spawn(chassis.listen_tcp(port.purpose(), address, serve).await?);
     }
     let timers = broker.clone();
     tasks.spawn(async move { timers.run_timers().await });

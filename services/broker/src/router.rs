@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
-use chassis::Events;
+use chassis::{Events, excerpt, log_limited};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -49,6 +49,17 @@ pub(crate) enum Port {
 }
 
 impl Port {
+    /// What the port serves, for the log. The first four names are those of Lab 3.
+    pub(crate) fn purpose(self) -> &'static str {
+        match self {
+            Self::ClientInputs => "client_inputs",
+            Self::ClientOutputs => "client_outputs",
+            Self::WorkerInputs => "worker_inputs",
+            Self::WorkerOutputs => "worker_outputs",
+            Self::Service => "requests and replies",
+        }
+    }
+
     /// Returns the broker's socket type that matches the peer's, or `None` if this port rejects the
     /// peer's type.
     pub(crate) fn socket(self, peer: &[u8]) -> Option<&'static str> {
@@ -117,6 +128,8 @@ pub(crate) struct Router {
     service_port: u16,
     limits: Limits,
     events: Events,
+    /// A stopping broker closes all connections, which is not worth an event for each worker.
+    is_stopping: bool,
     queue: Queue,
     correlator: Correlator,
     /// When pending requests are resent to the legacy workers, because one has joined.
@@ -134,6 +147,7 @@ impl Router {
             service_port,
             limits,
             events,
+            is_stopping: false,
             queue: Queue::new(limits),
             correlator: Correlator::default(),
             resend_at: None,
@@ -204,6 +218,7 @@ impl Router {
 
     /// Fails all pending requests, because a REQ socket would wait forever.
     pub(crate) fn stop(&mut self) {
+        self.is_stopping = true;
         self.queue.fail_all(SHUTTING_DOWN);
         self.send_effects();
     }
@@ -336,6 +351,9 @@ impl Router {
             let service = service_name(&body);
             let body = request.as_ref().map_or(body, CompatRequest::frames);
             let has_legacy_worker = self.publish(Port::WorkerInputs, &body);
+            if has_legacy_worker {
+                log_limited!(INFO, "lines", "passed a line from client_inputs to worker_inputs");
+            }
             let has_worker = self.queue.has_worker(&service);
             let id =
                 has_worker.then(|| self.queue.request(now, return_address.clone(), body.clone()));
@@ -371,7 +389,14 @@ impl Router {
         });
         match self.correlator.route(&body, |id| self.queue.is_pending(id)) {
             Route::Request(id) => self.queue.finish(id, Ok(body)),
-            Route::Publish => _ = self.publish(Port::ClientOutputs, &body),
+            Route::Publish => {
+                log_limited!(
+                    INFO,
+                    "replies",
+                    "passed a reply from worker_outputs to client_outputs"
+                );
+                self.publish(Port::ClientOutputs, &body);
+            }
             Route::Duplicate => (),
         }
     }
@@ -417,11 +442,20 @@ impl Router {
     }
 
     fn send_effects(&mut self) {
+        if self.is_stopping {
+            self.queue.events.clear();
+        }
         self.queue.events.drain(..).for_each(|event| self.events.publish(&event));
         for effect in std::mem::take(&mut self.queue.effects) {
             match effect {
                 Effect::Assign(worker, id, body) => {
                     if let Some(connection) = self.connections.get(&(Port::Service, worker)) {
+                        log_limited!(
+                            INFO,
+                            "requests",
+                            "passed request {id} to a worker for {}",
+                            excerpt(service_name(&body))
+                        );
                         connection.outbox.push(assignment(id, &body));
                     }
                 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use chassis::client::Backoff;
-use chassis::clock::timeout;
-use chassis::{Flow, Shutdown};
+use chassis::clock::{Stopwatch, timeout};
+use chassis::{Flow, Shutdown, excerpt, log_limited};
 use num_bigint::BigInt;
 use num_integer::Integer as _;
 use num_prime::PrimalityTestConfig;
@@ -25,6 +25,8 @@ pub(crate) const MAX_DIGITS: usize = 1000;
 /// The longest job that a request can simulate with `sleep=MS`.
 const MAX_SLEEP_MS: u64 = 5000;
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+/// A missing broker is no problem for this long, because it may be starting or restarting.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
 /// The implementation of a service.
 #[derive(Debug)]
@@ -138,6 +140,7 @@ impl Worker {
     pub(crate) async fn run(&self, endpoint: &Endpoint, mut shutdown: Shutdown) {
         let working = async {
             let mut backoff = RECONNECT_BACKOFF;
+            let mut disconnected = Stopwatch::start();
             loop {
                 let Err(reason) = match endpoint {
                     Endpoint::Service(address) => self.serve(address).await,
@@ -145,18 +148,23 @@ impl Worker {
                         self.serve_compat(inputs, outputs).await
                     }
                 };
+                let reason = format!("{reason:#}");
                 if self.view().is_connected {
+                    tracing::info!("disconnected from the broker: {reason}");
                     backoff.reset();
+                    disconnected = Stopwatch::start();
                 }
                 self.set_connected(false);
-                let reason = format!("{reason:#}");
-                tracing::warn!(?endpoint, %reason, "no connection to the broker: retrying");
+                if disconnected.elapsed() >= QUIET_PERIOD {
+                    tracing::warn!(?endpoint, %reason, "no connection to the broker: retrying");
+                }
                 backoff.wait().await;
             }
         };
         tokio::select! {
-            () = working => (),
+            biased;
             () = shutdown.requested() => (),
+            () = working => (),
         }
     }
 
@@ -216,6 +224,7 @@ impl Worker {
         let handler = self.handler;
         let reply = tokio::task::spawn_blocking(move || handler.reply(&line)).await?;
         self.update_view(|view| view.replies += 1);
+        log_limited!(INFO, "replies", "replied \"{}\"", excerpt(&reply));
         Ok([reply.into()])
     }
 }

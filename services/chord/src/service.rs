@@ -255,7 +255,10 @@ impl Service {
             }
             Event::OffRing => "is not on the ring that it counted".to_owned(),
         };
-        self.0.events.publish(&text);
+        // The ring changes around a leaving node, above all when all nodes stop together.
+        if !*self.0.leaving.borrow() {
+            self.0.events.publish(&text);
+        }
     }
 }
 

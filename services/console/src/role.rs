@@ -207,7 +207,7 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
         services = services.marking_other_users();
     }
     if let Some(address) = config.traces {
-        services = services.with_second_listener(address, console.receiver());
+        services = services.with_second_listener("OTLP", address, console.receiver());
     }
     let (fleet, reports) = Fleet::new(&chassis.connector, &config.targets);
     let served = chassis.serve(services, publish_frames(console, fleet, reports, received)).await;

@@ -109,11 +109,15 @@ impl Setup {
         Ok(Self { settings, me, seeds, machines })
     }
 
-    /// Like [`Self::read`], but prompts for the name and the peers if the name is missing.
-    async fn read_or_prompt(chassis: &mut Chassis) -> anyhow::Result<Self> {
+    /// Like [`Self::read`], but prompts for the name and the peers if the name is missing. With
+    /// machines.txt, it also returns the rest of the input.
+    async fn read_or_prompt(chassis: &mut Chassis) -> anyhow::Result<(Self, Option<Prompt>)> {
         let setup = Self::read(&chassis.environment)?;
-        let (Some(all), None) = (&setup.machines, &setup.settings.id) else { return Ok(setup) };
+        let Some(all) = &setup.machines else { return Ok((setup, None)) };
         let prompt = Prompt::open(chassis);
+        if setup.settings.id.is_some() {
+            return Ok((setup, prompt));
+        }
         let mut prompt = prompt.context("GOSSIP_ID: set it to a name in machines.txt")?;
         let name = prompt.ask_machine("this machine", all).await?;
         if setup.settings.peers.is_none() {
@@ -122,7 +126,7 @@ impl Setup {
         }
         chassis.environment.set("GOSSIP_ID", name);
         chassis.update_address(&NODE)?;
-        Self::read(&chassis.environment)
+        Ok((Self::read(&chassis.environment)?, Some(prompt)))
     }
 }
 
@@ -185,7 +189,8 @@ fn parse_peers<'a>(peers: impl Iterator<Item = &'a str>) -> anyhow::Result<Addre
 }
 
 async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
-    let Setup { settings, me, seeds, machines } = Setup::read_or_prompt(&mut chassis).await?;
+    let (setup, prompt) = Setup::read_or_prompt(&mut chassis).await?;
+    let Setup { settings, me, seeds, machines } = setup;
     let (config, cluster) = read_config(&settings, chassis.common.is_textbook())?;
     let start = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let node = me.id;
@@ -200,14 +205,21 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
     let (inbox, receiver) = Inbox::new();
     let peers = Peers::new(&chassis, identity, inbox.clone());
     let protocol = Gossip::new(config, me.clone(), seeds, chassis::seed());
-    let service = Service::new(&chassis, inbox.clone(), peers.clone(), !protocol.is_catching_up());
+    let is_ready = !protocol.is_catching_up();
+    let service =
+        Service::new(&chassis, inbox.clone(), peers.clone(), is_ready, machines.is_some());
     let word_ms = settings.word_ms.unwrap_or(if machines.is_some() { COMPAT_WORD_MS } else { 0 });
     if word_ms > 0 {
         tokio::spawn(service.clone().send_words(Words::new(Duration::from_millis(word_ms))?));
     }
     if let Some(machines) = machines {
         print(format_args!("node {} starts at {}", node.0, me.address));
+        let others = machines.iter().map(|machine| machine.id).filter(|id| *id != node).collect();
         tokio::spawn(service.print_texts(machines));
+        if let Some(prompt) = prompt {
+            print("Type a line to spread it as a rumor, once another node is connected.");
+            tokio::spawn(service.clone().send_lines(prompt, others));
+        }
     }
     let services = service.add_to(Services::default().with(peers.service()));
     let driver = drive(node, protocol, service, receiver, chassis.faults.clone());

@@ -2,11 +2,15 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chassis::peers::{Peer, Peers};
-use chassis::process::compat::{Words, print};
+use chassis::process::compat::{Prompt, Words, print};
 use chassis::server::status::invalid;
-use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown};
+use chassis::{
+    Chassis, EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, excerpt,
+    log_limited,
+};
 use gossip_protocol::{
     Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumor, Spread, State,
     TEXT_LIMIT,
@@ -20,6 +24,8 @@ use tonic::{Response, Status};
 
 /// The number of rumors that are buffered for a slow watcher. Older ones are dropped.
 const WATCH_LIMIT: usize = 1_024;
+/// How often a node with a terminal looks for its first connection.
+const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The service of a node. Clones share the state.
 #[derive(Clone)]
@@ -32,6 +38,8 @@ struct Shared {
     learned: broadcast::Sender<Rumor>,
     /// False while the node is catching up after its start.
     is_ready: watch::Sender<bool>,
+    /// Whether the texts appear in the terminal, so that the log need not mention them.
+    prints_texts: bool,
     events: Events,
     shutdown: Shutdown,
 }
@@ -95,6 +103,7 @@ impl Service {
         inbox: Inbox<Gossip>,
         peers: Peers<Gossip>,
         is_ready: bool,
+        prints_texts: bool,
     ) -> Self {
         Self(Arc::new(Shared {
             pending: PendingRequests::new(inbox.clone(), Request::Cancel),
@@ -102,6 +111,7 @@ impl Service {
             is_ready: watch::Sender::new(is_ready),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
+            prints_texts,
             inbox,
             peers,
         }))
@@ -111,10 +121,47 @@ impl Service {
         services.with_ready(GossipServiceServer::new(self.clone()), self.0.is_ready.subscribe())
     }
 
-    /// Sends random words, as in the course document (`docs/origin.md`).
-    pub(crate) async fn send_words(self, mut words: Words) {
+    async fn wait_until_ready(&self) {
         // This cannot fail, because the service holds the sender.
         let _ = self.0.is_ready.subscribe().wait_for(|is_ready| *is_ready).await;
+    }
+
+    /// Sends each line that the user types. The lines wait until one of the `others` is connected,
+    /// because nothing repairs a textbook rumor that died before anyone could hear it.
+    pub(crate) async fn send_lines(self, mut prompt: Prompt, others: Vec<NodeId>) {
+        while !others.is_empty() && !others.iter().any(|node| self.0.peers.is_linked(*node)) {
+            others.iter().for_each(|node| self.0.peers.connect(*node));
+            tokio::time::sleep(LINK_CHECK_INTERVAL).await;
+        }
+        self.wait_until_ready().await;
+        while let Some(text) = prompt.line().await {
+            if text.is_empty() {
+                continue;
+            }
+            let request = tonic::Request::new(pb::PublishRequest { key: None, text });
+            if let Err(status) = self.publish(request).await {
+                print(format_args!("the line was not sent: {}", status.message()));
+            }
+        }
+    }
+
+    fn on_learned(&self, rumor: Rumor) {
+        let version = rumor.version;
+        let author = version.author.0;
+        if let Some(key) = &rumor.key {
+            let verb = if rumor.deleted { "deleted" } else { "set" };
+            let key = || excerpt(&**key);
+            log_limited!(INFO, "keys", "learned that node {author} {verb} the key \"{}\"", key());
+        } else if !self.0.prints_texts {
+            log_limited!(INFO, "rumors", "learned rumor {version:?} from node {author}");
+        }
+        // This fails if there are no watchers.
+        let _ = self.0.learned.send(rumor);
+    }
+
+    /// Sends random words, as in the course document (`docs/origin.md`).
+    pub(crate) async fn send_words(self, mut words: Words) {
+        self.wait_until_ready().await;
         let mut text = words.next().await;
         loop {
             let request = tonic::Request::new(pb::PublishRequest { key: None, text });
@@ -186,6 +233,9 @@ impl EffectHandler<Gossip> for Service {
             Notification::Address(node, address) => {
                 self.0.peers.add(peer(node, &address));
             }
+            // A starting node meets all members at once, and a stopping one loses them.
+            Notification::Up(_) if !*self.0.is_ready.borrow() => (),
+            Notification::Down(_) if self.0.shutdown.is_requested() => (),
             Notification::Up(node) => {
                 self.0.events.publish(&format!("learned that node {} is up", node.0))
             }
@@ -193,14 +243,14 @@ impl EffectHandler<Gossip> for Service {
                 self.0.events.publish(&format!("considers node {} down", node.0))
             }
             Notification::CaughtUp => {
+                self.0.events.publish("has joined the group, and knows its rumors");
                 self.0.is_ready.send_replace(true);
             }
             Notification::GaveUpCatchingUp => {
                 self.0.events.publish("could not catch up, and may lack what the others have");
                 self.0.is_ready.send_replace(true);
             }
-            // This fails if there are no watchers.
-            Notification::Learned(rumor) => drop(self.0.learned.send(rumor)),
+            Notification::Learned(rumor) => self.on_learned(rumor),
             Notification::Published(request_id, spread) => {
                 self.0.pending.complete(request_id, Outcome::Published(spread));
             }

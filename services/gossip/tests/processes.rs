@@ -97,16 +97,21 @@ async fn spread_words_of_the_course_document(variables: &[(&str, &str)]) {
             .expect("it is written");
         node
     };
+    let second = start(&[], "l2\n1\nl1\ntyped early\n", "100").await;
+    client(&two).members().await.expect("l2 runs before l1");
     let mut first = start(&[], "l1\n0\n", "0").await;
-    let second = start(&[], "l2\n1\nl1\n", "100").await;
     wait_for_members(&[one.clone(), two.clone()], MemberState::Alive, 2).await;
     let third = start(&["l3"], "", "0").await;
     wait_for_members(&[one, two, three], MemberState::Alive, 3).await;
     let mut lines = BufReader::new(first.stdout.take().expect("a pipe")).lines();
     let word = async {
-        while lines.next_line().await.expect("text").expect("a line") != "quince <- l2" {}
+        let mut missing = vec!["quince <- l2", "typed early <- l2"];
+        while !missing.is_empty() {
+            let line = lines.next_line().await.expect("text").expect("a line");
+            missing.retain(|expected| *expected != line);
+        }
     };
-    tokio::time::timeout(DEADLINE, word).await.expect("the word is printed");
+    tokio::time::timeout(DEADLINE, word).await.expect("both texts are printed");
     for mut node in [first, second, third] {
         node.kill().await.expect("it is killed");
     }

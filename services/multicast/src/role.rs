@@ -3,12 +3,13 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
+use chassis::client::AnyNode;
 use chassis::peers::{Identity, Peer, Peers};
 use chassis::process::compat::{Prompt, Words, print};
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
 use multicast_protocol::{Config, Layers, MAX_MEMBERS, Multicast, Textbook};
 
-use crate::client::Client;
+use crate::client::{Author, Client};
 use crate::service::{LinkHooks, Service, parse_node};
 
 /// A node that has joined stops counting when it has been suspected for this long.
@@ -17,6 +18,10 @@ pub const FORGET_AFTER: Duration = Duration::from_secs(30);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The history that a node keeps for rejoining nodes, in bytes.
 const HISTORY_LIMIT: usize = 1 << 20;
+/// How long a typed line or a random word waits for the group. People start the nodes one by one.
+const SEND_DEADLINE: Duration = Duration::from_secs(24 * 60 * 60);
+/// The mean time between two random words, if the user starts them at the prompt.
+const OFFERED_WORD_MS: u64 = 1_000;
 
 chassis::settings! {
     /// The settings of a node.
@@ -125,48 +130,58 @@ fn check_distinct(Peer { id, name, address }: &Peer, others: &[Peer]) -> anyhow:
     Ok(())
 }
 
-/// Sends random words and prints all messages, as in the course document (`docs/origin.md`).
-fn generate_words(chassis: &Chassis, settings: &Settings, me: &Peer) -> anyhow::Result<()> {
+/// Starts to send random words and typed lines. Returns whether the node reads a terminal, as in
+/// the course document (`docs/origin.md`).
+fn start_sending(chassis: &Chassis, settings: &Settings, me: &Peer) -> anyhow::Result<bool> {
+    let prompt = if settings.nodes.is_none() { Prompt::open(chassis) } else { None };
     let address = std::slice::from_ref(&me.address);
-    let node =
-        chassis::client::AnyNode::new(chassis.connector.clone(), address, Duration::from_secs(10));
-    let client = Client(node?);
-    let mut prompt = None;
-    if settings.nodes.is_none() && settings.word_ms.is_none() {
-        prompt = Prompt::open(chassis);
+    let client = Client(AnyNode::new(chassis.connector.clone(), address, SEND_DEADLINE)?);
+    let generator = |mean_ms| {
+        let words = Words::new(Duration::from_millis(mean_ms))?;
+        anyhow::Ok(send_words(client.author(&me.name), words))
+    };
+    if let Some(mean_ms @ 1..) = settings.word_ms {
+        tokio::spawn(generator(mean_ms)?);
     }
-    if prompt.is_some() {
-        print(format_args!("Running on {}@{}.", me.name, me.address));
-        let mut watch = client.watch(0);
-        tokio::spawn(async move {
-            // An error means that the group is incomplete. The next call waits again.
-            loop {
-                for post in watch.next().await.map(|batch| batch.posts).unwrap_or_default() {
-                    post.texts
-                        .iter()
-                        .for_each(|text| print(format_args!("{} says: {text}", post.name)));
-                }
-            }
-        });
-    } else if settings.word_ms.unwrap_or(0) == 0 {
-        return Ok(());
+    let Some(prompt) = prompt else { return Ok(false) };
+    print(format_args!("Running on {}@{}. Type a line to send it.", me.name, me.address));
+    let offered = settings.word_ms.is_none().then(|| generator(OFFERED_WORD_MS)).transpose()?;
+    tokio::spawn(chat(prompt, client.author(&me.name), offered));
+    Ok(true)
+}
+
+/// Asks whether to start the generator, if there is one, and then sends each typed line.
+async fn chat(
+    mut prompt: Prompt,
+    mut author: Author,
+    generator: Option<impl Future<Output = ()> + Send + 'static>,
+) {
+    if let Some(generator) = generator {
+        let Ok(answer) = prompt.ask("Start generating words? y/n").await else { return };
+        match &*answer.to_lowercase() {
+            "y" | "yes" | "start" => drop(tokio::spawn(generator)),
+            "n" | "no" | "ignore" => (),
+            // The user has ignored the question, and is already chatting.
+            _ => send(&mut author, answer).await,
+        }
     }
-    let mut words = Words::new(Duration::from_millis(settings.word_ms.unwrap_or(1_000)))?;
-    let mut author = client.author(&me.name);
-    let is_yes = |reply: String| ["y", "yes", "start"].contains(&&*reply.to_lowercase());
-    tokio::spawn(async move {
-        if let Some(prompt) = &mut prompt
-            && !prompt.ask("Start generating words? y/n").await.is_ok_and(is_yes)
-        {
-            return;
-        }
-        loop {
-            if let Err(error) = author.send(&[words.next().await]).await {
-                print(format_args!("a word was not confirmed: {error}"));
-            }
-        }
-    });
-    Ok(())
+    while let Some(line) = prompt.line().await {
+        send(&mut author, line).await;
+    }
+}
+
+async fn send_words(mut author: Author, mut words: Words) {
+    loop {
+        send(&mut author, words.next().await).await;
+    }
+}
+
+async fn send(author: &mut Author, text: String) {
+    if !text.is_empty()
+        && let Err(error) = author.send(&[text]).await
+    {
+        print(format_args!("a message was not confirmed: {error}"));
+    }
 }
 
 async fn run(chassis: Chassis) -> anyhow::Result<()> {
@@ -179,7 +194,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
          and restart them, or run without ENSEMBLE_TEXTBOOK",
         me.name
     );
-    generate_words(&chassis, &settings, &me)?;
+    let prints_messages = start_sending(&chassis, &settings, &me)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let protocol = Multicast::new(Config {
         me: me.id,
@@ -208,7 +223,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     for node in nodes {
         peers.add(node);
     }
-    let service = Service::new(&chassis, inbox.clone(), peers.clone(), may_stop);
+    let service = Service::new(&chassis, inbox.clone(), peers.clone(), may_stop, prints_messages);
     let leaving = tokio::spawn(service.clone().leave_at_shutdown(LEAVE_TIMEOUT));
     let services = service.add_to(Services::default().with(peers.service()));
     let driver = drive(me.id, protocol, service, receiver, chassis.faults.clone());

@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use chassis::client::channel::is_address;
 use chassis::peers::{Hooks, Peer, Peers, rejection};
+use chassis::process::compat::print;
 use chassis::server::status::invalid;
-use chassis::{Chassis, EffectHandler, Events, Inbox, Services, Shutdown};
+use chassis::{Chassis, EffectHandler, Events, Inbox, Services, Shutdown, log_limited};
 use multicast_protocol::{
     Batch, Clock, History, MAX_POST_BYTES, Message, Multicast, Notification, Phase, Post, PostId,
     Request, Timestamp,
@@ -23,6 +24,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::Bytes;
 use tonic::{Response, Status};
+
+use crate::client::clock_count;
 
 /// The history that a node keeps for slow or reconnecting watchers, in bytes.
 const HISTORY_LIMIT: usize = 16 << 20;
@@ -49,6 +52,8 @@ struct Shared {
     is_ready: watch::Sender<bool>,
     may_stop: watch::Sender<bool>,
     is_textbook: bool,
+    /// Whether to print the delivered messages, as in the course document (`docs/origin.md`).
+    prints_messages: bool,
     events: Events,
     shutdown: Shutdown,
 }
@@ -59,6 +64,7 @@ impl Service {
         inbox: Inbox<Multicast>,
         peers: Peers<Multicast>,
         may_stop: watch::Sender<bool>,
+        prints_messages: bool,
     ) -> Self {
         Self(Arc::new(Shared {
             inbox,
@@ -70,6 +76,7 @@ impl Service {
             is_ready: watch::Sender::new(false),
             may_stop,
             is_textbook: chassis.common.is_textbook(),
+            prints_messages,
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
         }))
@@ -112,6 +119,29 @@ impl Service {
             self.0.may_stop.send_replace(true);
         }
         self.0.peers.close().await;
+    }
+
+    /// Shows the messages of a batch in the terminal, or mentions them in the log.
+    fn report_delivery(&self, batch: &Batch) {
+        let time = clock_count(write_position(batch.timestamp));
+        let sender = batch.timestamp.sender.0;
+        if self.0.prints_messages {
+            for Post { name, texts, .. } in batch.posts.iter() {
+                for text in texts {
+                    print(format_args!("{name} says: {text} (Lamport time {time})"));
+                }
+            }
+        } else if !batch.posts.is_empty() {
+            log_limited!(
+                INFO,
+                "delivered messages",
+                "delivered {} from node {sender} with Lamport timestamp {time}",
+                match batch.posts.iter().map(|post| post.texts.len()).sum() {
+                    1_usize => "a message".to_owned(),
+                    count => format!("{count} messages"),
+                }
+            );
+        }
     }
 
     fn respond(&self, post: PostId, delivered: bool) {
@@ -292,7 +322,9 @@ impl EffectHandler<Multicast> for Service {
         let Shared { history, last, phase, events, .. } = &*self.0;
         match notification {
             Notification::Delivered(batch) => {
-                if !batch.members.is_empty() {
+                self.report_delivery(&batch);
+                // When all nodes stop together, each departure makes a new view.
+                if !batch.members.is_empty() && !self.0.shutdown.is_requested() {
                     let members = batch.members.iter().map(|member| member.0.to_string());
                     let members = members.collect::<Vec<_>>().join(", ");
                     events.publish(&format!("installed a view with the members {members}"));

@@ -18,6 +18,8 @@ use testing::wait::{until, until_logged};
 const DEADLINE: Duration = Duration::from_secs(60);
 /// No member is removed because the machine is busy.
 const LONG_TIMEOUT: (&str, &str) = ("MULTICAST_SUSPECT_MS", "10000");
+/// Logs each new link to another node.
+const LOG_LINKS: (&str, &str) = ("ENSEMBLE_LOG", "info,chassis::peers=debug");
 
 /// Nodes with these initial members. They do not run yet.
 fn nodes(initial_size: usize) -> Cluster<usize> {
@@ -33,7 +35,7 @@ fn nodes(initial_size: usize) -> Cluster<usize> {
 async fn start() -> Cluster<usize> {
     let mut group = nodes(3);
     for id in 1..=3 {
-        group.run_with(id, &[LONG_TIMEOUT]);
+        group.run_with(id, &[LONG_TIMEOUT, LOG_LINKS]);
     }
     for id in 1..=3 {
         let client = client(&group, id);
@@ -198,7 +200,7 @@ async fn node_generates_words() {
 fn start_from_file(group: &Cluster<usize>, id: usize) -> Process {
     let mut command = Command::new(env!("CARGO_BIN_EXE_multicast-node"));
     command.arg(format!("l{id}")).current_dir(group.directory());
-    command.env_clear().env("ENSEMBLE_TEXTBOOK", "on");
+    command.env_clear().envs([("ENSEMBLE_TEXTBOOK", "on"), LOG_LINKS]);
     Process::run(command).expect("the binary is built")
 }
 
@@ -207,12 +209,38 @@ async fn answer(node: &mut Process, reply: &str) {
     writeln!(node.child.stdin.as_mut().expect("a pipe"), "{reply}").expect("the node reads");
 }
 
-#[tokio::test]
-async fn textbook_nodes_of_peers_json_chat_until_one_dies() {
-    let group = nodes(3);
-    let peers = (1..=3).map(|id| format!(r#""l{id}": "{}""#, group.address(id)));
+fn nodes_of_peers_json(size: usize) -> Cluster<usize> {
+    let group = nodes(size);
+    let peers = (1..=size).map(|id| format!(r#""l{id}": "{}""#, group.address(id)));
     let peers = format!("{{{}}}", peers.collect::<Vec<_>>().join(", "));
     std::fs::write(group.directory().join("peers.json"), peers).expect("written");
+    group
+}
+
+#[tokio::test]
+async fn lines_typed_before_the_group_forms_are_delivered_once_and_in_order() {
+    let group = nodes_of_peers_json(2);
+    let mut first = start_from_file(&group, 1);
+    // The first line ignores the question, and the second is not UTF-8.
+    let mut input = first.child.stdin.take().expect("a pipe");
+    input.write_all(b"one\n\xff\ntwo\n").expect("the node reads");
+    drop(input);
+    until_logged(&first, "waits for all nodes").await;
+    let second = start_from_file(&group, 2);
+    for node in [&first, &second] {
+        until_logged(node, "l1 says: two (Lamport time ").await;
+        let log = node.log();
+        let texts =
+            log.lines().filter_map(|line| line.strip_prefix("l1 says: ")?.split(' ').next());
+        assert_eq!(texts.collect::<Vec<_>>(), ["one", "\u{fffd}", "two"], "{log}");
+    }
+    let log = second.log();
+    assert!(log.lines().any(|line| line == "Start generating words? y/n:"), "{log}");
+}
+
+#[tokio::test]
+async fn textbook_nodes_of_peers_json_chat_until_one_dies() {
+    let group = nodes_of_peers_json(3);
     let mut processes = [1, 2, 3].map(|id| start_from_file(&group, id));
     for node in &mut processes[1..] {
         answer(node, "n").await;

@@ -1,5 +1,6 @@
 //! The three roles, their settings and the start of a process.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -155,11 +156,13 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
         metrics: metrics.clone(),
         timeout: Duration::from_millis(settings.request_timeout_ms),
         calls: Arc::new(Calls::new(inbox.clone())),
+        connections: BTreeMap::new(),
     };
     let mut random = StdRng::seed_from_u64(chassis::seed());
     let protocol = Overlay::new(protocol_config(&settings, me)?, (*topology).clone(), &mut random);
     let services = service.add_to(Services::default());
     let grace = Duration::from_millis(chassis.common.grace_ms);
+    tokio::spawn(service.clone().report_missing_neighbors());
     tokio::spawn(service.clone().drain(grace, chassis.shutdown.clone()));
     let driver = drive(me, protocol, service, receiver, chassis.faults.clone());
     let node_by_name = move |name: &str| topology.named(name);

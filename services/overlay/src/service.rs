@@ -4,6 +4,7 @@
 mod metrics;
 mod wire;
 
+use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::thread;
@@ -12,7 +13,9 @@ use std::time::Duration;
 use chassis::peers::{Hooks, Peer, Peers};
 use chassis::server::status::{exhausted, invalid, status_with_reason};
 use chassis::telemetry::{Span, Spans, Telemetry, names};
-use chassis::{EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, time_left};
+use chassis::{
+    EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, log_limited, time_left,
+};
 use opentelemetry::trace::SpanKind;
 use overlay_protocol::{
     Event, Message, Missing, Notification, Operation, Overlay, Part, Report, Request, Task, Team,
@@ -38,6 +41,8 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REJECTION_DELAY: Duration = Duration::from_millis(20);
 /// The limit of delayed rejections. Further ones are sent immediately.
 const DELAYED_REJECTIONS_LIMIT: usize = 1024;
+/// How long the neighbors may take to start before the missing ones are reported.
+const START_PERIOD: Duration = Duration::from_secs(5);
 
 type Outcome = Result<Report, Status>;
 
@@ -56,6 +61,9 @@ pub(crate) struct Service {
     /// The default timeout of a request.
     pub(crate) timeout: Duration,
     pub(crate) calls: Arc<Calls>,
+    /// Whether each neighbor was last reported as connected. The protocol also marks a neighbor as
+    /// down that has not started yet, but such a neighbor has no entry. Only the driver uses this.
+    pub(crate) connections: BTreeMap<NodeId, bool>,
 }
 
 #[derive(Debug)]
@@ -112,14 +120,55 @@ impl Service {
         task.timeout = task.timeout.min(wire::MAX_TIMEOUT);
         let span = Span::current();
         task.trace = span.trace();
+        let bytes = task.part.bytes.len();
         let pending =
             self.calls.pending.call(|request_id| Request::Forward(request_id, task, hops));
         let outcome = pending.await.unwrap_or_else(|| Err(stopping()));
         match &outcome {
-            Ok(report) => self.record_missing(&span, &report.missing),
-            Err(status) => self.delay_rejection(status).await,
+            Ok(report) => {
+                let visited = || report.visits.iter().map(|visit| self.name(visit.process));
+                log_limited!(
+                    INFO,
+                    "client requests",
+                    "answered a client's {bytes}-byte request, which visited {}",
+                    visited().collect::<Vec<_>>().join(", ")
+                );
+                self.record_missing(&span, &report.missing);
+            }
+            Err(status) => {
+                let reason = status.message();
+                log_limited!(INFO, "failed requests", "could not answer a request: {reason}");
+                self.delay_rejection(status).await;
+            }
         }
         outcome
+    }
+
+    /// Reports the neighbors that are still missing when all of them should have started.
+    pub(crate) async fn report_missing_neighbors(self) {
+        tokio::time::sleep(START_PERIOD).await;
+        let Ok(view) = self.view().await else { return };
+        for (name, _) in view.neighbours.iter().filter(|(_, is_alive)| !is_alive) {
+            self.publish(&format!("has no connection to {name}, and keeps trying"));
+        }
+    }
+
+    /// Publishes an event about a neighbor. A stopping process expects to lose its neighbors.
+    fn publish(&self, event: &str) {
+        if !self.shutdown.is_requested() {
+            self.events.publish(event);
+        }
+    }
+
+    fn report_connected(&mut self, neighbor: NodeId) {
+        if self.connections.insert(neighbor, true) != Some(true) {
+            self.publish(&format!("connected to {}", self.name(neighbor)));
+        }
+    }
+
+    /// Records that a neighbor is gone. Returns whether it was connected.
+    fn disconnect(&mut self, neighbor: NodeId) -> bool {
+        self.connections.get_mut(&neighbor).is_some_and(std::mem::take)
     }
 
     /// Delays a rejection, so that a client that retries immediately slows only itself down.
@@ -229,6 +278,9 @@ impl EffectHandler<Overlay> for Service {
             warn!(from = self.name(from), problem, "ignored an invalid message");
             return false;
         }
+        if !self.connections.contains_key(&from) {
+            self.report_connected(from);
+        }
         self.start_span(from, message);
         if let Message::Cancel(request_id) = message {
             self.calls.spans.end((from, *request_id), |span| span.fail("cancelled".into()));
@@ -254,13 +306,14 @@ impl EffectHandler<Overlay> for Service {
                 self.work(request_id, operation, part)
             }
             Notification::Event(Event::Down(id)) => {
-                self.events.publish(&format!("lost the connection to {}", self.name(id)))
+                if self.disconnect(id) {
+                    self.publish(&format!("lost the connection to {}", self.name(id)));
+                }
             }
-            Notification::Event(Event::Up(id)) => {
-                self.events.publish(&format!("connected to {}", self.name(id)));
-            }
+            Notification::Event(Event::Up(id)) => self.report_connected(id),
             Notification::Event(Event::Left(id)) => {
-                self.events.publish(&format!("learned that {} is leaving", self.name(id)));
+                self.disconnect(id);
+                self.publish(&format!("learned that {} is leaving", self.name(id)));
             }
             Notification::Event(Event::Full) => self.events.publish("has a full queue"),
         }
@@ -271,7 +324,11 @@ impl EffectHandler<Overlay> for Service {
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
+        if let Message::Request { .. } = message {
+            log_limited!(INFO, "forwarded requests", "forwarded a request to {}", self.name(to));
+        }
         if let Message::Response { request_id, outcome } = &message {
+            log_limited!(INFO, "responses", "responded to a request from {}", self.name(to));
             self.calls.spans.end((to, *request_id), |span| match outcome {
                 Ok(report) => self.record_missing(span, &report.missing),
                 Err(reason) => span.fail(format!("{reason:?}")),

@@ -8,14 +8,14 @@ use anyhow::{Context as _, ensure};
 use chassis::client::CallError;
 use chassis::clock::timeout;
 use chassis::telemetry::Telemetry;
-use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, Traffic};
+use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, Traffic, log_limited};
 use num_bigint::BigInt;
 use serde::Serialize;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::client::Client;
 use crate::source::{read_number, receive};
@@ -218,7 +218,7 @@ impl Master {
                 }
             }
         }
-        info!("{result}");
+        log_limited!(INFO, "results", "{result}");
         self.view.send_modify(|view| {
             view.reported += 1;
             view.last = Some(result);

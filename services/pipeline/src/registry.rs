@@ -13,7 +13,7 @@ use std::{fs, io};
 use anyhow::Context as _;
 use chassis::clock::{Stopwatch, timeout};
 use chassis::disk::{Directory, write_durably};
-use chassis::{Events, Flow, NetworkFaults, Shutdown};
+use chassis::{Events, Flow, NetworkFaults, Shutdown, excerpt, log_limited};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -164,6 +164,10 @@ impl Registry {
             write_durably(&self.file, &text)
                 .with_context(|| format!("cannot write {}", self.file.display()))?;
         }
+        let has_same_nodes = self.read(|old| active_nodes(old).eq(active_nodes(&next)));
+        if !has_same_nodes {
+            log_limited!(INFO, "active nodes", "active nodes: {}", list_active_nodes(&next));
+        }
         *self.storage.lock().expect("no holder panics") = Storage { state: next, json: text };
         events.iter().for_each(|event| self.events.publish(event));
         if changed {
@@ -221,6 +225,23 @@ impl Registry {
             reported: failover.last(),
             members: members.all().map(|member| (member.id.clone(), member.state)).collect(),
         })
+    }
+}
+
+/// Returns the ids of the members that have not failed.
+fn active_nodes(state: &RegistryState) -> impl Iterator<Item = &str> {
+    let active = state.members.all().filter(|member| member.state != State::Failed);
+    active.map(|member| &*member.id)
+}
+
+/// Lists the first active nodes for the log.
+fn list_active_nodes(state: &RegistryState) -> String {
+    const LIMIT: usize = 20;
+    let ids = active_nodes(state).take(LIMIT).map(excerpt).collect::<Vec<_>>().join(", ");
+    match active_nodes(state).count() {
+        0 => "none".to_owned(),
+        1..=LIMIT => ids,
+        count => format!("{ids} and {} more", count - LIMIT),
     }
 }
 

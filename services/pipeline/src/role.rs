@@ -176,7 +176,7 @@ fn member(
     Ok((member, registry.map(client).transpose()?))
 }
 
-async fn source(chassis: Chassis) -> anyhow::Result<()> {
+async fn source(mut chassis: Chassis) -> anyhow::Result<()> {
     let settings: SourceSettings = chassis.environment.read()?;
     let (mut member, registry) =
         member(&chassis, "source", settings.id, settings.registry, settings.ttl_ms)?;
@@ -185,7 +185,8 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     member.address = settings.address;
     let source = Source::new(address.port(), tls_address.port(), chassis.faults.network());
     let sender = source.clone();
-    let tcp = chassis.listen_tcp(address, move |stream, _| sender.clone().send(stream)).await?;
+    let send = move |stream, _| sender.clone().send(stream);
+    let tcp = chassis.listen_tcp("numbers", address, send).await?;
 
     let shared_tls = chassis.connector.tls().filter(|_| settings.certificate.is_none()).cloned();
     let (own_tls, certificate) = match (settings.certificate, settings.key) {
@@ -196,7 +197,7 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     };
     member.labels.insert("certificate".to_owned(), certificate);
     let sender = source.clone();
-    let tls = chassis.listen_tcp(tls_address, move |stream, _| {
+    let tls = chassis.listen_tcp("numbers over TLS", tls_address, move |stream, _| {
         let config = shared_tls.as_ref().map_or_else(|| own_tls.clone(), Tls::public_server);
         sender.clone().send_by_tls(stream, config)
     });
@@ -209,7 +210,7 @@ async fn source(chassis: Chassis) -> anyhow::Result<()> {
     chassis.serve_view_beside(&id, services, move || source.view(), work).await
 }
 
-async fn worker(chassis: Chassis) -> anyhow::Result<()> {
+async fn worker(mut chassis: Chassis) -> anyhow::Result<()> {
     let settings: WorkerSettings = chassis.environment.read()?;
     let (mut member, registry) =
         member(&chassis, "worker", settings.id, settings.registry, settings.ttl_ms)?;
@@ -217,7 +218,8 @@ async fn worker(chassis: Chassis) -> anyhow::Result<()> {
     member.address = settings.address;
     let worker = Worker::new(address.port(), settings.max_digits, chassis.faults.network());
     let server = worker.clone();
-    let work = chassis.listen_tcp(address, move |stream, _| server.clone().serve(stream)).await?;
+    let serve = move |stream, _| server.clone().serve(stream);
+    let work = chassis.listen_tcp("tasks", address, serve).await?;
     let id = member.id.clone();
     let epoch = watch::Sender::default();
     let (services, work) = send_during(work, registry, member, epoch);
@@ -242,14 +244,14 @@ async fn master(chassis: Chassis) -> anyhow::Result<()> {
     chassis.serve_view_beside(&id, services, move || view.borrow().clone(), work).await
 }
 
-async fn registry(chassis: Chassis) -> anyhow::Result<()> {
+async fn registry(mut chassis: Chassis) -> anyhow::Result<()> {
     let RegistrySettings { directory, address, .. } = chassis.environment.read()?;
     let events = chassis.events.clone();
     let shutdown = chassis.shutdown.clone();
     let registry = Registry::open(&directory, events, shutdown, chassis.faults.network())?;
     let address = tcp_address(&address)?;
     let server = registry.clone();
-    let tcp = chassis.listen_tcp(address, move |stream, from| {
+    let tcp = chassis.listen_tcp("heartbeats", address, move |stream, from| {
         server.clone().serve_legacy_heartbeat(stream, from)
     });
     let tcp = tcp.await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use chassis::clock::timeout;
-use chassis::{Flow, NetworkFaults};
+use chassis::{Flow, NetworkFaults, log_limited};
 use num_bigint::BigInt;
 use rustls::ServerConfig;
 use serde::Serialize;
@@ -53,6 +53,7 @@ impl Source {
         };
         if let Ok(Ok(())) = timeout(IO_TIMEOUT, sending).await {
             self.view.send_modify(|view| view.sent += 1);
+            log_limited!(INFO, "sent data", "sent data: {number}");
         }
     }
 

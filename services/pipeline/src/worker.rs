@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use chassis::clock::timeout;
-use chassis::{Flow, NetworkFaults};
+use chassis::{Flow, NetworkFaults, excerpt, log_limited};
 use num_bigint::BigInt;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -77,7 +77,11 @@ impl Worker {
 /// Returns the square of a number, or an error message for the client.
 fn square(task: &str) -> anyhow::Result<String> {
     match task.parse::<BigInt>() {
-        Ok(number) => Ok((&number * &number).to_string()),
+        Ok(number) => {
+            let square = (&number * &number).to_string();
+            log_limited!(INFO, "tasks", "squared {}, which is {}", excerpt(task), excerpt(&square));
+            Ok(square)
+        }
         Err(_) => {
             let excerpt = format!("{task:.40}");
             Err(anyhow!("{excerpt:?} is not a number: send decimal digits, such as 12"))

@@ -54,7 +54,8 @@ async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
     let address = address(&chassis.environment, |settings| settings.port)?;
     let server = Server::new(&chassis, settings.port, settings.workers);
     let clients = server.clone();
-    let work = chassis.listen_tcp(address, move |stream, _| clients.clone().serve(stream)).await?;
+    let serve = move |stream, client| clients.clone().serve(stream, client);
+    let work = chassis.listen_tcp("clients", address, serve).await?;
     let view = move || server.view();
     chassis.serve_view_beside(&settings.id, Services::default(), view, work).await
 }

@@ -3,11 +3,13 @@
 
 use std::borrow::Cow;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown};
+use chassis::telemetry::log_limit::LogLimit;
+use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, excerpt, log_limited};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -21,8 +23,6 @@ use crate::view::{ConnectionId, View};
 const IDLE_TIMEOUT: Duration = Duration::from_millis(10);
 /// The maximum size of a line, and of one read.
 const MAX_LINE_BYTES: usize = MAX_DIGITS + 100;
-/// A busy pool is reported at most once in this time.
-const EVENT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The server. Clones share everything.
 #[derive(Clone, Debug)]
@@ -30,7 +30,6 @@ pub(crate) struct Server {
     view: Arc<Mutex<View>>,
     workers: Arc<Semaphore>,
     events: Events,
-    last_event: Arc<Mutex<Option<Instant>>>,
     network: NetworkFaults,
     shutdown: Shutdown,
 }
@@ -41,7 +40,6 @@ impl Server {
             view: Arc::new(Mutex::new(View::new(port, workers))),
             workers: Arc::new(Semaphore::new(workers)),
             events: chassis.events.clone(),
-            last_event: Arc::default(),
             network: chassis.faults.network(),
             shutdown: chassis.shutdown.clone(),
         }
@@ -56,7 +54,8 @@ impl Server {
     }
 
     /// Serves a client until it disconnects.
-    pub(crate) async fn serve(self, stream: TcpStream) {
+    pub(crate) async fn serve(self, stream: TcpStream, client: SocketAddr) {
+        log_limited!(INFO, "connections", "accepted a connection from {client}");
         let id = self.lock_view().connect();
         // An error means that the client has disconnected.
         let _ = self.serve_requests(id, stream).await;
@@ -91,7 +90,15 @@ impl Server {
             };
             // The responses to pipelined requests are sent in one write.
             for line in input[..complete_bytes].split_inclusive(|&byte| byte == b'\n') {
-                responses += &self.handle(id, &String::from_utf8_lossy(line)).await;
+                let response = self.handle(id, &String::from_utf8_lossy(line)).await;
+                log_limited!(
+                    INFO,
+                    "answers",
+                    "answered \"{}\" with \"{}\"",
+                    excerpt(line.trim_ascii()),
+                    excerpt(&*response)
+                );
+                responses += &response;
                 responses += if line.ends_with(b"\n") { "\n" } else { "" };
             }
             self.transmit(Flow::Outgoing).await?;
@@ -150,10 +157,8 @@ impl Server {
     }
 
     fn report_busy_pool(&self) {
-        let mut last_event = self.last_event.lock().expect("no holder panics");
-        let is_due = last_event.is_none_or(|time| time.elapsed() >= EVENT_INTERVAL);
-        if is_due && self.workers.available_permits() == 0 {
-            *last_event = Some(Instant::now());
+        static LIMIT: LogLimit = LogLimit::new("busy workers");
+        if self.workers.available_permits() == 0 && LIMIT.admit() {
             self.events.publish("has no free worker, so large numbers wait in the queue");
         }
     }

@@ -271,12 +271,10 @@ impl Service {
         // In the paper, the others replace a leader only after their election timeout.
         if is_leader && !self.0.node.is_textbook {
             let transfer = self.change_cluster(ConfChange::Transfer(None), Routing::Redirect);
+            // It is normal that this fails when the whole cluster stops.
             match timeout(HANDOVER_TIMEOUT, transfer).await {
-                Ok(Ok(())) => (),
-                Ok(Err(status)) => {
-                    tracing::warn!(reason = status.message(), "the transfer of leadership failed");
-                }
-                Err(_) => tracing::warn!("the transfer of leadership timed out"),
+                Ok(Ok(())) => tracing::info!("handed its leadership over before stopping"),
+                Ok(Err(_)) | Err(_) => tracing::info!("found no successor before stopping"),
             }
         }
         let deadline = Instant::now() + HANDOVER_TIMEOUT;
@@ -372,7 +370,10 @@ impl Service {
                 self.0.metrics.count_leader_change();
             }
         }
-        self.0.events.publish(&text);
+        // A stopping node expects to lose its leader, or its leadership.
+        if !self.0.shutdown.is_requested() {
+            self.0.events.publish(&text);
+        }
     }
 }
 
@@ -422,6 +423,18 @@ impl EffectHandler<Raft> for Service {
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
+        if let Message::RequestVoteResponse(response) = &message
+            && !response.pre_vote
+        {
+            let verb = if response.vote_granted { "voted for" } else { "refused to vote for" };
+            chassis::log_limited!(
+                INFO,
+                "votes",
+                "{verb} node {} in term {}",
+                to.0,
+                response.term.0
+            );
+        }
         if self.0.node.is_textbook {
             self.send_to_lab_server(to, &message);
         }

@@ -17,8 +17,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chassis::Events;
 use chassis::clock::{Stopwatch, timeout};
+use chassis::{Events, log_limited};
 use serde::Serialize;
 use sqlx::{AnyConnection, Connection as _};
 use tasks_protocol::FailureDetector;
@@ -267,11 +267,14 @@ impl Master {
             spec.broadcast_by_default();
         }
         let task = NewTask::new(spec)?;
-        if !task.is_plain() {
-            return self.change(task, |txn, task| Box::pin(txn.submit(task))).await;
-        }
-        let (caller, outcome) = oneshot::channel();
-        self.call(Job::Submit(task.into(), caller), outcome).await
+        let id = if task.is_plain() {
+            let (caller, outcome) = oneshot::channel();
+            self.call(Job::Submit(task.into(), caller), outcome).await?
+        } else {
+            self.change(task, |txn, task| Box::pin(txn.submit(task))).await?
+        };
+        log_limited!(INFO, "accepted tasks", "accepted task {id}");
+        Ok(id)
     }
 
     /// Makes a change. It is on disk when this returns.
@@ -595,9 +598,15 @@ fn log_end(finished: &FinishedTask) {
     let [worker, schedule, reason] = [&finished.worker, &finished.schedule, &finished.reason]
         .map(|text| Some(&**text).filter(|text| !text.is_empty()));
     if matches!(state, State::Failed | State::Lost) {
-        warn!(task, %state, exit_code, duration_ms, worker, schedule, reason, "a task has ended");
+        log_limited!(
+            WARN, "failed tasks",
+            task, %state, exit_code, duration_ms, worker, schedule, reason, "a task has ended"
+        );
     } else {
-        info!(task, %state, exit_code, duration_ms, worker, schedule, reason, "a task has ended");
+        log_limited!(
+            INFO, "ended tasks",
+            task, %state, exit_code, duration_ms, worker, schedule, reason, "a task has ended"
+        );
     }
 }
 

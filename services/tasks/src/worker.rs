@@ -20,7 +20,7 @@ use anyhow::{Context as _, bail};
 use chassis::client::Backoff;
 use chassis::clock::Stopwatch;
 use chassis::platform::shim::clock_ms;
-use chassis::{Chassis, Events, NetworkFaults, Shutdown, Traffic};
+use chassis::{Chassis, Events, NetworkFaults, Shutdown, Traffic, log_limited};
 use serde::Serialize;
 use tasks_protocol::{Lease, Semantics};
 use tokio::sync::{mpsc, watch};
@@ -43,6 +43,8 @@ const REPORT_LIMIT: usize = 256;
 /// The approximate maximum size of the reports in one message.
 const MESSAGE_BYTES: usize = 512 << 10;
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+/// A missing master is no problem for this long after the start, because it may be starting too.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// At shutdown, a worker tries for this long to deliver its last reports.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -202,6 +204,7 @@ impl Worker {
         }
         let mut backoff = RECONNECT_BACKOFF;
         let mut delay = Duration::ZERO;
+        let running = Stopwatch::start();
         let mut next = 0;
         let mut flush_deadline = None;
         loop {
@@ -218,6 +221,7 @@ impl Worker {
             let traffic = &self.traffic;
             match connect(&connector, &master, token, network, traffic, CONNECT_DEADLINE).await {
                 Ok(MasterConnection::Native(sender, messages)) => {
+                    info!("connected to the master at {master}");
                     self.update_view(|view| view.master = Some(master.clone()));
                     self.is_ready.send_replace(true);
                     let started = Instant::now();
@@ -237,6 +241,7 @@ impl Worker {
                     self.serve_legacy_master(commands, &mut shutdown).await;
                     self.is_ready.send_replace(false);
                 }
+                Err(_) if running.elapsed() < QUIET_PERIOD => (),
                 Err(error) => warn!(error = format!("{error:#}"), "no connection to a master"),
             }
             next += 1;
@@ -357,7 +362,9 @@ impl Worker {
     }
 
     fn begin_drain(&mut self) {
-        info!(tasks = self.attempts.len(), "draining");
+        if !self.attempts.is_empty() {
+            info!(tasks = self.attempts.len(), "finishing its tasks before it stops");
+        }
         self.update_view(|view| view.is_draining = true);
         self.drain_end = Some(Instant::now() + self.config.drain);
         while !self.waiting.is_empty() {
@@ -561,6 +568,8 @@ impl Worker {
             let started = now_ms();
             if attempt > 1 {
                 self.events.publish(&format!("runs attempt {attempt} of task {task}"));
+            } else {
+                log_limited!(INFO, "started tasks", "started task {task}");
             }
             let attempt_view = AttemptView { task, attempt, started, ended: None, exit_code: None };
             self.view.lock().expect("no holder panics").running.push(attempt_view);

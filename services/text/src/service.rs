@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use chassis::server::status::invalid;
-use chassis::{Flow, NetworkFaults, Services};
+use chassis::{Flow, NetworkFaults, Services, log_limited};
 use proto::ensemble::text::v1 as pb;
 use proto::ensemble::text::v1::text_service_server::{TextService, TextServiceServer};
 use serde::Serialize;
@@ -74,9 +74,16 @@ impl Service {
         self.lock_view().received += 1;
         *self.lock_view().methods.entry(method).or_default() += 1;
         let result = operation();
-        match result {
-            Ok(_) => self.lock_view().succeeded += 1,
-            Err(_) => self.lock_view().rejected += 1,
+        match &result {
+            Ok(_) => {
+                self.lock_view().succeeded += 1;
+                log_limited!(INFO, "answers", "answered a call to {method}");
+            }
+            Err(status) => {
+                self.lock_view().rejected += 1;
+                let reason = status.message();
+                log_limited!(INFO, "rejected calls", "rejected a call to {method}: {reason}");
+            }
         }
         self.network.transmit(Flow::Outgoing).await;
         result

@@ -1,6 +1,7 @@
 //! The gRPC service of a node, and the effects of the protocol.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,7 +9,9 @@ use anyhow::Context as _;
 use chassis::peers::{Peer, Peers};
 use chassis::process::compat::print;
 use chassis::server::status::{exhausted, invalid, status_with_reason};
-use chassis::{EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, time_left};
+use chassis::{
+    EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, log_limited, time_left,
+};
 use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_server::{LockService, LockServiceServer};
 use protocol::{NodeId, RequestId};
@@ -56,6 +59,10 @@ struct Shared {
     /// The fencing token of the last lock that was renewed. Only such locks become events, because
     /// a node can grant thousands of short ones per second.
     renewed: AtomicU64,
+    /// Whether each node was reported as unreachable. The protocol also suspects a node that has
+    /// not started yet, but such a node has no entry.
+    is_lost: Mutex<BTreeMap<NodeId, bool>>,
+    is_stopping: AtomicBool,
 }
 
 impl Service {
@@ -82,6 +89,8 @@ impl Service {
             prints_token,
             ended,
             renewed,
+            is_lost: Mutex::default(),
+            is_stopping: AtomicBool::default(),
         };
         Self(Arc::new(shared))
     }
@@ -134,6 +143,7 @@ impl Service {
         limit: Duration,
     ) {
         stop.requested().await;
+        self.0.is_stopping.store(true, Ordering::Relaxed);
         if timeout(limit, self.submit(Request::Leave)).await.is_err() {
             tracing::warn!(
                 "stopping as a member, because no majority has removed this node; if the ring \
@@ -148,6 +158,16 @@ impl Service {
         let added = self.0.added.lock().expect("not poisoned");
         let member = self.0.initial.get(&node).or(added.get(&node));
         member.map_or_else(|| node.to_string(), |member| member.name.clone())
+    }
+
+    /// Records whether a node is unreachable. Returns whether that is worth an event: a node that
+    /// stops expects to lose the others.
+    fn set_lost(&self, node: NodeId, is_lost: bool) -> bool {
+        let mut nodes = self.0.is_lost.lock().expect("not poisoned");
+        let Some(was_lost) = nodes.get_mut(&node) else { return false };
+        let has_changed = *was_lost != is_lost;
+        *was_lost = is_lost;
+        has_changed && !self.0.is_stopping.load(Ordering::Relaxed)
     }
 
     /// Records the addresses of the added members, and returns the event.
@@ -191,6 +211,11 @@ fn precondition_failed(reason: &str, message: &str) -> Status {
 }
 
 impl EffectHandler<TokenRing> for Service {
+    fn receive(&mut self, from: NodeId, _: &mut Message) -> bool {
+        self.0.is_lost.lock().expect("not poisoned").entry(from).or_default();
+        true
+    }
+
     fn notify(&mut self, notification: Notification) {
         let event = match notification {
             Notification::Response(request_id, outcome) => {
@@ -226,6 +251,8 @@ impl EffectHandler<TokenRing> for Service {
             Notification::Event(Event::Created(fencing_token)) => {
                 format!("created token {fencing_token:?} with the votes of a majority")
             }
+            Notification::Event(Event::Suspected(node)) if !self.set_lost(node, true) => return,
+            Notification::Event(Event::Recovered(node)) if !self.set_lost(node, false) => return,
             Notification::Event(Event::Suspected(node)) => {
                 format!("cannot reach {}", self.name(node))
             }
@@ -274,6 +301,11 @@ impl LockService for Service {
         let Grant { fencing_token, waited, left } = waiting.await.map_err(timed_out)??;
         let lease_ms = left.as_millis() as u32;
         let waited_ms = waited.as_millis() as u64;
+        log_limited!(
+            INFO,
+            "granted locks",
+            "has the token, and granted lock {fencing_token:?} after a wait of {waited_ms} ms"
+        );
         Ok(Response::new(pb::LockResponse { fencing_token: fencing_token.0, lease_ms, waited_ms }))
     }
 
@@ -310,6 +342,8 @@ impl LockService for Service {
         self.0.ended.send_replace(fencing_token);
         if self.0.renewed.load(Ordering::Relaxed) == fencing_token.0 {
             self.0.events.publish(&format!("released lock {fencing_token:?}"));
+        } else {
+            log_limited!(INFO, "released locks", "released lock {fencing_token:?}");
         }
         Ok(Response::new(pb::UnlockResponse {}))
     }

@@ -15,6 +15,8 @@ use tokenring::client::{Client, LockError, LockOptions};
 
 /// Longer than anything here takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
+/// A filter that logs each new link to another node.
+const LOG_LINKS: &str = "info,chassis::peers=debug";
 
 /// The nodes l1, l2 and so on.
 type Ring = Cluster<usize>;
@@ -27,6 +29,7 @@ fn nodes(initial_size: usize) -> Ring {
             ("TOKENRING_ID", format!("l{id}")),
             ("TOKENRING_MACHINES", machines.collect::<Vec<_>>().join(",")),
             ("TOKENRING_DIRECTORY", ring.directory().display().to_string()),
+            ("ENSEMBLE_LOG", LOG_LINKS.to_owned()),
         ];
         (env!("CARGO_BIN_EXE_tokenring-node"), variables)
     })
@@ -262,6 +265,7 @@ async fn node_asks_for_its_name_and_takes_commands_in_the_terminal() {
     std::fs::write(&file, machines).expect("written");
     let variables = [
         ("ENSEMBLE_EXIT_WITH_PARENT", "off"),
+        ("ENSEMBLE_LOG", LOG_LINKS),
         ("TOKENRING_MACHINES", file.to_str().expect("a name")),
         ("TOKENRING_DIRECTORY", ring.directory().to_str().expect("a name")),
         token_timeout,

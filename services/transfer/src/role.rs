@@ -83,7 +83,7 @@ pub fn check_key(key: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn serve(chassis: Chassis) -> anyhow::Result<()> {
+async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
     // Clients trim the key too: a file with a secret often ends with a newline.
     let key = settings.key.as_deref().map(|key| key.trim().to_owned());
@@ -91,7 +91,8 @@ async fn serve(chassis: Chassis) -> anyhow::Result<()> {
     ensure!(settings.sessions > 0, "TRANSFER_SESSIONS: 0 allows no transfer; use at least 1");
     ensure!(settings.rate_kib != Some(0), "TRANSFER_RATE_KIB: use at least 1, or leave it empty");
     let address = address(&chassis.environment)?;
-    let socket = chassis.bind_udp(address, key.is_some(), "a key; set TRANSFER_KEY")?;
+    let protection = "a key; set TRANSFER_KEY";
+    let socket = chassis.bind_udp("files over UDP", address, key.is_some(), protection)?;
     let limits = Limits {
         sessions: settings.sessions,
         size: settings.size_mib.saturating_mul(1 << 20),

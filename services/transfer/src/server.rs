@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use chassis::escape;
 use chassis::telemetry::Metric;
+use chassis::telemetry::log_limit::LogLimit;
 use chassis::{Events, NetworkFaults};
 use serde::Serialize;
 use transfer_protocol::{self as protocol, Notification, Request};
@@ -29,8 +30,6 @@ use crate::wire::{self, Side};
 const VIEW_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of finished transfers in the view.
 const MAX_RECENT: usize = 5;
-/// The maximum number of warnings per second, so that a flood of datagrams does not fill the log.
-const MAX_WARNINGS_PER_SECOND: u32 = 10;
 /// The time until partial files are next trimmed: after an interruption, and otherwise.
 const TRIM_SOON: Duration = Duration::from_millis(500);
 const TRIM_INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -125,9 +124,6 @@ pub(crate) struct Server {
     /// The connection id and time of the last stateless reset.
     last_reset_id: u64,
     last_reset_at: Duration,
-    /// The second in which warnings were last logged, and their number.
-    warning_second: u64,
-    warning_count: u32,
     /// The bytes that are kept for `--resume`, and when to trim them next.
     kept_bytes: u64,
     trim_at: Duration,
@@ -163,8 +159,6 @@ impl Server {
             published_at: Duration::ZERO,
             last_reset_id: 0,
             last_reset_at: Duration::ZERO,
-            warning_second: 0,
-            warning_count: 0,
             kept_bytes: 0,
             trim_at: Duration::ZERO,
             listing: None,
@@ -217,12 +211,10 @@ impl Server {
         self.warn(&format!("dropped a datagram from {peer}: {reason}"));
     }
 
-    fn warn(&mut self, warning: &str) {
-        let second = self.endpoint.now().as_secs();
-        let count = if self.warning_second == second { self.warning_count } else { 0 };
-        if count < MAX_WARNINGS_PER_SECOND {
-            self.warning_second = second;
-            self.warning_count = count + 1;
+    /// Publishes a warning, but not so many that a flood of datagrams fills the log.
+    fn warn(&self, warning: &str) {
+        static LIMIT: LogLimit = LogLimit::new("problems with transfers");
+        if LIMIT.admit() {
             self.events.publish(warning);
         }
     }
@@ -307,11 +299,11 @@ impl Server {
                 self.view.stored += 1;
                 let resumed =
                     if view.progress.resumed_from > 0 { ", after resuming it" } else { "" };
-                self.events.publish(&format!("stored {name} from {peer}{resumed}"));
+                self.events.publish_frequent(format_args!("stored {name} from {peer}{resumed}"));
             }
             None => {
                 self.view.sent += 1;
-                self.events.publish(&format!("sent {name} to {peer}"));
+                self.events.publish_frequent(format_args!("sent {name} to {peer}"));
             }
             Some(reason) => {
                 self.warn(&format!("failed {name} with {peer}: {reason}"));

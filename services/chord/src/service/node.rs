@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chassis::server::status::invalid;
 use chassis::telemetry::Span;
-use chassis::time_left;
+use chassis::{log_limited, time_left};
 use chord_protocol::{
     Action, FingerRun, Id, Key, Mode, Operation, OperationError, OperationResult, Outcome, Peer,
     Request, View,
@@ -45,6 +45,13 @@ impl Service {
         };
         let remaining = time_left(metadata).unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_LIMIT);
         let timeout = remaining - RESPONSE_MARGIN.min(remaining / 10);
+        let verb = match action {
+            Action::Locate => "locate",
+            Action::Find => "find",
+            Action::Save(_) | Action::Overwrite(_) => "save",
+            Action::Remove => "remove",
+            Action::List { .. } => "list",
+        };
         let operation = Operation { id, key, action, trace: Span::current().trace() };
         let request = |request_id| Request::Execute(request_id, operation, mode, timeout);
         let response =
@@ -54,6 +61,7 @@ impl Service {
             Ok(None) => return Err(stopping()),
             Err(_) => return Err(error_status(OperationError::Unknown)),
         };
+        log_limited!(INFO, "lookups", "routed a {verb} request for id {id} to node {}", owner.id);
         let owner = wire::encode_peer(&owner);
         let hops = path.iter().map(wire::encode_hop).collect();
         Ok((outcome, Some(pb::Path { owner: Some(owner), hops })))

@@ -19,7 +19,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::join_order::OUT_OF_TURN;
 use super::{LocalNode, locked};
@@ -168,7 +168,7 @@ impl Registration {
     async fn try_obtain_id(&self) -> Result<AssignedIdentity, Failure> {
         let (id, id_space) = self.register(None).await?;
         let others = self.fetch_others(id_space).await.map_err(Failure::Unreachable)?;
-        info!(registry = self.registry, id = id.0, others = others.len(), "registered");
+        debug!(registry = self.registry, id = id.0, others = others.len(), "registered");
         Ok(AssignedIdentity { id, id_space, others })
     }
 

@@ -38,6 +38,10 @@ impl StopOrder {
         // Other peers depend on each other only for the order of their start. One after the other,
         // each would hand its data over to the rest.
         let needs = |dependent: &ServiceState, other: &ServiceState| {
+            // Every process sends its last traces to the console.
+            if other.role == console::CONSOLE.name {
+                return dependent.role != other.role;
+            }
             (dependent.role != other.role || self.joined.contains(&dependent.service))
                 && self.dependencies[&dependent.service].contains(&other.service)
         };

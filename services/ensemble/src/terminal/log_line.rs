@@ -51,8 +51,18 @@ fn message_and_fields(event: &Map<String, Value>) -> Vec<String> {
     if let Some(message) = fields.get("message") {
         parts.push(unquoted(message));
     }
-    const HIDDEN_FIELDS: [&str; 8] =
-        ["fields", "level", "message", "service", "span", "spans", "target", "timestamp"];
+    const HIDDEN_FIELDS: [&str; 10] = [
+        "fields",
+        "level",
+        "message",
+        "service",
+        "span",
+        "span_id",
+        "spans",
+        "target",
+        "timestamp",
+        "trace_id",
+    ];
     for (name, value) in fields {
         if !HIDDEN_FIELDS.contains(&name.as_str()) {
             parts.push(

@@ -9,6 +9,7 @@ mod faults;
 mod guarantees;
 mod histories;
 mod keys;
+mod logs;
 mod maelstrom;
 mod overlay;
 mod pods;

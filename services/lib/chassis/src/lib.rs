@@ -12,6 +12,7 @@
 //! - `driver`: the event loop that runs a protocol.
 //! - [`peers`]: the links between the nodes of a system.
 //! - [`telemetry`]: logs, metrics and traces.
+//! - [`terminal`]: output that does not disturb a prompt.
 //! - [`platform`]: the code that differs between operating systems.
 
 pub mod client;
@@ -23,6 +24,7 @@ pub mod platform;
 pub mod process;
 pub mod server;
 pub mod telemetry;
+pub mod terminal;
 pub mod trust;
 
 pub use self::driver::event_loop::{EffectHandler, drive};
@@ -43,6 +45,6 @@ pub use self::server::deadline::time_left;
 pub use self::server::middleware::LargeResponse;
 pub use self::server::routes::GrpcService;
 pub use self::server::services::{OtherUser, Services};
-pub use self::telemetry::escape::escape;
+pub use self::telemetry::escape::{escape, excerpt};
 pub use self::telemetry::events::Events;
 pub use self::telemetry::traffic::{Counter, Traffic};

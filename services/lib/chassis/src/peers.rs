@@ -68,7 +68,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::StatusExt as _;
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
 use self::installation::Installation;
 use self::link::{AfterHandshake, PeerLink, StreamId};
@@ -553,7 +553,7 @@ impl Links {
         let link =
             |link: &PeerLink| (link.peer.name.clone(), link.used.clone(), link.is_replaced.clone());
         let Some((name, used, is_replaced)) = self.links().get(&from).map(link) else { return };
-        info!(peer = name, "linked");
+        debug!(peer = name, "linked");
         let traffic = self.0.traffic.to(&name);
         let mut messages = Reader::new(self, from, messages);
         let mut is_peer_stopping = false;

@@ -6,6 +6,7 @@
 //! - `escape.rs`: makes a peer's bytes safe to show.
 //! - `events.rs`: events that a role publishes to observers.
 //! - `export.rs`: the export by OTLP, with backoff while the collector is down.
+//! - `log_limit.rs`: the rate limit for frequent log lines.
 //! - `log_output.rs`: the log on standard output.
 //! - `log_stream.rs`: the log for observers.
 //! - `sampling.rs`: chooses the requests that start a trace.
@@ -17,6 +18,7 @@ pub(crate) mod call_counts;
 pub(crate) mod escape;
 pub(crate) mod events;
 mod export;
+pub mod log_limit;
 pub(crate) mod log_output;
 pub(crate) mod log_stream;
 pub(crate) mod sampling;
@@ -53,6 +55,8 @@ pub mod names {
     /// Log target: lines with a user's data. They go to standard output only, because observers
     /// need no token.
     pub const PRIVATE_TARGET: &str = "output";
+    /// Log target: lines about single requests, whose rate is limited.
+    pub const ACTIVITY_TARGET: &str = "activity";
     /// Attribute: `grpc`.
     pub const RPC_SYSTEM: &str = "rpc.system.name";
     /// Attribute: `package.Service/Method`.

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use chassis::server::status::{invalid, is_redirect};
 use chassis::telemetry::Span;
+use chassis::{excerpt, log_limited};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::session_service_server::SessionService;
 use protocol::RequestId;
 use raft_protocol::{ConfChange, Error, Route};
 use raft_store::replicated::Request;
 use raft_store::{
-    Action, Command, Operation, Output, Query, Revision, SessionId, SessionSequence, StoreResponse,
+    Action, Command, KeyRange, Operation, Output, Query, Revision, SessionId, SessionSequence,
+    StoreResponse,
 };
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -185,6 +187,7 @@ impl Service {
         options: CallOptions,
         convert: impl FnOnce(Revision, Output) -> T + Send + 'static,
     ) -> Result<(T, Option<OwnedSemaphorePermit>), Status> {
+        log_limited!(INFO, "requests", "received a request to {}", describe(&operation));
         let finish = |response| unpack(response).map(|(revision, it)| convert(revision, it));
         if !operation.is_read_only() {
             return Ok((finish(self.propose(operation, options).await?)?, None));
@@ -197,6 +200,26 @@ impl Service {
         let permit = self.0.scans.clone().acquire_owned().await.ok();
         let scan = move || Ok((finish(store.read(&operation))?, permit));
         tokio::task::spawn_blocking(scan).await.map_err(|_| shutting_down())?
+    }
+}
+
+/// Describes an operation for the log, which never shows values.
+fn describe(operation: &Operation) -> String {
+    let keys = |keys: &KeyRange| {
+        let prefix = if keys.end.is_empty() { "" } else { "the keys from " };
+        format!("{prefix}\"{}\"", excerpt(&keys.start))
+    };
+    match operation {
+        Operation::Range(range) => format!("get {}", keys(&range.keys)),
+        Operation::Put(put) => format!("put \"{}\"", excerpt(&put.key)),
+        Operation::Delete(delete) => format!("delete {}", keys(&delete.keys)),
+        // The command line sends even a single put as a transaction, so name the first write.
+        Operation::Transaction(transaction) => {
+            match transaction.success.iter().find(|operation| !operation.is_read_only()) {
+                Some(Operation::Transaction(_)) | None => "run a transaction".to_owned(),
+                Some(write) => format!("{} in a transaction", describe(write)),
+            }
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chassis::{excerpt, log_limited};
 use serde::Serialize;
 use tracing::debug;
 
@@ -107,7 +108,9 @@ pub(super) type Assignments = Vec<(Arc<str>, Vec<(AttemptId, Spec)>)>;
 
 impl Sessions {
     pub(super) fn attach(&mut self, session: &str, worker: &Session) {
-        self.connected.insert(session.into(), worker.clone());
+        if self.connected.insert(session.into(), worker.clone()).is_none() {
+            log_limited!(INFO, "workers", "worker {} has connected", excerpt(&*worker.worker));
+        }
     }
 
     pub(super) fn detach(&mut self, session: &str, connection: u64) {

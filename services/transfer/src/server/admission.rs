@@ -184,6 +184,13 @@ impl Server {
         self.make_room(incoming.peer.address.ip())?;
         self.view.started += 1;
         let name = name(&incoming.packet.message).to_owned();
+        let peer = incoming.peer.address;
+        chassis::log_limited!(
+            INFO,
+            "transfers",
+            "began a transfer of {} for {peer}",
+            self.label(&name)
+        );
         self.endpoint
             .start(local_id, Connection::new(local_id, incoming.peer, name, transfer, content));
         Ok(self.endpoint.connections.get_mut(&local_id).expect("it was just added"))

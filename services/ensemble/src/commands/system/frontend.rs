@@ -272,6 +272,8 @@ impl Frontend for Terminal {
         if self.is_shell {
             return Err(io::Error::other("the shell reads its commands from standard input"));
         }
+        // Output that arrives meanwhile must not garble the line that the user is typing.
+        chassis::terminal::reserve_input_line();
         let mut stdin = io::stdin().lock();
         let content = stdin.fill_buf()?.to_vec();
         stdin.consume(content.len());
@@ -374,7 +376,10 @@ impl Printer {
                     writeln!(out)?;
                 }
             }
-            _ => writeln!(out, "{}", self.palette.apply(response.text.clone()))?,
+            _ => {
+                let line = format!("{}\n", self.palette.apply(response.text.clone()));
+                chassis::terminal::Output.write_all(line.as_bytes())?;
+            }
         }
         out.flush()
     }

@@ -21,6 +21,12 @@ use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 use super::{Control, Signal, StopSignal};
 use crate::process::settings::Environment;
 
+/// Returns the number of columns, if standard output is a terminal that can insert lines.
+pub(crate) fn terminal_width() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+    (size.ws_col > 0).then_some(size.ws_col.into())
+}
+
 /// Receives the requests to stop this process.
 #[derive(Debug)]
 pub struct StopSignals {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::io::{self, Write as _};
+use std::io::{self, BufRead as _, Write as _};
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -15,10 +15,12 @@ use tokio::sync::mpsc;
 
 use crate::client::channel::is_address;
 use crate::peers::Peer;
-use crate::{Chassis, Shutdown, Switch};
+use crate::{Chassis, Shutdown, Switch, terminal};
 
 const WORDS_FILE: &str = "words.txt";
 const DEFAULT_WORDS: &str = "apple bridge cloud drum eagle forest glass honey";
+/// How long a prompt waits for an answer that was typed before the question.
+const TYPE_AHEAD_WAIT: Duration = Duration::from_millis(50);
 
 /// Parses `{"l1": "host:port", …}`, or the same as a list, `l1=host:port,…`. The first machine
 /// has the id 1.
@@ -75,14 +77,16 @@ fn names(machines: &[Peer]) -> String {
 /// the text may come from another node.
 pub fn print(line: impl Display) {
     let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.into() };
+    let line = line.to_string().chars().map(escape).collect::<String>() + "\n";
     // The output may be closed.
-    let _ = writeln!(io::stdout(), "{}", line.to_string().chars().map(escape).collect::<String>());
+    let _ = terminal::Output.write_all(line.as_bytes());
 }
 
-/// The lines of standard input.
+/// The lines of standard input. In a terminal, all output appears above the line being typed.
 #[derive(Debug)]
 pub struct Prompt {
     lines: mpsc::Receiver<String>,
+    is_interactive: bool,
     shutdown: Shutdown,
 }
 
@@ -92,12 +96,15 @@ impl Prompt {
         if chassis.common.exit_with_parent == Switch::On {
             return None;
         }
-        let (sender, lines) = mpsc::channel(1);
+        let (sender, lines) = mpsc::channel::<String>(1);
         // This is a thread because a task that reads would block the runtime's shutdown.
         thread::spawn(move || {
-            io::stdin().lines().map_while(Result::ok).try_for_each(|it| sender.blocking_send(it))
+            // A line that is not UTF-8 must not end the input.
+            let mut lines = io::stdin().lock().split(b'\n').map_while(Result::ok);
+            lines.try_for_each(|line| sender.blocking_send(String::from_utf8_lossy(&line).into()))
         });
-        Some(Self { lines, shutdown: chassis.shutdown.clone() })
+        let is_interactive = terminal::reserve_input_line();
+        Some(Self { lines, is_interactive, shutdown: chassis.shutdown.clone() })
     }
 
     /// Returns the next line, or `None` at the end of the input and at shutdown.
@@ -114,9 +121,16 @@ impl Prompt {
     ///
     /// The input ends first.
     pub async fn ask(&mut self, question: &str) -> anyhow::Result<String> {
-        // The output may be closed.
-        let _ = write!(io::stdout(), "{question}: ").and_then(|()| io::stdout().flush());
         let no_input = || format!("no input for {question:?}; type it, or see `--help`");
+        // An answer that was pasted or piped in would not end the line of the prompt.
+        if let Ok(Some(answer)) = tokio::time::timeout(TYPE_AHEAD_WAIT, self.line()).await {
+            print(format_args!("{question}: {answer}"));
+            return Ok(answer);
+        }
+        // Only a terminal echoes the answer and its line break.
+        let end = if self.is_interactive { ' ' } else { '\n' };
+        // The output may be closed.
+        let _ = write!(io::stdout(), "{question}:{end}").and_then(|()| io::stdout().flush());
         self.line().await.with_context(no_input)
     }
 

@@ -18,6 +18,8 @@ pub struct Chassis {
     pub address: SocketAddr,
     /// The port of `address`, if it is open already.
     pub(crate) listener: Option<tokio::net::TcpListener>,
+    /// The other ports that are open, each with what it serves.
+    pub(crate) ports: Vec<(&'static str, SocketAddr)>,
     /// The settings that all roles share.
     pub common: CommonSettings,
     /// The variables with the role's own settings.

@@ -20,7 +20,7 @@ use crate::process::settings::{CommonSettings, Environment, Settings};
 use crate::server::clear_text::reject_clear_text;
 use crate::server::waiting::Waiting;
 use crate::telemetry::log_stream::Logs;
-use crate::telemetry::{Telemetry, log_output};
+use crate::telemetry::{Telemetry, log_limit, log_output};
 use crate::{
     Chassis, Events, InjectedFaults, Role, Shutdown, Switch, Tls, Traffic, disk, platform,
 };
@@ -109,7 +109,9 @@ fn run_process(role: &'static Role, environment: Environment) -> anyhow::Result<
         let telemetry = start_telemetry(role, address, &common, &environment);
         let tracer = telemetry.as_ref().ok().and_then(|(telemetry, _)| telemetry.tracer());
         let logs = log_output::init(role.name, &common, tracer)?;
+        tokio::spawn(log_limit::run_periods());
         let result = start_role(role, address, common, environment, logs, telemetry).await;
+        log_limit::end_period();
         match &result {
             Ok(()) => info!("stopped"),
             Err(reason) => error!(reason = format!("{reason:#}"), "fatal error"),
@@ -157,6 +159,7 @@ async fn start_role(
         role: role.name,
         address,
         listener: None,
+        ports: Vec::new(),
         connector,
         events: Events::default(),
         traffic: Traffic::default(),

@@ -6,7 +6,7 @@ use std::{io, process, thread};
 
 use anyhow::Context as _;
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use crate::platform::StopSignals;
 
@@ -56,7 +56,7 @@ impl Shutdown {
                 let mut buffer = [0; 64];
                 while !matches!(stdin.read(&mut buffer), Ok(0) | Err(_)) {}
                 if input.request() {
-                    info!("standard input was closed by the parent process; stopping");
+                    debug!("standard input was closed by the parent process; stopping");
                 }
             })?;
         }

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tonic::body::Body;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use crate::client::channel::Stream;
 use crate::clock;
@@ -115,7 +115,7 @@ impl Port {
                         Box::new(stream)
                     }
                     Ok(Err(error)) => {
-                        warn!(%peer, %error, "TLS handshake failed");
+                        crate::log_limited!(WARN, "TLS", %peer, %error, "TLS handshake failed");
                         return;
                     }
                     Err(_) => return debug!(%peer, "TLS handshake timed out"),

@@ -161,6 +161,13 @@ impl Chassis {
         }
     }
 
+    /// Logs the one line of a healthy start, which names every port.
+    fn log_ports(&self) {
+        let ports = self.ports.iter().map(|(purpose, address)| format!("{purpose} on {address}"));
+        let ports = ports.collect::<Vec<_>>().join(", ");
+        info!(version = env!("CARGO_PKG_VERSION"), "serving {ports}");
+    }
+
     /// Reloads certificates, refreshes pushed metrics and reports waits, until the set is dropped.
     fn start_background_tasks(
         &self,
@@ -196,6 +203,7 @@ impl Chassis {
         driver: Boxed<'_, Infallible>,
     ) -> anyhow::Result<()> {
         self.connector.tls().map_or(Ok(()), Tls::check_names)?;
+        let purpose = services.purpose();
         let (health, health_server) = tonic_health::server::health_reporter();
         let names = [&services.names[..], &["", READINESS]].concat();
         // tonic-health starts with the status SERVING for the whole process.
@@ -227,15 +235,17 @@ impl Chassis {
         let port =
             Port { tls, routes, pages, health: page, rights, marks_other_users, calls, shutdown };
         let second = match second {
-            Some((address, routes)) => {
+            Some((address, purpose, routes)) => {
                 let listener = listen(address, &self.shutdown).await?;
+                self.ports.push((purpose, listener.local_addr()?));
                 Some((listener, Port { routes: Arc::new(routes), pages: None, ..port.clone() }))
             }
             None => None,
         };
         let _background = self.start_background_tasks(refresh, services.explain);
         let mut reports = report_health(&health, &names, &ready).await;
-        info!(address = %self.address, version = env!("CARGO_PKG_VERSION"), "serving");
+        self.ports.push((purpose, self.address));
+        self.log_ports();
         let mut shutdown = self.shutdown.clone();
         let report_shutdown = async {
             shutdown.requested().await;

@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tracing::{error, info, warn};
+use tracing::{debug, error, warn};
 
 use crate::client::channel::keep_alive;
 use crate::clock::Stopwatch;
@@ -31,11 +31,14 @@ impl Chassis {
     /// each. Further clients get a line with an error. A connection that is still open after the
     /// grace period is closed, and TCP keepalive closes one whose peer is gone.
     ///
+    /// `purpose` completes the log line `serving … on 127.0.0.1:5555`.
+    ///
     /// # Errors
     ///
     /// The address cannot be used, or is public: the port speaks clear text.
     pub async fn listen_tcp<S, F>(
-        &self,
+        &mut self,
+        purpose: &'static str,
         address: SocketAddr,
         serve: S,
     ) -> anyhow::Result<impl Future<Output = anyhow::Result<()>> + use<S, F>>
@@ -45,6 +48,7 @@ impl Chassis {
     {
         reject_clear_text(address, false)?;
         let listener = listen(address, &self.shutdown).await?;
+        self.ports.push((purpose, listener.local_addr()?));
         let limit = Arc::new(Semaphore::new(self.common.connections));
         let grace = Duration::from_millis(self.common.grace_ms);
         let accepting = accept(listener, PortKind::Raw, limit, self.shutdown.clone(), grace, serve);
@@ -71,20 +75,23 @@ impl Chassis {
         Ok(self.address != wanted)
     }
 
-    /// Opens a UDP port that speaks a protocol of its own. `protection` tells the user how to
-    /// enable encryption.
+    /// Opens a UDP port that speaks a protocol of its own. `purpose` is as for
+    /// [`Self::listen_tcp`], and `protection` tells the user how to enable encryption.
     ///
     /// # Errors
     ///
     /// The address cannot be used, or is public and the port is not encrypted.
     pub fn bind_udp(
-        &self,
+        &mut self,
+        purpose: &'static str,
         address: SocketAddr,
         is_encrypted: bool,
         protection: &str,
     ) -> anyhow::Result<UdpSocket> {
         reject_public_address(address, is_encrypted, protection)?;
-        UdpSocket::bind(address).map_err(|error| listen_error(address, &error))
+        let socket = UdpSocket::bind(address).map_err(|error| listen_error(address, &error))?;
+        self.ports.push((purpose, socket.local_addr()?));
+        Ok(socket)
     }
 }
 
@@ -178,7 +185,7 @@ pub(super) async fn accept<F>(
         }
     }
     drop(listener);
-    info!(connections = connections.len(), "draining");
+    debug!(connections = connections.len(), "draining");
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(grace, drained).await.is_err() {
         warn!(

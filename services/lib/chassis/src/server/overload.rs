@@ -7,8 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
-use tracing::warn;
+use tokio::time::timeout;
 
 const REASON: &str = "the server has too many connections; retry later, or raise its \
                       ENSEMBLE_CONNECTIONS";
@@ -16,7 +15,6 @@ const REASON: &str = "the server has too many connections; retry later, or raise
 const REJECTIONS_LIMIT: usize = 64;
 /// How long a client has to read the reason.
 const LINGER: Duration = Duration::from_secs(1);
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The protocol of a port, which decides the format of the error.
 #[derive(Clone, Copy, Debug)]
@@ -31,15 +29,11 @@ pub(super) enum PortKind {
 #[derive(Debug, Default)]
 pub(super) struct Rejections {
     tasks: JoinSet<()>,
-    last_warning: Option<Instant>,
 }
 
 impl Rejections {
     pub(super) fn reject(&mut self, stream: TcpStream, kind: PortKind) {
-        if self.last_warning.is_none_or(|at| WARNING_INTERVAL <= at.elapsed()) {
-            self.last_warning = Some(Instant::now());
-            warn!(reason = REASON, "rejecting connections");
-        }
+        crate::log_limited!(WARN, "rejected connections", reason = REASON, "rejected a connection");
         while self.tasks.try_join_next().is_some() {}
         if self.tasks.len() < REJECTIONS_LIMIT {
             // The connection closes in any case.

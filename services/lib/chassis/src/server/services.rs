@@ -31,8 +31,8 @@ pub struct Services {
     pub(crate) has_json_health: bool,
     pub(crate) rights: Option<Rights>,
     pub(crate) marks_other_users: bool,
-    /// A second address and its routes. With TLS, all of them need a certificate.
-    pub(crate) second_listener: Option<(SocketAddr, Routes)>,
+    /// A second address, what it serves, and its routes. With TLS, all of them need a certificate.
+    pub(crate) second_listener: Option<(SocketAddr, &'static str, Routes)>,
 }
 
 impl Services {
@@ -133,10 +133,18 @@ impl Services {
         self
     }
 
-    /// Serves this service, and no other, on a second address.
+    /// Serves this service, and no other, on a second address. `purpose` is as for
+    /// [`Chassis::listen_tcp`](crate::Chassis::listen_tcp).
     #[must_use]
-    pub fn with_second_listener(self, address: SocketAddr, service: impl GrpcService) -> Self {
-        self.with_rest(address, empty_router(), service)
+    pub fn with_second_listener(
+        mut self,
+        purpose: &'static str,
+        address: SocketAddr,
+        service: impl GrpcService,
+    ) -> Self {
+        let routes = Routes::new(empty_router()).with(Arc::new(service));
+        self.second_listener = Some((address, purpose, routes));
+        self
     }
 
     /// Serves a REST interface on a second address. The port also serves this service, so that
@@ -148,8 +156,23 @@ impl Services {
         rest: Router,
         service: impl GrpcService,
     ) -> Self {
-        self.second_listener = Some((address, Routes::new(rest).with(Arc::new(service))));
+        let routes = Routes::new(rest).with(Arc::new(service));
+        self.second_listener = Some((address, "the REST API", routes));
         self
+    }
+
+    /// Says what the role's main port is for. Every role has the services for observers and faults.
+    pub(super) fn purpose(&self) -> &'static str {
+        let is_common = |name: &&str| {
+            name.starts_with("ensemble.observe.") || name.starts_with("ensemble.faults.")
+        };
+        if self.pages.is_some() {
+            "web pages"
+        } else if self.names.iter().all(is_common) {
+            "health checks and metrics"
+        } else {
+            "gRPC"
+        }
     }
 }
 

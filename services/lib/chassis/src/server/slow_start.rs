@@ -42,6 +42,7 @@ impl Chassis {
     fn without_port(&self) -> Self {
         Self {
             listener: None,
+            ports: self.ports.clone(),
             waiting: Waiting::default(),
             common: self.common.clone(),
             environment: self.environment.clone(),

@@ -1,5 +1,17 @@
 //! Makes a peer's bytes safe to show in a log or on a terminal.
 
+/// How many bytes an excerpt shows.
+const EXCERPT_LIMIT: usize = 64;
+
+/// Returns the first bytes as escaped text, for a log line. `…` stands for the rest.
+pub fn excerpt(bytes: impl AsRef<[u8]>) -> String {
+    let bytes = bytes.as_ref();
+    if bytes.len() <= EXCERPT_LIMIT {
+        return escape(bytes);
+    }
+    escape(&bytes[..EXCERPT_LIMIT]) + "…"
+}
+
 /// The bytes as text, with unprintable ones as `\x00` to `\xff`.
 pub fn escape(bytes: &[u8]) -> String {
     let mut text = String::new();

@@ -1,5 +1,6 @@
 //! Events that a role publishes to observers, such as `became leader`.
 
+use std::fmt;
 use std::sync::Arc;
 
 use tokio::sync::broadcast;
@@ -23,6 +24,16 @@ impl Events {
         tracing::info!(target: "event", "{event}");
         // This fails if there are no watchers.
         let _ = self.0.send(event.into());
+    }
+
+    /// Like [`Self::publish`], for an event that occurs with each request. Watchers receive all
+    /// such events, but the log has only as many as [`log_limited!`](crate::log_limited) admits.
+    pub fn publish_frequent(&self, event: fmt::Arguments<'_>) {
+        crate::log_limited!(INFO, "requests", "{event}");
+        if self.subscriber_count() > 0 {
+            // The last watcher may have disconnected.
+            let _ = self.0.send(event.to_string().into());
+        }
     }
 
     pub(crate) fn subscribe(&self) -> broadcast::Receiver<Arc<str>> {

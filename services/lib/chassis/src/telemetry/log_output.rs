@@ -18,6 +18,7 @@ use tracing_subscriber::{Layer as _, Registry};
 
 use crate::process::settings::{CommonSettings, LogFormat};
 use crate::telemetry::log_stream::{Fields, Logs};
+use crate::terminal;
 
 /// Prefixes of the targets of libraries that log every frame, connection or query.
 const LIBRARIES: [&str; 8] =
@@ -47,7 +48,7 @@ pub(crate) fn init(
         LogFormat::Json => false,
         LogFormat::Pretty => true,
     };
-    let lines = tracing_subscriber::fmt::layer::<Registry>();
+    let lines = tracing_subscriber::fmt::layer::<Registry>().with_writer(|| terminal::Output);
     let lines = if pretty {
         lines.with_target(false).boxed()
     } else {
