@@ -5,7 +5,7 @@ use command::{Crash, Example, Examples};
 /// The ids that the registry assigns in Lab 5, in the order in which the nodes join.
 const LAB_IDS: [&str; 6] = ["24", "26", "2", "16", "31", "25"];
 const GET: Example = Example::new(
-    "ensemble chord --entry chord-3 get Kazan --path",
+    "ensemble chord get Kazan --path --node chord-3",
     "a lookup from another node finds it",
     |output| output.starts_with("capital of Tatarstan\n"),
 );
