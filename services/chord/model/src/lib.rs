@@ -294,7 +294,8 @@ impl Model for ChordModel {
 
     fn state(chord: &Chord) -> State {
         // The counters change in most steps, and nothing draws them.
-        let view = View { totals: Totals::default(), lookups: 0, ..chord.view() };
+        let view =
+            View { totals: Totals::default(), lookups: 0, last_lookup: None, ..chord.view() };
         State { view, lookup: chord.newest_lookup().map(|(id, path)| labels::path(id, path)) }
     }
 

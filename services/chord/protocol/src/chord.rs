@@ -15,8 +15,8 @@ use crate::ring::{Ring, RingHandle, RingRequest, RingTimer, Upcall};
 use crate::single_copy::SingleCopyStore;
 use crate::storage::Storage;
 use crate::{
-    Additions, Config, Hop, Id, Interval, Key, Message, Notification, Peer, REPLICAS_LIMIT, Record,
-    Request, Timer, Totals, Value, View,
+    Additions, Config, Hop, Id, Interval, Key, LookupView, Message, Notification, Peer,
+    REPLICAS_LIMIT, Record, Request, Timer, Totals, Value, View,
 };
 
 /// A node of the distributed hash table.
@@ -191,6 +191,7 @@ impl Protocol for Chord {
         let keys = self.ring.own_interval().map_or(0, |own| items.values(own));
         let copies = self.storage.copies(&self.ring);
         let ignored = self.ring.totals.ignored + ring.ignored;
+        let last_lookup = self.ring.last_lookup.as_ref();
         View {
             node: ring.node,
             incarnation: self.ring.incarnation(),
@@ -217,6 +218,7 @@ impl Protocol for Chord {
             on_ring: ring.on_ring,
             suspected: ring.suspected,
             totals: Totals { suspicions: ring.suspicions, ignored, ..self.ring.totals },
+            last_lookup: last_lookup.map(|(id, key, path)| LookupView::new(*id, key, path)),
         }
     }
 }

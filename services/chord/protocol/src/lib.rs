@@ -54,7 +54,7 @@ pub use self::types::{
     Action, Attempt, Content, Hop, Item, Key, Listing, Mode, Operation, Outcome, Peer, Reason,
     Rejection, Timestamp, Value, Version, WriteId,
 };
-pub use self::view::{FingerRun, Totals, View};
+pub use self::view::{FingerRun, HopView, LookupView, Totals, View};
 
 /// The longest key, in bytes.
 pub const KEY_LIMIT: usize = 4 << 10;

@@ -241,6 +241,8 @@ impl Operations {
                 ring.totals.completed += 1;
                 ring.totals.hops += path.len().saturating_sub(1) as u64;
                 ring.totals.lookup_time += time;
+                let Operation { id, key, .. } = pending.operation;
+                ring.last_lookup = Some((id, key, path.clone()));
                 let owner = path.last().map_or(ring.me(), |hop| &hop.peer).clone();
                 Ok(OperationResult { outcome, owner, path })
             }

@@ -320,3 +320,17 @@ pub enum Reason {
     /// The node that was considered responsible named this predecessor instead.
     Redirected,
 }
+
+/// Fingers and successors count from 1 here, as in the paper.
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let number = |index: &u32| u64::from(*index) + 1;
+        match self {
+            Self::Entry => write!(f, "entry node"),
+            Self::Finger(index) => write!(f, "finger {} of the previous node", number(index)),
+            Self::Successor(index) => write!(f, "successor {} of the previous node", number(index)),
+            Self::Responsible => write!(f, "responsible"),
+            Self::Redirected => write!(f, "redirected by the previous node"),
+        }
+    }
+}

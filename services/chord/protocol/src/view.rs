@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::{Interval, Peer, Voter};
+use crate::{Hop, Id, Interval, Key, Peer, Voter};
+
+/// The most bytes of a key that a view shows.
+const KEY_PREFIX: usize = 64;
 
 /// A snapshot of a node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -62,6 +65,52 @@ pub struct View {
     pub suspected: Vec<Peer>,
     /// Counters.
     pub totals: Totals,
+    /// The last lookup that it completed for one of its own callers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_lookup: Option<LookupView>,
+}
+
+/// A completed lookup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct LookupView {
+    /// The id that was looked up.
+    pub id: Id,
+    /// The beginning of the key, as text. It is empty if the caller gave only an id.
+    pub key: String,
+    /// The nodes that the lookup visited.
+    pub path: Vec<HopView>,
+}
+
+impl LookupView {
+    pub(crate) fn new(id: Id, key: &Key, path: &[Hop]) -> Self {
+        let key = String::from_utf8_lossy(&key[..key.len().min(KEY_PREFIX)]).into_owned();
+        Self { id, key, path: path.iter().map(HopView::from).collect() }
+    }
+}
+
+/// A node on the path of a lookup, as the console and `--json` show it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct HopView {
+    /// The node.
+    #[serde(flatten)]
+    pub peer: Peer,
+    /// Why the lookup went there, in words.
+    pub reason: String,
+    /// Whether it responded or forwarded the lookup.
+    pub responded: bool,
+    /// The round-trip time in microseconds, if it was measured.
+    pub latency_us: Option<u64>,
+}
+
+impl From<&Hop> for HopView {
+    fn from(hop: &Hop) -> Self {
+        Self {
+            peer: hop.peer.clone(),
+            reason: hop.reason.to_string(),
+            responded: hop.responded,
+            latency_us: hop.latency.map(|latency| latency.as_micros() as u64),
+        }
+    }
 }
 
 /// A run of fingers that point to the same node.

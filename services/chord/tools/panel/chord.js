@@ -12,6 +12,7 @@ import { Stage } from "/page/stage.js";
 import { byName, clamp, list, number, place, record, text } from "/page/values.js";
 
 const HOP_MS = 800;
+const LOOKUPS_LIMIT = 5000;
 /** With more nodes, they are smaller and have no captions. */
 const CROWD = 16;
 /** With more nodes, they are smaller still, and stand in two circles. */
@@ -60,6 +61,23 @@ export const actions = [
     words: ({ key, node }) => ["get", "--node", node, "--path", "--", key],
   },
 ];
+
+/** Collects the lookups that the nodes report, in the order in which they were observed. */
+class Lookups {
+  all = [];
+  /** The number of lookups that each node has completed, by its key. */
+  counts = new Map();
+
+  observe(state) {
+    for (const { key, view } of nodesOf(state, "chord")) {
+      const completed = number(view?.totals?.completed);
+      if (view?.last_lookup && completed !== this.counts.get(key))
+        this.all.push({ at: state.at, lookup: record(view.last_lookup) });
+      this.counts.set(key, completed);
+    }
+    if (this.all.length > LOOKUPS_LIMIT) this.all.splice(0, LOOKUPS_LIMIT / 10);
+  }
+}
 
 export class Drawing {
   constructor(app) {
@@ -133,7 +151,7 @@ export class Drawing {
     const inner = out - (circles - 1) * this.radius * 2.1;
     this.rim = Math.max(40, inner - this.radius - size * 0.9);
     const left = (side - width) / 2;
-    this.corner = { x: left + this.radius + size * 0.5, y: this.radius + size * 0.5 };
+    this.corner = { x: left + this.radius + size * 0.6, y: this.radius + size * 1.3 };
     const thetas = spread(
       layout.members.map((each) => each.angle),
       (this.radius * 2 + size * 0.5) / inner / circles,
@@ -208,7 +226,7 @@ export class Drawing {
       for (const part of [this.element, this.more]) set(part, { "data-textbook": isTextbook });
       this.keyedRows.show(layout.members.map((each) => [each.node.key, { member: each, layout }]));
     }
-    this.showLatestLookup(app.state, jumped);
+    this.showLatestLookup(app, jumped);
     const { members } = this.layout;
     this.keyedArcs.show(
       members
@@ -278,22 +296,23 @@ export class Drawing {
     return { middle: this.middle, rim: this.rim, bits: this.layout.bits };
   }
 
-  /** Draws the latest lookup of any user. */
-  showLatestLookup(state, jumped) {
-    const latest = state.actions.findLast(
-      (it) => it.system === "chord" && pathOf(it.response).length > 0,
-    );
-    if (latest?.response === this.lookup && this.isPathDrawn) return;
-    this.lookup = latest?.response;
-    this.drawPath(this.isPathDrawn && !jumped);
+  /** Draws the latest lookup of any client, once the animation of the previous one has ended. */
+  showLatestLookup(app, jumped) {
+    const latest = app.history.follow(Lookups).all.findLast(({ at }) => at <= app.state.at)?.lookup;
+    const canAnimate = this.isPathDrawn && !jumped;
+    if (this.isPathDrawn && latest === this.lookup) return;
+    if (canAnimate && performance.now() < this.animatedUntil) return;
+    this.lookup = latest;
+    this.animatedUntil = canAnimate ? performance.now() + pathOf(latest).length * HOP_MS : 0;
+    this.drawPath(canAnimate);
   }
 
   /** Draws the last lookup at the current positions; `moving` animates it. */
   drawPath(moving) {
     this.isPathDrawn = true;
-    const [response, path] = [record(this.lookup), pathOf(this.lookup)];
-    const id = `id ${short(response.id, 12)}`;
-    const target = response.key ? `"${truncate(response.key, 24)}" (${id})` : id;
+    const [lookup, path] = [record(this.lookup), pathOf(this.lookup)];
+    const id = `id ${short(lookup.id, 12)}`;
+    const target = lookup.key ? `"${truncate(lookup.key, 24)}" (${id})` : id;
     setText(this.heading, this.lookup ? `Lookup of ${target}` : "No lookup yet: put or get a key");
     this.hops.replaceChildren(...listHops(path, (at) => describe(this.layout, at)));
     this.stage.flights.clear();
@@ -312,7 +331,7 @@ export class Drawing {
       });
     }
     const drawn = hops.map((hop) => hop.shape);
-    const at = place(response.id);
+    const at = place(lookup.id);
     if (at !== null)
       drawn.push(drawKey(at, point(this.middle, this.rim, angle(at, this.layout.bits))));
     this.pathLayer.replaceChildren(...drawn);
@@ -323,8 +342,8 @@ export class Drawing {
   }
 }
 
-/** The hops in the response of a command. */
-const pathOf = (response) => list(response?.path).slice(0, 64).map(record);
+/** The hops of a lookup. */
+const pathOf = (lookup) => list(lookup?.path).slice(0, 64).map(record);
 
 /** The name of the node with an id, if the console observes it. */
 const serviceAt = ({ members }, id) => members.find((it) => it.at === id)?.node.service;

@@ -45,13 +45,16 @@ fn check_ids(cluster: &Cluster, page: &Page) {
 }
 
 fn run_commands(cluster: &Cluster, page: &Page) {
+    // The page also draws the lookups of other clients.
+    let endpoints = cluster.endpoints("chord-");
+    let nodes = endpoints.split_once(',').expect("the registry and nodes").1;
+    cluster.sandbox.succeed(&["chord", "--endpoints", nodes, "put", "Quito", "Ecuador"]);
+    page.expect_text(".chord .details h3", "Lookup of \"Quito\"");
     // An earlier scenario may have saved the key.
     page.command("chord remove Minsk", "Minsk");
     page.command("chord save Minsk Belarus", "True, Minsk is saved");
     page.command("chord save Minsk Belarus", "False, Minsk is already exist");
     page.expect_text("#chord-path li:first-child", "entry node");
-    let endpoints = cluster.endpoints("chord-");
-    let nodes = endpoints.split_once(',').expect("the registry and nodes").1;
     let found = cluster.sandbox.succeed(&["chord", "--endpoints", nodes, "find", "Minsk"]);
     assert_eq!(found, "Belarus");
     page.command("chord find Minsk", "Belarus");

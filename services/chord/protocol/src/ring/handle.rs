@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 
 use super::{Caller, Goal, Lookup, Phase, Purpose, Ring, Upcall};
 use crate::{
-    Attempt, Body, Event, HOPS_LIMIT, Hop, Id, Mode, Operation, Outcome, Peer, PeerRequest,
+    Attempt, Body, Event, HOPS_LIMIT, Hop, Id, Key, Mode, Operation, Outcome, Peer, PeerRequest,
     PeerResponse, Reason, Totals,
 };
 
@@ -23,6 +23,8 @@ pub(crate) struct RingHandle {
     pub(crate) effects: Outbox<Ring>,
     /// The counters of the layers above.
     pub(crate) totals: Totals,
+    /// The id, key and path of the last completed operation. Only the view reads it.
+    pub(crate) last_lookup: Option<(Id, Key, Vec<Hop>)>,
 }
 
 impl Debug for RingHandle {
@@ -41,7 +43,7 @@ impl Deref for RingHandle {
 
 impl RingHandle {
     pub(crate) fn new(ring: Ring) -> Self {
-        Self { ring, effects: Outbox::default(), totals: Totals::default() }
+        Self { ring, effects: Outbox::default(), totals: Totals::default(), last_lookup: None }
     }
 
     pub(crate) fn set_time(&mut self, now: Duration) {

@@ -1,7 +1,7 @@
 //! `ensemble chord put`, `get`, `delete`, `list` and `locate`.
 
 use chord::client::{Reply, Target};
-use chord_protocol::{Hop, Mode, Reason, VALUE_LIMIT};
+use chord_protocol::{HopView, Mode, VALUE_LIMIT};
 use command::bytes::{escape, put};
 use command::{Cell, Colour, Failure, File, Table};
 use serde_json::{Map, Value, json};
@@ -286,31 +286,8 @@ fn object<T>(done: Option<bool>, key: Option<&[u8]>, result: &Reply<T>) -> Map<S
     }
     object.insert("id".into(), result.id.0.into());
     object.insert("node".into(), json!(result.owner));
-    object.insert("path".into(), result.path.iter().map(hop).collect());
+    object.insert("path".into(), result.path.iter().map(|hop| json!(HopView::from(hop))).collect());
     object
-}
-
-fn hop(hop: &Hop) -> Value {
-    json!({
-        "id": hop.peer.id,
-        "address": hop.peer.address,
-        "reason": reason(hop.reason),
-        "responded": hop.responded,
-        "latency_us": hop.latency.map(|latency| latency.as_micros() as u64),
-    })
-}
-
-/// Why a lookup visited a node. Fingers and successors count from 1, as in the paper.
-fn reason(reason: Reason) -> String {
-    match reason {
-        Reason::Entry => "entry node".into(),
-        Reason::Finger(index) => format!("finger {} of the previous node", u64::from(index) + 1),
-        Reason::Successor(index) => {
-            format!("successor {} of the previous node", u64::from(index) + 1)
-        }
-        Reason::Responsible => "responsible".into(),
-        Reason::Redirected => "redirected by the previous node".into(),
-    }
 }
 
 /// The path of a lookup as a table, if the user wants it.
@@ -326,7 +303,7 @@ fn path<T>(context: &Context<'_>, result: &Reply<T>, is_wanted: bool) -> String 
             None => "-".into(),
         };
         let node = context.describe(&hop.peer);
-        table.row([number.into(), node.into(), reason(hop.reason).into(), time]);
+        table.row([number.into(), node.into(), hop.reason.to_string().into(), time]);
     }
     format!("\n\n{table}")
 }
