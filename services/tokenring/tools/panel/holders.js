@@ -1,6 +1,6 @@
 // Draws which node had the token and the lock in the last half minute, with a row for each node.
 
-import { clientName, viewOf } from "./leases.js";
+import { clientName, viewOf, withoutOutdatedClaims } from "./leases.js";
 import { element, patch, set, svg, unit, widthOf } from "/page/dom.js";
 import { short } from "/page/format.js";
 import { nodesOf } from "/page/state.js";
@@ -28,7 +28,7 @@ class Recorder {
   periods = new Map();
 
   observe(state) {
-    for (const node of nodesOf(state, "tokenring")) {
+    for (const node of withoutOutdatedClaims(nodesOf(state, "tokenring"))) {
       const periods = this.periods.get(node.key) ?? [];
       const [last, activity] = [periods.at(-1), activityOf(node)];
       if (last?.kind === activity.kind && last.id === activity.id) continue;

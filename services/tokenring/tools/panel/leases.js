@@ -17,6 +17,36 @@ export const clientName = (label) => truncate(text(label), 12) || "a client";
 export const viewOf = (node) =>
   node.health === "unreachable" || node.viewed < node.started ? {} : record(node.view);
 
+/**
+ * The nodes without their outdated claims to the token. Views arrive one by one, so the node that
+ * has received the token often reports before the one that has passed it on. The claim with the
+ * higher fencing token is the later one.
+ */
+export function withoutOutdatedClaims(nodes) {
+  const claims = nodes.map(viewOf).filter((view) => view.has_token === true);
+  const isOutdated = (view) =>
+    claims.some(
+      (other) =>
+        number(other.fencing_token) > number(view.fencing_token) && isSameToken(view, other),
+    );
+  return nodes.map((node) => {
+    const view = viewOf(node);
+    if (!claims.includes(view) || !isOutdated(view)) return node;
+    return { ...node, view: { ...view, has_token: false, lock: null } };
+  });
+}
+
+/**
+ * Le Lann's ring really has two tokens if two nodes were told to start one, and the drawing must
+ * show that. A token's counter grows by one with each hop, so it reveals where the token started.
+ */
+function isSameToken(one, other) {
+  if (one.is_textbook !== true) return true;
+  const names = list(one.ring).map((member) => record(member).name);
+  const hops = names.indexOf(other.name) - names.indexOf(one.name);
+  return (number(other.fencing_token) - number(one.fencing_token) - hops) % names.length === 0;
+}
+
 /** Whether the nodes run Le Lann's ring, which has no leases and no promises. */
 export const isTextbook = (nodes) => nodes.some((node) => record(node.view).is_textbook === true);
 

@@ -1,7 +1,14 @@
 // Draws the ring, the token as it moves from node to node, the clients and the leases.
 
 import { Holders } from "./holders.js";
-import { Leases, clientName, drawMarks, isTextbook, viewOf } from "./leases.js";
+import {
+  Leases,
+  clientName,
+  drawMarks,
+  isTextbook,
+  viewOf,
+  withoutOutdatedClaims,
+} from "./leases.js";
 import { element, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { run } from "/page/run.js";
 import { nodesOf } from "/page/state.js";
@@ -14,6 +21,8 @@ import { clamp, list, number, record, text } from "/page/values.js";
 const CONTENDERS = ["Bob", "Carol", "Dave"];
 /** No view shows a token on its way, so Le Lann's counts as lost when no node has it this long. */
 const LOST_MS = 2000;
+/** How far above the middle of its node the token rests, in rem. */
+const TOKEN_HEIGHT = 2.75;
 const NOTES = {
   robust:
     "A node may use the token until its lease ends. The others promise not to vote for a new token before that.",
@@ -105,7 +114,7 @@ export class Drawing {
 
   update(app, jumped) {
     const width = widthOf(this.stage.frame);
-    const members = ring(nodesOf(app.state, "tokenring"));
+    const members = ring(withoutOutdatedClaims(nodesOf(app.state, "tokenring")));
     if (members.length === 0 || width === 0) return;
     const size = unit();
     const side = Math.min(width, app.drawingHeight);
@@ -160,9 +169,12 @@ export class Drawing {
       setText(this.fencingToken, `fencing token ${newest}`);
       setText(this.lock, describeLock(members, holder));
     }
-    if (!holder) return;
-    const { spot } = holder;
+    // The style sheet hides the resting token during a flight, which must not hide a second token.
+    if (jumped || held.length > 1) this.stage.flights.clear();
+    if (held.length !== 1) return;
+    const spot = { x: holder.spot.x, y: holder.spot.y - unit() * TOKEN_HEIGHT };
     if (this.spot && !jumped && this.holder !== holder.node.key) {
+      this.stage.flights.clear();
       this.stage.flights.launch({
         from: this.spot,
         to: spot,
@@ -193,7 +205,10 @@ function describeLock(members, holder) {
   // Between two nodes that work, the token is only on its way.
   const hasFailed = (name) =>
     members.some(({ node, view }) => node.name === name && !view.is_ready);
-  const isLost = !holder && members.some(({ view }) => view.is_ready && hasFailed(view.holder));
+  // Only the node with the highest fencing token knows where the token went last.
+  const ready = members.map(({ view }) => view).filter((view) => view.is_ready);
+  const newest = ready.toSorted((a, b) => number(a.fencing_token) - number(b.fencing_token)).at(-1);
+  const isLost = !holder && hasFailed(newest.holder);
   return isLost ? "The token is lost" : "The lock is free";
 }
 
