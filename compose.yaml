@@ -347,6 +347,8 @@ services:
       CONSOLE_TRACES: 0.0.0.0:${CONSOLE_TRACES_PORT:-4317}
       # If this is empty, a console in a container generates a token and logs it.
       CONSOLE_TOKEN: ${CONSOLE_TOKEN:-}
+      # `on` sends example requests to the running systems, like the page's Traffic switch.
+      CONSOLE_TRAFFIC: ${CONSOLE_TRAFFIC:-off}
       # For the commands of the page.
       TASKS_TOKEN: ${TASKS_TOKEN:-}
       TASKS_TOKEN_FILE: ${TASKS_TOKEN_FILE:-/secrets/token}

@@ -1,5 +1,7 @@
-// The top bar: the connection, the guarantees, the tabs of the systems and the history controls.
+// The top bar: the tabs, the history controls, the Traffic switch, the guarantees and the
+// connection.
 
+import { switchTraffic } from "/page/control.js";
 import { Keyed, byId, element, icon, saveFile, setText, set } from "/page/dom.js";
 import { age, clock, some, title } from "/page/format.js";
 
@@ -40,10 +42,27 @@ export class Bar {
     byId("open-saved").append(icon("open"));
     byId("open-saved").onclick = () => chooser.click();
     chooser.onchange = () => this.read(chooser, history);
+    byId("traffic").onclick = (event) => this.switchTraffic(event);
     // The panel starts below the bar, whose height varies.
     new ResizeObserver(() =>
-      document.documentElement.style.setProperty("--top", `${root.offsetHeight}px`),
+      document.documentElement.style.setProperty(
+        "--top",
+        `${root.getBoundingClientRect().height}px`,
+      ),
     ).observe(root);
+  }
+
+  /** The switch moves only when the console reports the change, as it does on every other page. */
+  async switchTraffic(event) {
+    const isOn = event.target.checked;
+    event.preventDefault();
+    this.errorText.hidden = true;
+    try {
+      await switchTraffic(isOn);
+    } catch (error) {
+      this.errorText.hidden = false;
+      setText(this.errorText, `Traffic: ${error.message}`);
+    }
   }
 
   save(history) {
@@ -88,6 +107,7 @@ export class Bar {
         { label, active: key === name, alarm: key === "guarantees" && failed > 0 },
       ]),
     );
+    byId("traffic").checked = app.history.live.isTrafficOn;
     this.connection(app);
     this.showGuarantees(app, failed, systems);
     this.recording(app.history);

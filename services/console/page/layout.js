@@ -1,143 +1,148 @@
-// Computes the positions of nodes in the overview. Pure. Runs only when nodes are added, removed or
-// moved, or when the width changes.
+// Computes the overview's layout: a tile for each system, with its nodes as large as the tile
+// allows, so that the whole cluster is always in view. Pure.
 
-import { layerOf, rows } from "/page/layout.js";
-import { byName } from "/page/values.js";
-import { systems } from "/page/state.js";
+import { layerOf, onCircle, rows } from "/page/layout.js";
+import { hostOf, nodesOf, systems } from "/page/state.js";
+import { byName, clamp } from "/page/values.js";
 
-/** The layout of one group: its size and the positions of its nodes. */
-function groupOf(system, nodes, unit, widest) {
-  const step = unit * 6.2;
-  const rowHeight = unit * 6.4;
-  const top = unit * 4.9;
-  const places = new Map();
-  const fit = Math.max(2, Math.floor((widest - unit) / step));
-  let [width, height] = [0, 0];
-  // The registry is not a member of the ring, so it is drawn in the middle.
-  const isRegistry = (node) => node.role.endsWith("registry");
-  const registries = nodes.filter(isRegistry);
-  const members = registries.length === 1 ? nodes.filter((node) => !isRegistry(node)) : nodes;
-  const ringRadius = Math.max(unit * 5.4, (members.length * step) / (2 * Math.PI));
-  const layers = [0, 1, 2].map((each) => nodes.filter((node) => layerOf(node) === each));
-  if (layers[0].length === 1 && layers[1].length > 0 && nodes.length <= 20) {
-    const max = Math.min(fit, Math.max(...layers.map((layer) => layer.length)));
-    width = Math.max(2, max) * step + unit;
-    let y = top;
-    for (const layer of layers.filter((each) => each.length > 0)) {
-      const spots = rows(layer.length, max, width, step, rowHeight, y);
-      layer.forEach((node, index) => places.set(node.key, spots[index]));
-      y = spots.at(-1).y + rowHeight;
-    }
-    height = y - rowHeight + unit * 3.6;
-  } else if (
-    nodes.length >= 3 &&
-    nodes.length <= 12 &&
-    (ringRadius + step / 2) * 2 + unit <= widest
-  ) {
-    width = (ringRadius + step / 2) * 2 + unit;
-    height = top + ringRadius * 2 + unit * 3.6;
-    if (members !== nodes) {
-      places.set(registries[0].key, { x: width / 2, y: top + ringRadius - unit * 0.6 });
-    }
-    members.forEach((node, index) => {
-      const angle = (index / members.length) * 2 * Math.PI - Math.PI / 2;
-      places.set(node.key, {
-        x: width / 2 + Math.cos(angle) * ringRadius,
-        y: top + ringRadius + Math.sin(angle) * ringRadius,
-      });
+/** Lengths in rem: between two boxes, and of the heading of a system's box and of a host's. */
+const [GAP, SYSTEM_HEADING, HOST_HEADING] = [0.5, 1.7, 1.2];
+/** The least room in which a node has a caption, and the most room that it uses, in rem. */
+const [CAPTIONED, SPACIOUS] = [4.4, 6.6];
+/** The size of a tile in rem, if the page may grow as high as it needs to. */
+const [TILE_WIDTH, TILE_HEIGHT] = [19, 19];
+const RING_LIMIT = 12;
+
+/**
+ * Returns the boxes of the systems and their hosts, and each node's position and size by its key.
+ * Without a `height`, the layout chooses one.
+ */
+export function overview(state, { width, height = null }, rem) {
+  const names = systems(state);
+  const columns = height
+    ? bestColumns(names.length, width / 1.3, height)
+    : Math.max(1, Math.floor(width / (TILE_WIDTH * rem)));
+  const lines = chunks(names, columns);
+  height ??= lines.length * TILE_HEIGHT * rem;
+  const lineHeight = (height + GAP * rem) / lines.length;
+  const boxes = [];
+  const shapes = new Map();
+  lines.forEach((line, row) => {
+    const band = { x: 0, y: row * lineHeight, width, height: lineHeight - GAP * rem };
+    const tiles = sideBySide(band, Array(line.length).fill(1), rem);
+    line.forEach((system, column) => {
+      const nodes = nodesOf(state, system).sort((a, b) => byName(a.name, b.name));
+      const { hosts, spots, room } = fillTile(nodes, tiles[column], rem);
+      boxes.push({ ...tiles[column], system }, ...hosts.map((host) => ({ ...host, system })));
+      for (const [node, at] of spots) shapes.set(node.key, { at, ...sizeFor(room, rem) });
     });
-  } else {
-    const max = Math.min(fit, Math.max(2, Math.ceil(Math.sqrt(nodes.length * 1.8))));
-    width = Math.max(2, Math.min(max, nodes.length)) * step + unit;
-    const spots = rows(nodes.length, max, width, step, rowHeight, top);
-    nodes.forEach((node, index) => places.set(node.key, spots[index]));
-    height = spots.at(-1).y + unit * 3.6;
-  }
-  return { system, x: 0, y: 0, width, height, places };
+  });
+  return { height, boxes, shapes };
 }
 
-/** Wraps boxes into lines. Sets the x and y of each, and returns the total size. */
-function flow(boxes, width, gap, left, top) {
-  let [x, y, lineHeight, totalWidth] = [left, top, 0, 0];
-  for (const box of boxes) {
-    if (x > left && x + box.width > width - left + 0.5) {
-      [x, y, lineHeight] = [left, y + lineHeight + gap, 0];
-    }
-    [box.x, box.y] = [x, y];
-    x += box.width + gap;
-    totalWidth = Math.max(totalWidth, x - gap + left);
-    lineHeight = Math.max(lineHeight, box.height);
-  }
-  return { width: totalWidth, height: y + lineHeight };
+/** The nodes by host, if they share several hosts. A container for each node is not worth a box. */
+export function sharedHosts(nodes) {
+  const hosts = [...Map.groupBy(nodes, hostOf)].sort(([a], [b]) => byName(a, b));
+  return hosts.length > 1 && hosts.length < nodes.length ? hosts : [];
 }
 
-/** The overview: boxes of hosts, groups of systems in them, and a position for every node. */
-export function overview(state, width, unit) {
-  const hosts = Map.groupBy(state.nodes.values(), (node) => node.host);
-  const gap = unit * 1.2;
-  const order = systems(state);
-  const hostBoxes = [...hosts]
-    .sort(([a], [b]) => byName(a, b))
-    .map(([host, nodes]) => {
-      const groups = order
-        .map((system) => nodes.filter((node) => node.system === system))
-        .filter((each) => each.length > 0)
-        .map((each) =>
-          groupOf(
-            each[0].system,
-            each.sort((a, b) => byName(a.name, b.name)),
-            unit,
-            width - 2 * gap,
-          ),
-        );
-      const size = flow(groups, width, gap, gap, unit * 3.4);
-      return { host, groups, x: 0, y: 0, width: size.width, height: size.height + gap };
-    });
-  const whole = flow(hostBoxes, width, gap * 1.4, 0, 0);
-  stretch(hostBoxes, width, gap);
-  const places = new Map();
-  for (const hostBox of hostBoxes) {
-    for (const group of hostBox.groups) {
-      for (const [key, spot] of group.places) {
-        places.set(key, { x: hostBox.x + group.x + spot.x, y: hostBox.y + group.y + spot.y });
-      }
-    }
-  }
-  return { width, height: Math.max(whole.height, unit * 8), hostBoxes, places };
+function fillTile(nodes, tile, rem) {
+  const area = inside(tile, SYSTEM_HEADING, rem);
+  const hosts = sharedHosts(nodes);
+  if (hosts.length > 0) return byHost(hosts, area, rem);
+  const ring = nodes.length >= 3 && nodes.length <= RING_LIMIT ? inRing(nodes, area, rem) : null;
+  return { hosts: [], ...(ring?.room >= CAPTIONED * rem ? ring : inGrid(nodes, area)) };
 }
 
-/** Stretches the boxes of a line to its width and greatest height, with centred groups. */
-function stretch(hostBoxes, width, gap) {
-  for (const line of Map.groupBy(hostBoxes, (hostBox) => hostBox.y).values()) {
-    const used =
-      line.reduce((sum, hostBox) => sum + hostBox.width, 0) + (line.length - 1) * gap * 1.4;
-    const extra = Math.max(0, width - used) / line.length;
-    const rowHeight = Math.max(...line.map((hostBox) => hostBox.height));
-    line.forEach((hostBox, index) => {
-      hostBox.x += extra * index;
-      hostBox.width += extra;
-      hostBox.height = rowHeight;
-      const tops = Map.groupBy(hostBox.groups, (group) => group.y);
-      for (const row of tops.values()) {
-        const each =
-          (hostBox.width -
-            2 * gap -
-            row.reduce((sum, group) => sum + group.width, 0) -
-            gap * (row.length - 1)) /
-          row.length;
-        row.forEach((group, at) => {
-          group.x += each * at;
-          for (const spot of group.places.values()) spot.x += each / 2;
-          group.width += each;
-        });
-      }
-      if (tops.size === 1) {
-        for (const group of hostBox.groups) {
-          const spare = rowHeight - gap - group.y;
-          for (const spot of group.places.values()) spot.y += Math.max(0, spare - group.height) / 2;
-          group.height = Math.max(group.height, spare);
-        }
-      }
-    });
-  }
+/** Puts the hosts side by side. If there is room, each layer of the hierarchy has its own line. */
+function byHost(hosts, area, rem) {
+  const all = hosts.flatMap(([, nodes]) => nodes);
+  const layers = [...new Set(all.map(layerOf))].sort((a, b) => a - b);
+  const isLayered = layers.length > 1 && area.height > layers.length * 3 * rem;
+  const layered = (nodes) => layers.map((layer) => nodes.filter((node) => layerOf(node) === layer));
+  const weights = hosts.map(([, nodes]) => (isLayered ? longest(layered(nodes)) + 2 : 1));
+  const boxes = sideBySide(area, weights, rem);
+  const parts = hosts.map(([, nodes], index) => {
+    const inner = inside(boxes[index], HOST_HEADING, rem, 0.1);
+    return isLayered ? inLines(layered(nodes), inner) : inGrid(nodes, inner);
+  });
+  return {
+    hosts: hosts.map(([host], index) => ({ ...boxes[index], host })),
+    spots: parts.flatMap((part) => part.spots),
+    room: Math.min(...parts.map((part) => part.room)),
+  };
 }
+
+/** A registry is not a member of the ring, so it stands in the middle. */
+function inRing(nodes, { x, y, width, height }, rem) {
+  const registry = nodes.find((node) => node.role.endsWith("registry"));
+  const members = nodes.filter((node) => node !== registry);
+  const cell = Math.min(SPACIOUS * rem, width / 3, height / 3);
+  const middle = { x: x + width / 2, y: y + height / 2 };
+  const down = Math.min(height - cell, (width - cell) * 1.3) / 2;
+  const across = Math.min((width - cell) / 2, down * 1.5);
+  const spots = members.map((node, at) => [
+    node,
+    onCircle(at, members.length, middle, across, down),
+  ]);
+  if (registry) spots.push([registry, middle]);
+  const distances = spots.flatMap(([, a], index) =>
+    spots.slice(index + 1).map(([, b]) => Math.hypot(a.x - b.x, a.y - b.y)),
+  );
+  return { spots, room: Math.min(cell, ...distances) };
+}
+
+const inGrid = (nodes, area) =>
+  inLines(chunks(nodes, bestColumns(nodes.length, area.width, area.height)), area);
+
+/** Spreads lines of nodes over an area. `room` is the side of the square that each node gets. */
+function inLines(lines, { x, y, width, height }) {
+  const [stepX, stepY] = [width / longest(lines), height / lines.length];
+  const spots = lines.flatMap((line, row) =>
+    rows(line.length, line.length || 1, width, stepX, 0, y + (row + 0.5) * stepY).map(
+      (spot, index) => [line[index], { x: x + spot.x, y: spot.y }],
+    ),
+  );
+  return { spots, room: Math.min(stepX, stepY) };
+}
+
+/** The radius of a node that has this much room, and the number of its lines of text. */
+function sizeFor(room, rem) {
+  if (room < CAPTIONED * rem) return { radius: Math.min(room * 0.42, 1.3 * rem), lines: 0 };
+  return { radius: clamp(room / 2 - 1.4 * rem, 1.1 * rem, 1.9 * rem), lines: 1 };
+}
+
+/** The number of columns that gives `count` squares the most room in an area. */
+function bestColumns(count, width, height) {
+  const side = (columns) => Math.min(width / columns, height / Math.ceil(count / columns));
+  let best = 1;
+  for (let columns = 2; columns <= count; columns += 1) {
+    if (side(columns) > side(best)) best = columns;
+  }
+  return best;
+}
+
+/** Divides an area into boxes whose widths are in the ratio of `weights`. */
+function sideBySide(area, weights, rem) {
+  const share = (area.width + GAP * rem) / weights.reduce((sum, weight) => sum + weight, 0);
+  let { x } = area;
+  return weights.map((weight) => {
+    const box = { ...area, x, width: weight * share - GAP * rem };
+    x += weight * share;
+    return box;
+  });
+}
+
+/** The part of a box below its heading. */
+const inside = ({ x, y, width, height }, heading, rem, padding = GAP) => ({
+  x: x + padding * rem,
+  y: y + heading * rem,
+  width: width - 2 * padding * rem,
+  height: height - (heading + padding) * rem,
+});
+
+const longest = (lines) => Math.max(...lines.map((line) => line.length));
+
+const chunks = (items, size) => [
+  ...Map.groupBy(items, (_, index) => Math.floor(index / size)).values(),
+];

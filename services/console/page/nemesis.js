@@ -157,7 +157,7 @@ export class Nemesis {
   }
 
   drawChip(chip, node) {
-    const isLeader = leads(node) && node.health !== "unreachable";
+    const isLeader = leads(this.app.state, node);
     patch(chip, truncate(node.label, 14), isLeader && icon("crown", "0.8em"));
     set(chip, {
       title: this.describe(node),

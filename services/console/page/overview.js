@@ -1,95 +1,73 @@
-// The overview: hosts with their systems and nodes, the links between peers, recent events, and
-// the systems that can be started.
+// The overview: every running system with its nodes and their links, a button that sends it a
+// request, recent events, and the systems that can be started.
 
-import { Keyed, element, screen, setText, set, svg, unit, widthOf } from "/page/dom.js";
+import { Keyed, element, heightOf, screen, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { Feed } from "./feed.js";
 import { truncate, some, title } from "/page/format.js";
-import { overview } from "./layout.js";
+import { overview, sharedHosts } from "./layout.js";
 import { Links } from "/page/links.js";
 import { Nemesis } from "./nemesis.js";
 import { Starter } from "./starter.js";
-import { HEALTH, links, roleOf } from "/page/state.js";
+import { HEALTH, hostOf, links, roleOf, systems } from "/page/state.js";
 import { liveLook } from "/page/glyph.js";
 import { Stage } from "/page/stage.js";
+import { WIDE } from "./system.js";
+import { Terminal } from "./terminal.js";
+import { list, text } from "/page/values.js";
 
 /** The drawing alone, which the traces view also uses. */
 export class OverviewPicture {
   constructor(app, id = "overview") {
-    this.hostBoxes = svg("g");
+    this.boxes = new Keyed(svg("g"), makeBox, drawBox).inOrder();
     this.links = new Links();
     this.over = svg("g");
-    const behind = [this.hostBoxes, this.links.layer, this.over];
-    this.stage = new Stage(app, { id, label: "Nodes by host", behind });
+    const behind = [this.boxes.parent, this.links.layer, this.over];
+    this.stage = new Stage(app, { id, label: "Nodes by system", behind });
     this.element = this.stage.frame;
-    this.keyedBoxes = new Keyed(
-      this.hostBoxes,
-      (key) => box(key),
-      (shape, item) => place(shape, item),
-    );
   }
 
-  update(app) {
+  /** Fits the drawing into `height`. Without one, it is as high as its nodes need. */
+  update(app, height = null) {
     const { state } = app;
     const width = widthOf(this.element);
     if (width === 0) return;
-    const size = unit();
-    const key = `${width} ${size} ${[...state.nodes.values()]
-      .map((each) => `${each.key}@${each.host}`)
-      .sort()
-      .join()}`;
+    const nodes = [...state.nodes.values()];
+    const members = nodes.map((node) => `${node.key}@${hostOf(node)}`).sort();
+    const key = `${width} ${height} ${unit()} ${members}`;
     if (key !== this.layoutKey) {
       this.layoutKey = key;
-      this.layout = overview(state, width, size);
-      const { height, hostBoxes } = this.layout;
-      this.stage.resize(width, height);
-      this.keyedBoxes.show(
-        hostBoxes.flatMap((hostBox) => [
-          [`host ${hostBox.host}`, { box: hostBox, label: hostBox.host, kind: "host", size }],
-          ...hostBox.groups.map((group) => [
-            `group ${hostBox.host} ${group.system}`,
-            {
-              box: { ...group, x: hostBox.x + group.x, y: hostBox.y + group.y },
-              label: title(group.system),
-              kind: "group",
-              size,
-            },
-          ]),
-        ]),
-      );
+      this.layout = overview(state, { width, height }, unit());
+      this.places = new Map([...this.layout.shapes].map(([node, { at }]) => [node, at]));
+      this.stage.resize(width, this.layout.height);
+      const name = ({ system, host }) => (host ? `${system} ${host}` : system);
+      this.boxes.show(this.layout.boxes.map((box) => [name(box), box]));
       this.drawn = null;
     }
     if (this.drawn !== state.nodes || this.chosen !== app.chosen) {
       this.drawn = state.nodes;
       this.chosen = app.chosen;
-      this.links.show(links(state), this.layout.places, app.chosen);
+      this.links.show(links(state), this.places, app.chosen);
     }
     const look = (node) =>
       liveLook(app, node, {
-        at: this.layout.places.get(node.key),
-        radius: size * 1.5,
+        ...this.layout.shapes.get(node.key),
         role: node.health === "unreachable" ? "down" : roleOf(node),
       });
-    this.stage.show([...state.nodes.values()].map(look));
+    this.stage.show(nodes.map(look));
   }
 }
 
-function box(key) {
-  const shape = { rect: svg("rect"), label: svg("text") };
-  return { node: svg("g", { "data-box": key }, shape.rect, shape.label), ...shape };
+function makeBox(key, { host }) {
+  const shape = { rect: svg("rect", { rx: 10 }), label: svg("text") };
+  const kind = host ? "g.host" : "g.system";
+  return { node: svg(kind, { "data-box": key }, shape.rect, shape.label), ...shape };
 }
 
-function place(shape, { box: at, label, kind, size }) {
-  set(shape.node, { class: kind });
-  set(shape.rect, {
-    x: at.x,
-    y: at.y,
-    width: at.width,
-    height: at.height,
-    rx: kind === "host" ? 14 : 10,
-  });
-  set(shape.label, { x: at.x + size, y: at.y + size * (kind === "host" ? 1.9 : 1.7) });
-  const fit = Math.max(6, Math.floor((at.width - size * 2) / (size * 0.52)));
-  setText(shape.label, truncate(label, fit));
+function drawBox({ rect, label }, { x, y, width, height, system, host }) {
+  const rem = unit();
+  set(rect, { x, y, width: Math.max(0, width), height: Math.max(0, height) });
+  set(label, { x: x + rem * (host ? 0.5 : 0.8), y: y + rem * (host ? 1.05 : 1.3) });
+  setText(label, truncate(title(host ?? system), Math.max(6, Math.floor(width / (rem * 0.6)))));
 }
 
 /** The legend. */
@@ -111,35 +89,75 @@ export class OverviewView {
     this.feed = new Feed(app);
     this.nemesis = new Nemesis(app, { hasList: false });
     this.starter = new Starter(app);
+    this.terminal = new Terminal(app, "");
     this.summary = element("p.lead#overview-summary");
+    this.drawing = element("div#drawing", this.overview.element);
+    this.useTitle = element("h2");
+    this.requests = new Keyed(
+      element("div.buttons"),
+      (system) => element("button.primary", { "data-send": system }),
+      (button, { line, label }) => {
+        set(setText(button, label), { title: line });
+        button.onclick = () => this.terminal.runLine(line);
+      },
+    ).inOrder();
+    this.use = element("section.box#use", this.useTitle, this.requests.parent);
     this.element = screen({
       heading: "Overview",
       beside: this.summary,
-      left: [element("div.stack#drawing", this.overview.element, legend()), this.starter.element],
-      right: [this.nemesis.element, this.feed.element],
+      left: [this.drawing, legend(), this.terminal.element],
+      right: [this.use, this.nemesis.element, this.feed.element],
     });
   }
 
   update(app) {
     const nodes = [...app.state.nodes.values()];
-    set(this.element, { "data-empty": nodes.length === 0 && app.live });
-    const serving = nodes.filter((each) => each.health === "serving").length;
-    const hosts = new Set(nodes.map((each) => each.host)).size;
-    const faulty = nodes.filter((each) => Object.keys(each.faults).length > 0).length;
-    setText(
-      this.summary,
-      app.state.at === 0
-        ? "Waiting for the console…"
-        : nodes.length === 0
-          ? "No system is running."
-          : `${some(nodes.length, "node")} on ${some(hosts, "host")}, ` +
-            (serving === nodes.length ? "all serving" : `${serving} serving`) +
-            `${faulty > 0 ? `, ${faulty} with injected faults` : ""}. ` +
-            "The tab of a system lets you use it.",
-    );
-    this.overview.update(app);
-    this.starter.update(app);
+    const running = systems(app.state);
+    const isEmpty = nodes.length === 0 && app.live;
+    set(this.element, { "data-empty": isEmpty });
+    setText(this.summary, app.state.at === 0 ? "Waiting for the console…" : summarize(app.state));
+    this.overview.update(app, WIDE.matches ? heightOf(this.drawing) : null);
+    this.offerRequests(app, running);
+    // The other systems fill an empty page, and make way once one is running.
+    const neighbor = isEmpty ? this.terminal.element : this.nemesis.element;
+    if (neighbor.nextSibling !== this.starter.element) neighbor.after(this.starter.element);
+    this.starter.update(app, { isCompact: !isEmpty });
     this.nemesis.update(nodes);
     this.feed.update();
   }
+
+  /** Shows a button for each running system, which runs the system's first example. */
+  offerRequests(app, running) {
+    const firstExample = (system) => text(list(app.definitions.get(system)?.examples)[0]);
+    const offered = running.filter(firstExample);
+    const isSingle = offered.length === 1;
+    const label = (system) => (isSingle ? "Send a request" : title(system));
+    this.use.hidden = offered.length === 0;
+    setText(this.useTitle, isSingle ? "Use it" : "Send a request to");
+    this.requests.show(
+      offered.map((system) => [system, { line: firstExample(system), label: label(system) }]),
+    );
+  }
+
+  close() {
+    this.terminal.close();
+  }
+}
+
+/** The size and the health of the cluster, in a sentence. */
+function summarize(state) {
+  const nodes = [...state.nodes.values()];
+  if (nodes.length === 0) return "No system is running.";
+  const [systemCount, hostCount] = [systems(state).length, sharedHosts(nodes).length];
+  let size = some(nodes.length, "node");
+  if (systemCount > 1) size += ` in ${systemCount} systems`;
+  else if (hostCount > 0) size += ` on ${hostCount} hosts`;
+  const serving = nodes.filter((node) => node.health === "serving").length;
+  const faulty = nodes.filter((node) => Object.keys(node.faults).length > 0).length;
+  const facts = [
+    size,
+    serving === nodes.length ? "all serving" : `${serving} serving`,
+    faulty > 0 && `${faulty} with injected faults`,
+  ];
+  return `${facts.filter(Boolean).join(", ")}. Open a system's tab to see it in detail.`;
 }

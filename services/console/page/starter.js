@@ -14,11 +14,12 @@ export class Starter {
     this.wanted = wanted;
     this.starting = new Set();
     const list = element("ul.offers");
+    this.heading = element("h2");
     this.status = element("p.soft#starter-status", { role: "status" });
     this.element = element(
       "section.starter#starter",
       { "aria-label": "Systems that are not running" },
-      element("div.row", element("h2", "Not running"), this.status),
+      element("div.row", this.heading, this.status),
       list,
     );
     this.cards = new Keyed(
@@ -26,16 +27,22 @@ export class Starter {
       (system, definition) => this.create(system, text(definition.about)),
       ({ button }, _definition, system) => {
         const verb = app.state.supervised ? "Start" : "How to start";
-        setText(button, this.starting.has(system) ? "Starting…" : verb);
-        set(button, { "aria-label": `${button.textContent} ${title(system)}` });
+        const isStarting = this.starting.has(system);
+        const action = isStarting ? "Starting…" : verb;
+        setText(button, this.isCompact && !isStarting ? title(system) : action);
+        set(button, { "aria-label": `${action} ${title(system)}` });
       },
     ).inOrder();
   }
 
   create(system, about) {
-    const button = element("button", { "data-start": system, onclick: () => this.start(system) });
+    const button = element("button", {
+      "data-start": system,
+      title: about,
+      onclick: () => this.start(system),
+    });
     const name = element("a", { href: `#/${system}` }, title(system));
-    const node = element("li.box", name, button, element("p.soft", { title: about }, about));
+    const node = element("li.box", name, button, element("p.soft", about));
     return { node, button };
   }
 
@@ -62,7 +69,11 @@ export class Starter {
     this.app.draw(false);
   }
 
-  update(app) {
+  /** With `isCompact`, each system has only a button. */
+  update(app, { isCompact = false } = {}) {
+    this.isCompact = isCompact;
+    this.element.classList.toggle("box", isCompact);
+    setText(this.heading, isCompact ? "Start another system" : "Not running");
     const running = systems(app.state).filter((system) => !this.starting.has(system));
     const offered = [...app.definitions].filter(
       ([system]) => this.wanted(system) && !running.includes(system),

@@ -30,7 +30,7 @@ import { Terminal } from "./terminal.js";
 import { list, text } from "/page/values.js";
 
 /** Matches while the parts of the screen stand side by side, as in style.css. */
-const WIDE = window.matchMedia("(min-width: 62rem)");
+export const WIDE = window.matchMedia("(min-width: 62rem)");
 /** How often the panel of each system has failed to load. */
 const failures = new Map();
 

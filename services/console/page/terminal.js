@@ -11,6 +11,7 @@ const LINES_LIMIT = 500;
 const RUNNING_LIMIT = 4;
 
 export class Terminal {
+  /** Commands that do not start with `ensemble` go to `system`, which may be empty. */
   constructor(app, system) {
     this.app = app;
     this.system = system;
@@ -20,7 +21,7 @@ export class Terminal {
     this.files = async () => ({});
     this.line = element("input#command-line", {
       "aria-label": "Command line, as in a terminal",
-      placeholder: `ensemble ${system} …`,
+      placeholder: `ensemble ${system || "SYSTEM"} …`,
       autocomplete: "off",
       spellcheck: "false",
     });
@@ -49,6 +50,14 @@ export class Terminal {
     this.line.value = joined(["ensemble", this.system, ...words]);
   }
 
+  /** Writes a whole command into the command line, and runs it. */
+  async runLine(line) {
+    this.line.value = line;
+    const [, system, ...words] = split(line);
+    const controller = new AbortController();
+    await this.attempt(controller, () => this.run(words, { system, signal: controller.signal }));
+  }
+
   /** Runs the command line, or cancels it if it is running. */
   async submit() {
     if (this.typed) return this.typed.abort();
@@ -57,6 +66,7 @@ export class Terminal {
     const typed = (this.typed = new AbortController());
     setText(this.button, "Cancel");
     await this.attempt(typed, async () => {
+      if (!system) throw new Error("Begin the command with `ensemble` and the name of a system.");
       await this.run(words, { system, signal: typed.signal, files: await this.files() });
     });
     this.typed = null;

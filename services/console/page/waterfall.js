@@ -267,7 +267,7 @@ export class Waterfall {
 
   /** The steps of the path as points. */
   steps() {
-    const places = this.overview.layout?.places;
+    const { places } = this.overview;
     if (!places) return [];
     return path(this.spans, this.app.state)
       .slice(0, 120)

@@ -10,7 +10,7 @@
 //! | `messages` | the JSON that the page receives |
 //! | `logs` | the last log lines of each process |
 //! | `traces` | receives, stores, searches and forwards spans |
-//! | `web` | the HTTP interface, which includes that of the simulator |
+//! | `web` | the HTTP interface, which includes that of the simulator, and the Traffic switch |
 //! | `limits` | bounds for strings and numbers |
 //!
 //! All input from other processes is untrusted: sizes are bounded, strings are shown as text, and

@@ -154,6 +154,8 @@ pub(crate) struct Snapshot<'a> {
     pub(crate) oldest: u64,
     /// Whether the page can start and stop processes.
     pub(crate) supervised: bool,
+    /// Whether the console sends example requests.
+    pub(crate) is_traffic_on: bool,
 }
 
 /// The changes since the previous frame.
@@ -176,6 +178,9 @@ pub(crate) struct Frame<'a> {
     pub(crate) logs: BTreeMap<String, u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) spans: Option<Stats>,
+    /// The new position of the Traffic switch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) is_traffic_on: Option<bool>,
 }
 
 /// A server-sent event with its JSON, encoded once for all viewers.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chassis::client::channel::{is_address, needs_tls};
-use chassis::{Chassis, Environment, Role, Services, Settings as _};
+use chassis::{Chassis, Environment, Role, Services, Settings as _, Switch};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -46,6 +46,9 @@ chassis::settings! {
         token: Option<String> = "",
         /// Memory for the history, in mebibytes. It covers at most the last ten minutes.
         history_mib: usize = "8",
+        /// Whether the Traffic switch is on from the start: `on` or `off`. It sends each running
+        /// system up to two example requests per second.
+        traffic: Switch = "off",
         /// The control socket of `ensemble up`, which sets this. With it, the page can start, stop
         /// and kill processes.
         supervisor: Option<String> = "",
@@ -79,6 +82,7 @@ struct Config {
     targets: Vec<Target>,
     token: Option<String>,
     history_bytes: usize,
+    is_traffic_on: bool,
     supervisor: Option<PathBuf>,
 }
 
@@ -114,7 +118,17 @@ impl Config {
         ensure!((1..=1024).contains(&mebibytes), "CONSOLE_HISTORY_MIB={mebibytes}: use 1 to 1,024");
         let history_bytes = mebibytes << 20;
         let supervisor = settings.supervisor.map(PathBuf::from);
-        Ok(Self { address, traces, forward, targets, token, history_bytes, supervisor })
+        let is_traffic_on = settings.traffic == Switch::On;
+        Ok(Self {
+            address,
+            traces,
+            forward,
+            targets,
+            token,
+            history_bytes,
+            is_traffic_on,
+            supervisor,
+        })
     }
 }
 
@@ -198,6 +212,8 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
         forwarder.clone(),
         config.supervisor.clone(),
     );
+    console.state().is_traffic_on = config.is_traffic_on;
+    web::spawn_senders(&console);
     let (statuses, received) = mpsc::channel(1);
     if let Some(socket) = config.supervisor {
         tokio::spawn(watch_supervisor(socket, statuses));
@@ -286,6 +302,7 @@ mod tests {
             forward: None,
             token: None,
             history_mib: 8,
+            traffic: Switch::Off,
             supervisor: None,
         }
     }

@@ -103,6 +103,10 @@ pub(crate) struct ClusterState {
     pub(crate) nodes: Nodes,
     /// Whether the console runs under `ensemble up`.
     pub(crate) supervised: bool,
+    /// Whether the console sends example requests.
+    pub(crate) is_traffic_on: bool,
+    /// The position of the Traffic switch in the last frame.
+    was_traffic_on: bool,
     /// The key of the node at each address.
     keys: BTreeMap<Arc<str>, String>,
     /// The message counts by node key.
@@ -393,16 +397,30 @@ impl ClusterState {
         let events = std::mem::take(&mut self.events);
         let actions = std::mem::take(&mut self.actions);
         let logs = self.logs.changed(at);
+        let is_traffic_on = Some(self.is_traffic_on).filter(|is_on| *is_on != self.was_traffic_on);
+        self.was_traffic_on = self.is_traffic_on;
         let is_unchanged =
             nodes.is_empty() && gone.is_empty() && events.is_empty() && actions.is_empty();
         let has_same_checks = guarantees.is_empty() && retired.is_empty();
-        if is_unchanged && has_same_checks && logs.is_empty() && spans.is_none() {
+        let has_same_status = spans.is_none() && is_traffic_on.is_none();
+        if is_unchanged && has_same_checks && has_same_status && logs.is_empty() {
             return None;
         }
         self.number += 1;
         let number = self.number;
-        let frame =
-            Frame { at, number, nodes, gone, events, guarantees, retired, actions, logs, spans };
+        let frame = Frame {
+            at,
+            number,
+            nodes,
+            gone,
+            events,
+            guarantees,
+            retired,
+            actions,
+            logs,
+            spans,
+            is_traffic_on,
+        };
         let frame = EncodedFrame::new("frame", number, &frame);
         if self.history.oldest().is_none() {
             // The history needs a snapshot before its first frame. If it was emptied for lack of
@@ -470,7 +488,9 @@ impl ClusterState {
         let spans = self.spans;
         let logs = self.logs.last();
         let supervised = self.supervised;
-        let snapshot = Snapshot { at, nodes, guarantees, spans, logs, oldest, supervised };
+        let is_traffic_on = self.is_traffic_on;
+        let snapshot =
+            Snapshot { at, nodes, guarantees, spans, logs, oldest, supervised, is_traffic_on };
         EncodedFrame::new("snapshot", self.number, &snapshot)
     }
 

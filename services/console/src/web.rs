@@ -1,6 +1,7 @@
 //! The HTTP interface of the page: its files, the event stream, the history, commands and faults.
 
 mod control;
+mod example_traffic;
 mod files;
 mod idempotency;
 mod run;
@@ -30,6 +31,7 @@ use proto::ensemble::observe::v1::LogLevel;
 use serde::Deserialize;
 use tokio::sync::{Semaphore, watch};
 
+pub(crate) use self::example_traffic::spawn_senders;
 pub(crate) use self::session::{Login, Session};
 use crate::fleet::Report;
 use crate::state::ClusterState;
@@ -168,6 +170,7 @@ pub(crate) fn pages(console: &Console) -> Router {
         .route("/faults", post(control::inject_fault))
         .route("/control", post(control::control))
         .route("/run", post(run::run))
+        .route("/traffic", post(example_traffic::switch))
         .route("/systems", get(run::systems))
         .route("/traces", get(traces::list))
         .route("/traces/{id}", get(traces::get))

@@ -56,10 +56,18 @@ pub(super) struct RunRequest {
 }
 
 /// Runs commands with the nodes that the console observes and the files that the browser sent.
-struct Browser {
+pub(super) struct Browser {
     nodes: Vec<(String, Node)>,
     files: BTreeMap<String, Vec<u8>>,
     console: Console,
+}
+
+impl Browser {
+    /// Creates a frontend without files, for the nodes that are reachable now.
+    pub(super) fn new(console: &Console) -> Self {
+        let nodes = reachable(&console.state().nodes);
+        Self { nodes, files: BTreeMap::new(), console: console.clone() }
+    }
 }
 
 fn reachable(nodes: &Nodes) -> Vec<(String, Node)> {
@@ -161,8 +169,7 @@ pub(super) async fn run(
     else {
         return reject(StatusCode::TOO_MANY_REQUESTS, "too many commands are running; retry soon");
     };
-    let nodes = reachable(&console.state().nodes);
-    let execution = match start(&request, Browser { nodes, files, console: console.clone() }) {
+    let execution = match start(&request, Browser { files, ..Browser::new(&console) }) {
         Ok(execution) => execution,
         Err(reason) => return reject(StatusCode::BAD_REQUEST, &format!("{reason:#}")),
     };

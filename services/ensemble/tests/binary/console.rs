@@ -195,6 +195,26 @@ fn page_starts_a_system_and_lists_the_faults_of_the_terminal() {
 }
 
 #[test]
+fn traffic_runs_without_a_browser_and_is_not_listed_as_a_users_action() {
+    let mut sandbox = Sandbox::new();
+    sandbox.variables.push(("CONSOLE_TRAFFIC".to_owned(), "on".to_owned()));
+    sandbox.up(&["raft", "--nodes", "1"]);
+    eventually("the traffic writes its key", || {
+        sandbox.run(&["raft", "get", "ensemble-traffic"]).status.success().then_some(())
+    });
+    let console = Console::of(&sandbox);
+    let mut events = console.events();
+    assert_eq!(events.next().expect("a snapshot")["is_traffic_on"], true);
+    eventually("a request has ended", || {
+        console.get("/traces?text=(traffic)").1.contains("trace_id").then_some(())
+    });
+    assert_eq!(console.post("/traffic", &json!({ "is_on": false })).0, 200);
+    assert!(events.any(|frame| frame["is_traffic_on"] == false), "other viewers are told");
+    let (_, history) = console.get("/history");
+    assert!(!history.contains("raft put"), "{history}");
+}
+
+#[test]
 fn console_follows_nodes_that_are_added_by_the_page_or_by_hand() {
     let mut sandbox = Sandbox::new();
     sandbox.up(&["raft", "--nodes", "1"]);

@@ -18,6 +18,11 @@ const AXE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/axe.m
 /// Width and height of a phone, a laptop and a 4K screen.
 const SCREENS: [(u32, u32); 3] = [(360, 740), (1400, 900), (3840, 2160)];
 
+/// The space for a page in a browser on a small laptop, a common laptop and a desktop monitor.
+const WINDOWS: [(u32, u32); 3] = [(1280, 650), (1536, 730), (1920, 950)];
+/// Returns the nodes of which a part is cut off, and the output of commands if it is out of sight.
+const CUT_OFF: &str = include_str!("cut_off.js");
+
 /// A command of each system, and a part of its output.
 const COMMANDS: [(&str, &str, &str); 3] = [
     ("overlay", "overlay forward hello", "processed"),
@@ -28,9 +33,13 @@ const COMMANDS: [(&str, &str, &str); 3] = [
 pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     cluster.start_console(&[]);
     page.open(&cluster.console.address);
-    page.expect_text("#overview-summary", "18 nodes on 1 host, all serving");
+    page.expect_text("#overview-summary", "18 nodes in 3 systems, all serving");
     fill_views(page);
     check_guarantees(cluster, page);
+    for view in ["overview", "trace"] {
+        visit(page, view);
+        assert_nodes_are_whole(page, view);
+    }
     let has_screenshots = std::env::args().len() == 2;
     let mut problems = String::new();
     for (width, height) in SCREENS {
@@ -57,6 +66,19 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     check_forced_colours(page);
     page.chromium("Emulation.setEmulatedMedia", &json!({ "features": [] }));
     assert!(problems.is_empty(), "{problems}");
+}
+
+/// Asserts that the current view shows all of its nodes whole, in each of the [`WINDOWS`].
+#[track_caller]
+pub(crate) fn assert_nodes_are_whole(page: &Page, name: &str) {
+    page.expect("svg [data-node]");
+    for (width, height) in WINDOWS {
+        page.resize(width, height);
+        // The nodes glide to their new positions.
+        let what = format!("{name} at {width}×{height} cuts nothing off");
+        page.run_frames(3);
+        page.wait_until_empty(&what, CUT_OFF);
+    }
 }
 
 /// Chooses `light` or `dark`, and ends the animations, which change colours.

@@ -23,6 +23,7 @@ mod sandbox;
 mod session;
 mod simulator;
 mod site;
+mod stale_views;
 mod student;
 mod systems;
 mod tasks;
@@ -39,7 +40,7 @@ use crate::page::Page;
 
 type Scenario = fn(&mut Cluster, &mut Page);
 
-const SCENARIOS: [(&str, Scenario); 10] = [
+const SCENARIOS: [(&str, Scenario); 11] = [
     ("every_view_is_readable_and_accessible_on_every_screen", appearance::test),
     ("overview_shows_all_processes_and_injects_faults_by_keyboard", overview::test),
     ("page_recovers_from_cut_responses_and_a_restart", outage::test),
@@ -48,6 +49,7 @@ const SCENARIOS: [(&str, Scenario); 10] = [
     ("chord_view_draws_lookups_with_exact_64_bit_ids", chord::test),
     ("tasks_view_filters_tasks_follows_output_and_edits_schedules", tasks::test),
     ("simulator_steps_through_lessons_and_takes_actions", simulator::test),
+    ("stale_views_are_not_drawn_as_violations", stale_views::test),
     ("untrusted_text_never_becomes_markup", untrusted::test),
     ("login_requires_the_token", session::test),
 ];

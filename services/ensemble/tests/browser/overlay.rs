@@ -66,6 +66,8 @@ fn forward(cluster: &Cluster, page: &Page) {
         page.run_frames(30);
         (page.run(HAVE_MOVED, &[]) == true).then_some(())
     });
+    cluster.sandbox.succeed(&["overlay", "forward", "--team", "green", "hello"]);
+    page.expect_text("#overlay-last", "through A, B, C.");
     // A new page shows earlier commands.
     page.reload();
     page.expect_text("#overlay-feed", "one two three");

@@ -10,30 +10,31 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     nodes_come_and_go(cluster, page);
     cluster.start_console(&[]);
     page.open(&cluster.console.address);
-    page.expect_text("#overview-summary", "18 nodes on 1 host, all serving");
+    page.expect_text("#overview-summary", "18 nodes in 3 systems, all serving");
     for system in ["overlay", "raft", "chord"] {
         page.expect(&format!("[data-tab={system}]"));
     }
-    page.wait_until(
-        "every node is in the box of its system, and every system in the box of its host",
-        "const box = (css) => document.querySelector(css).getBoundingClientRect();
-         const inside = (a, b) => a.left >= b.left && a.right <= b.right && a.top >= b.top
-           && a.bottom <= b.bottom;
-         const host = box(`[data-box='host 127.0.0.1'] > rect`);
-         const glyphs = [...document.querySelectorAll('#overview .glyph')];
-         return glyphs.length === 18 && glyphs.every((glyph) => {
-           const system = glyph.dataset.node.split('/')[0];
-           const group = box(`[data-box='group 127.0.0.1 ${system}'] > rect`);
-           const body = glyph.querySelector('.glyph-body').getBoundingClientRect();
-           return inside(body, group) && inside(group, host);
-         });",
-        &[],
-    );
+    for (nodes, name) in [
+        (&["overlay/A", "overlay/B", "overlay/D"][..], "overlay host 1"),
+        (&["overlay/C", "overlay/E", "overlay/F"], "overlay host 2"),
+        (&["raft/1", "raft/2", "raft/3", "raft/4", "raft/5"], "raft"),
+    ] {
+        page.wait_until(
+            "the nodes are in their box",
+            "const box = (css) => document.querySelector(css).getBoundingClientRect();
+             const outer = box(`[data-box='${arguments[1]}'] > rect`);
+             return arguments[0].map((key) => box(`#overview [data-node='${key}'] .glyph-body`))
+               .every((body) => body.left >= outer.left && body.right <= outer.right
+                 && body.top >= outer.top && body.bottom <= outer.bottom);",
+            &[json!(nodes), json!(name)],
+        );
+    }
     check_roles(page);
     stop(cluster, page);
     // With the overlay alone, the order of the keyboard focus is known.
     cluster.start_console(&[("CONSOLE_NODES", &cluster.nodes("overlay-"))]);
     page.open(&cluster.console.address);
+    page.expect_text("#overview-summary", "6 nodes on 2 hosts");
     faults::test_fault_menu(cluster, page);
     faults::test_lost_console(cluster, page);
 }
@@ -58,7 +59,7 @@ fn nodes_come_and_go(cluster: &mut Cluster, page: &mut Page) {
     page.expect("[data-tab=raft]");
     drop(first);
     page.expect("#overview [data-node='raft/8'][data-health=unreachable]");
-    page.expect_text("#overview-summary", "1 node on 1 host, 0 serving");
+    page.expect_text("#overview-summary", "1 node, 0 serving");
     let _second = cluster.start_extra_node("9");
     page.expect("#overview [data-node='raft/9'][data-health=serving]");
     page.expect_gone("#overview [data-node='raft/8']");

@@ -83,6 +83,15 @@ impl Page {
         value
     }
 
+    /// Waits until a function body returns an empty list, and reports the last list otherwise.
+    #[track_caller]
+    pub(crate) fn wait_until_empty(&self, what: &str, body: &str) {
+        let is_empty = format!("return (() => {{ {body} }})().length === 0;");
+        if self.run_async(&WAIT_UNTIL.replace("BODY", &is_empty), &[json!(TIMEOUT_MS)]).is_null() {
+            self.fail(&format!("timeout: {what}: {}", self.run(body, &[])));
+        }
+    }
+
     /// Waits until an element is visible.
     #[track_caller]
     pub(crate) fn expect(&self, css: &str) {

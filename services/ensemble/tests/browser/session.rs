@@ -27,9 +27,9 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.click("#login-submit");
     page.expect_gone("dialog#login[open]");
     page.expect_text("#connection", "Live");
-    page.expect_text("#overview-summary", "1 node on 1 host, all serving");
+    page.expect_text("#overview-summary", "1 node, all serving");
     page.reload();
-    page.expect_text("#overview-summary", "1 node on 1 host, all serving");
+    page.expect_text("#overview-summary", "1 node, all serving");
     assert_eq!(page.count("dialog#login[open]"), 0, "the session survives a reload");
     page.click("#overview [data-node='raft/9']");
     page.click("#node-details");

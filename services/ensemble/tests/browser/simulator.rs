@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use crate::appearance::inspect;
+use crate::appearance::{assert_nodes_are_whole, inspect};
 use crate::cluster::Cluster;
 use crate::page::{Page, keys};
 use crate::student;
@@ -57,6 +57,8 @@ fn step_through_lesson(
         page.press(if at == 0 { "" } else { keys::RIGHT });
         assert_eq!(sentence(page), *expected, "{system} {name}");
     }
+    assert_nodes_are_whole(page, system);
+    page.resize(1400, 900);
     for scheme in ["dark", "light"] {
         let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
         page.chromium("Emulation.setEmulatedMedia", &json!({ "features": features }));

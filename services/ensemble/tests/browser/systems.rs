@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use crate::appearance::{inspect, set_scheme};
+use crate::appearance::{assert_nodes_are_whole, inspect, set_scheme};
 use crate::page::Page;
 use crate::sandbox::{Sandbox, eventually};
 
@@ -18,6 +18,11 @@ const OUT_OF_SIGHT: &str = "
 const POSITIONS: &str = "
     return [...document.querySelectorAll('#drawing, #drawing .picture, .screen .box, #run')]
       .map((it) => it.getBoundingClientRect()).map((box) => [box.x, box.y, box.width]);";
+/// Whether a trace with this text has no errors.
+const HAS_SUCCEEDED: &str = "
+    fetch(`/traces?${new URLSearchParams({ text: arguments[0] })}`)
+      .then((response) => response.json())
+      .then(({ traces }) => arguments[1](traces.some((trace) => trace.errors === 0)));";
 const ALL_SERVE: &str = "
     return document.querySelectorAll('.chip[data-health=serving]:not([data-faulty])').length
       === arguments[0];";
@@ -30,6 +35,7 @@ pub(crate) fn test(page: &mut Page, system: &str) {
     page.click(&format!("[data-start={system}]"));
     page.expect(&format!("main[data-view={system}] .action"));
     wait_until_all_serve(&sandbox, page);
+    use_overview(page, system);
     run_examples(page);
     let actions = page.count(".action");
     assert!((2..=3).contains(&actions), "{actions} main actions");
@@ -50,6 +56,7 @@ pub(crate) fn test(page: &mut Page, system: &str) {
     stop_and_partition(&sandbox, page, &service);
     succeed("the first action, after the faults", || run_action(page, 1));
     check_appearance(page, system);
+    assert_nodes_are_whole(page, system);
     page.visit("guarantees");
     let first = page.expect_text("#guarantees .tag", "");
     assert_eq!(first.to_lowercase(), system, "the running system is listed first");
@@ -81,6 +88,28 @@ fn run_action(page: &Page, number: u64) -> Option<String> {
     page.expect_gone(".action[aria-busy]");
     page.expect("#command-output span");
     printed_error(page)
+}
+
+/// The first page sends a request, and its Traffic switch sends all of the system's own.
+fn use_overview(page: &Page, system: &str) {
+    page.visit("overview");
+    succeed("the overview's request", || {
+        page.click(&format!("[data-send={system}]"));
+        page.expect("#command-output span");
+        printed_error(page)
+    });
+    assert_nodes_are_whole(page, "the overview");
+    page.resize(1440, 900);
+    page.click("#traffic:not(:checked)");
+    let mut all = catalog::COMMANDS.iter();
+    let commands = all.find(|commands| commands.definition().get_name() == system);
+    for line in commands.expect("it has commands").examples.traffic {
+        let text = format!("{} (traffic)", line.trim_start_matches("ensemble "));
+        eventually(&text, || (page.run_async(HAS_SUCCEEDED, &[json!(text)]) == true).then_some(()));
+    }
+    page.click("#traffic:checked");
+    page.expect("#traffic:not(:checked)");
+    page.visit(system);
 }
 
 fn run_examples(page: &Page) {

@@ -1,4 +1,5 @@
-// Breaks and repairs nodes. Each function rejects with an Error whose message is for the user.
+// Breaks and repairs nodes, and switches the traffic. Each function rejects with an Error whose
+// message is for the user.
 
 import { atMostOnce, postJson } from "./http.js";
 
@@ -13,6 +14,9 @@ export const injectFault = (node, fault) => change("/faults", { node, ...fault }
  * @param {string} name
  */
 export const control = (verb, name) => change("/control", { verb, name });
+
+/** Turns the console's example requests on or off. */
+export const switchTraffic = (isOn) => postJson("/traffic", { is_on: isOn });
 
 /** The reason why a node accepts no faults now, or "". */
 export function faultsUnavailable(app, node) {

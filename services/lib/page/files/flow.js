@@ -92,10 +92,12 @@ export class Diagram {
     const items = figures.map(([value, words]) => element("li", element("b", value), " ", words));
     patch(this.figures, items);
     patch(this.shapes, shapes);
+    // In a low window, a full-size node would cover the text of the one above it.
+    const radius = this.height < 24 * this.rem ? 1.42 : 1.6;
     const look = ({ node, at, role, detail, isSmall }) =>
       liveLook(this.app, node, {
         at,
-        radius: unit() * (isSmall ? 0.85 : 1.6),
+        radius: unit() * (isSmall ? 0.85 : radius),
         lines: isSmall ? 0 : 2,
         ...(isDown(node) ? { role: "down" } : { role, detail }),
       });

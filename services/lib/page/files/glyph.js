@@ -3,7 +3,7 @@
 
 import { Keyed, badge, iconPath, patch, setText, set, svg, unit } from "./dom.js";
 import { truncate, short, words } from "./format.js";
-import { conditionOf, leads, activeFaults, roleOf } from "./state.js";
+import { conditionOf, isStaleLeader, leads, activeFaults, roleOf } from "./state.js";
 
 /**
  * @typedef {object} Look How a node is drawn.
@@ -35,7 +35,9 @@ export const HEALTH_OF_STATUS = { up: "serving", paused: "not_serving", down: "u
  * @returns {Look}
  */
 export function liveLook(app, node, look) {
-  const { role = roleOf(node), detail = "" } = look;
+  const { role: claimed = roleOf(node), detail = "" } = look;
+  const isStale = claimed === roleOf(node) && isStaleLeader(app.state, node);
+  const role = isStale ? "stale leader" : claimed;
   const { key, health, label, service, address } = node;
   const name = look.radius < unit() ? (/\d+$/.exec(label)?.[0] ?? label.slice(0, 3)) : label;
   return {
@@ -47,7 +49,7 @@ export function liveLook(app, node, look) {
     detail: short(detail, 20),
     faults: activeFaults(node, app.now),
     facts: [service, words(role), conditionOf(node), address],
-    isLeader: leads(node) && health !== "unreachable",
+    isLeader: leads(app.state, node),
     isSelected: app.chosen === key,
   };
 }
@@ -223,7 +225,7 @@ export function walk(root, glyphs) {
       const along = dx * direction[0] + dy * direction[1];
       const across = Math.abs(dx * direction[1]) + Math.abs(dy * direction[0]);
       if (along <= 1) continue;
-      const cost = along + across * 2;
+      const cost = along + across * 5;
       if (cost < minCost) [best, minCost] = [glyph, cost];
     }
     if (best) focus(best, glyphs());

@@ -21,6 +21,7 @@ export const emptyState = () => ({
   number: 0,
   oldest: 0,
   supervised: false,
+  isTrafficOn: false,
   nodes: new Map(),
   guarantees: new Map(),
   logs: new Map(),
@@ -109,6 +110,7 @@ export function applySnapshot(state, raw) {
     at: number(given.at, state.at),
     oldest: number(given.oldest, number(given.at)),
     supervised: given.supervised === true,
+    isTrafficOn: given.is_traffic_on === true,
     nodes,
     guarantees,
     logs: newest(given.logs),
@@ -171,6 +173,7 @@ export function applyFrame(state, raw) {
     next.actions = [...state.actions, ...actions].slice(-ACTIONS_LIMIT);
   }
   if (given.logs) next.logs = new Map([...state.logs, ...newest(given.logs)]);
+  if (typeof given.is_traffic_on === "boolean") next.isTrafficOn = given.is_traffic_on;
   if (given.spans) next.stats = record(given.spans);
   return next;
 }
@@ -202,8 +205,24 @@ export const conditionOf = (each) =>
     ["finished", "has exited"],
   ]).get(each.process) ?? HEALTH[each.health];
 
-/** Whether a node is a leader or an entry point for requests. */
-export const leads = (each) => ["leader", "active"].includes(record(each.view).role);
+/** The host of a node. A node that names its own is right even if all run on one machine. */
+export const hostOf = (each) =>
+  number(each.view?.host) > 0 ? `host ${each.view.host}` : each.host;
+
+const claimsToLead = (each) =>
+  each.health !== "unreachable" && ["leader", "active"].includes(each.view?.role);
+const termOf = ({ view }) => number(view.term ?? view.epoch);
+
+/**
+ * Whether a node claims to lead although another one leads in a later term or epoch. Either its
+ * view is a moment older than the other's, or it has not heard the news. Neither is a violation.
+ */
+export const isStaleLeader = (state, each) =>
+  claimsToLead(each) &&
+  nodesOf(state, each.system).some((other) => claimsToLead(other) && termOf(other) > termOf(each));
+
+/** Whether a node is the current leader, or the entry point for requests. */
+export const leads = (state, each) => claimsToLead(each) && !isStaleLeader(state, each);
 
 /** The active faults of a node, each as [icon, words]. */
 export function activeFaults(each, now) {

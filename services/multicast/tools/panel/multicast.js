@@ -148,11 +148,11 @@ export class Drawing {
 
   draw(nodes, width) {
     const size = unit();
-    // Each node also has a row of 2.7 rem in the table of queues.
-    const room = (this.app.drawingHeight / size - 2.4) / nodes.length - 2.7;
+    // Each node also has a row of 2.5 rem in the table of queues.
+    const room = (this.app.drawingHeight / size - 2.7) / nodes.length - 2.5;
     const radius = size * (nodes.length > CROWD ? 0.75 : 1);
     const gap = clamp(size * room, radius * 2.1, size * 4.5);
-    const [left, top, height] = [size * 3.4, gap / 2 + size * 0.3, gap * nodes.length + size * 0.6];
+    const [left, top, height] = [size * 3.4, gap / 2 + size * 0.5, gap * nodes.length + size * 0.9];
     const lanes = nodes.map((node, at) => ({ name: node.key, at: top + at * gap }));
     const { messages, clocks } = latestThatFit(
       [...this.messages.values()],

@@ -14,14 +14,12 @@ export function graph(nodes, width, maxHeight, unit) {
   const step = clamp(width / widest, unit * 7.2, unit * 15);
   // A narrow card has its role under its name.
   const isNarrow = step < unit * 13;
-  const card = {
-    width: Math.min(unit * 13, step - unit * 0.8),
-    height: unit * (isNarrow ? 7.2 : 5.8),
-    isNarrow,
-  };
-  const gap = clamp((maxHeight - 3 * card.height - unit * 2.4) / 2, unit * 2, unit * 8);
+  const card = { width: Math.min(unit * 13, step - unit * 0.8), isNarrow };
+  const heightOf = (layer) => Math.max(0, ...layer.map((node) => cardHeight(node, isNarrow, unit)));
+  const cardsHeight = layers.reduce((sum, layer) => sum + heightOf(layer), 0);
+  const gap = clamp((maxHeight - cardsHeight - unit * 2.4) / 2, unit * 1.6, unit * 8);
   const positions = new Map();
-  let y = card.height / 2 + unit * 0.9;
+  let top = unit * 0.9;
   for (const layer of layers.filter((each) => each.length > 0)) {
     const spacing =
       layer.length <= maxPerRow ? clamp(width / layer.length, step, step * 1.6) : step;
@@ -30,15 +28,19 @@ export function graph(nodes, width, maxHeight, unit) {
       maxPerRow,
       width,
       layer.length === 1 ? step : spacing,
-      card.height + unit * 1.6,
-      y,
+      heightOf(layer) + unit * 1.6,
+      top + heightOf(layer) / 2,
     );
     byParent(layer, nodes).forEach((node, index) => positions.set(node.key, rowPositions[index]));
-    y = rowPositions.at(-1).y + card.height + gap;
+    top = rowPositions.at(-1).y + heightOf(layer) / 2 + gap;
   }
-  const height = y - gap + unit * 1.5 - card.height / 2;
+  const height = top - gap + unit * 1.5;
   return { width, height, card, positions, edges: edgesOf(nodes) };
 }
+
+/** Only a node with a queue needs room for a second bar. */
+export const cardHeight = (node, isNarrow, unit) =>
+  unit * (4.2 + (isNarrow ? 1.2 : 0) + (node.view?.queue_limit > 0 ? 1.6 : 0));
 
 /** Whether a node counts its neighbour as down. */
 export const seesDown = (from, to) =>

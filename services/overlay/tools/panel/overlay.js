@@ -5,15 +5,17 @@ import { fetchJson } from "/page/http.js";
 import { Keyed, badge, element, setText, set, svg, unit, widthOf } from "/page/dom.js";
 import { count, span, truncate, words } from "/page/format.js";
 import { Flights } from "/page/flights.js";
-import { graph, seesDown } from "./graph.js";
+import { cardHeight, graph, seesDown } from "./graph.js";
 import { extent, path, tree } from "/page/spans.js";
-import { activeFaults, nodesOf, roleOf, isPartitioned } from "/page/state.js";
+import { activeFaults, hostOf, nodesOf, roleOf, isPartitioned } from "/page/state.js";
 import { clamp, list, number, record, text } from "/page/values.js";
 import { enter, leave, walk } from "/page/glyph.js";
 
 const HOP_MS = 480;
+/** Each process exports its spans once per second. */
+const SPANS_DELAY_MS = 1500;
 /** The room for the text about the last request and for the legend, in rem. */
-const TEXT_HEIGHT = 5.6;
+const TEXT_HEIGHT = 4.4;
 
 const INTRODUCTION =
   "Click Forward to send a request. The leader forwards it to the team leaders, and they to " +
@@ -129,7 +131,8 @@ export class Drawing {
 
   draw(shapes, node) {
     const position = this.layout.positions.get(node.key);
-    const { width, height, isNarrow } = this.layout.card;
+    const { width, isNarrow } = this.layout.card;
+    const height = cardHeight(node, isNarrow, unit());
     const faults = activeFaults(node, this.app.now);
     const faultText = faults.map(([, description]) => description).join("; ");
     const chosen = this.app.chosen === node.key;
@@ -165,14 +168,14 @@ export class Drawing {
     setText(
       shapes.role,
       truncate(
-        isNarrow ? words(roleOf(node)) : `${words(roleOf(node))} · ${text(view.team, "no team")}`,
+        isNarrow ? words(roleOf(node)) : `${words(roleOf(node))} · ${hostOf(node)}`,
         isNarrow ? 12 : Math.floor(width / (size * 0.5)),
       ),
     );
     const [queued, limit] = [number(view.queued), number(view.queue_limit)];
     const place = { x: left + size * 0.7, width: width - size * 1.4, size };
     fillBar(shapes.queue, queued, limit, { ...place, y: head + size * 1.4 });
-    const below = head + size * (limit > 0 || queued > 0 ? 3 : 2);
+    const below = head + size * (limit > 0 ? 3 : 1.4);
     fillBar(shapes.active, number(view.active), number(view.active_limit), { ...place, y: below });
     set(shapes.fault, { x: 0, y: -top + size * 1.1, "text-anchor": "middle" });
     setText(
@@ -189,7 +192,8 @@ export class Drawing {
       shapes.mark.replaceChildren(...(faults.length > 0 ? badge(faults[0][0]) : []));
     }
     const load = `${count(view.queued)} queued, ${count(view.active)} active`;
-    const label = `overlay ${node.name}, ${words(roleOf(node))}, ${words(node.health)}, ${load}`;
+    const role = `${words(roleOf(node))}, team ${text(view.team, "unknown")}`;
+    const label = `overlay ${node.name}, ${role}, ${words(node.health)}, ${load}`;
     set(shapes.node, {
       "data-health": node.health,
       "data-team": text(view.team),
@@ -248,11 +252,7 @@ export class Drawing {
         height: this.layout.height,
       });
     }
-    const last = app.state.actions.findLast(
-      (it) => it.system === "overlay" && it.response.visits,
-    )?.response;
-    this.hops = hops(last);
-    setText(this.summary, last ? `${describe(last)} ${explain(last)}` : INTRODUCTION);
+    this.showLastRequest(app);
     const byKey = new Map(nodes.map((each) => [each.key, each]));
     this.keyedEdges.show(
       [...this.layout.edges].map(([id, [one, other]]) => [
@@ -266,6 +266,26 @@ export class Drawing {
     this.animate(app, jumped);
   }
 
+  /** Describes the last request: a command of the console, or another client's traced request. */
+  showLastRequest({ state, now }) {
+    const action = state.actions.findLast(
+      (each) => each.system === "overlay" && each.response.visits,
+    );
+    const { traced } = this;
+    if (traced && traced.at <= now && traced.at > number(action?.at)) {
+      this.hops = traced.steps;
+      const names = traced.steps.map(([, name]) => name).join(", ");
+      setText(
+        this.summary,
+        `The last request took ${span(traced.took)} through ${truncate(names, 60)}.`,
+      );
+      return;
+    }
+    const last = action?.response;
+    this.hops = hops(last);
+    setText(this.summary, last ? `${describe(last)} ${explain(last)}` : INTRODUCTION);
+  }
+
   /** Animates new actions and traces. */
   animate({ state, live }, jumped) {
     if (this.knownActions !== state.actions) {
@@ -277,7 +297,6 @@ export class Drawing {
         this.fly(hops(action.response));
       }
     }
-    // The first list has only old traces, which are not animated.
     const received = number(state.stats?.received);
     if (!live || this.polling || this.received === received) return;
     this.received = received;
@@ -289,15 +308,17 @@ export class Drawing {
     if (document.hidden) return;
     this.polling = true;
     try {
-      const found = list(
-        record(await fetchJson("/traces?service=overlay-leader&limit=3")).traces,
-      ).map(record);
-      const fresh = found
+      const query = "service=overlay-leader&text=Forward&limit=8";
+      const found = list(record(await fetchJson(`/traces?${query}`)).traces).map(record);
+      // A path would lack the processes whose spans have not arrived yet.
+      const settled = found.filter((each) => number(each.start) < this.app.now - SPANS_DELAY_MS);
+      if (settled.length < found.length) this.received = null;
+      const fresh = settled
         .map((each) => text(each.trace_id))
         .filter((id) => id && !this.seen.has(id));
       for (const id of fresh) this.seen.add(id);
       if (this.seen.size > 500) this.seen = new Set([...this.seen].slice(-100));
-      if (this.hasPolled) for (const id of fresh.slice(0, 2)) await this.trace(id);
+      for (const id of fresh.slice(0, 2).reverse()) await this.trace(id);
       this.hasPolled = true;
     } catch {
       // A trace that cannot be fetched is not animated.
@@ -309,18 +330,20 @@ export class Drawing {
 
   async trace(id) {
     const spans = tree(record(await fetchJson(`/traces/${encodeURIComponent(id)}`)).spans);
-    if (extent(spans).took <= 0) return;
     const name = (key) => (key === null ? null : key.split("/").slice(1).join("/"));
     const depth = new Map();
-    this.fly(
-      path(spans, this.app.state)
-        .filter(([, to]) => to.startsWith("overlay/"))
-        .map(([from, to]) => {
-          const level = from !== null && depth.has(from) ? depth.get(from) + 1 : 0;
-          depth.set(to, level);
-          return [name(from), name(to), level];
-        }),
-    );
+    const steps = path(spans, this.app.state)
+      .filter(([, to]) => to.startsWith("overlay/"))
+      .map(([from, to]) => {
+        const level = from !== null && depth.has(from) ? depth.get(from) + 1 : 0;
+        depth.set(to, level);
+        return [name(from), name(to), level];
+      });
+    if (steps.length === 0) return;
+    const { from: at, took } = extent(spans);
+    this.traced = { at, took, steps };
+    // The first list has only old traces, which are not animated.
+    if (this.hasPolled) this.fly(steps);
   }
 
   /** Animates the hops [from, to, depth] in order, and then the responses. */

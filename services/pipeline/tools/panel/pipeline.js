@@ -92,9 +92,6 @@ export class Drawing {
     });
     const results = masters.map((master) => record(master.view?.last));
     const last = record(results.toSorted((a, b) => number(b.index) - number(a.index))[0]);
-    const own = app.state.actions.findLast(
-      (each) => each.text.startsWith("pipeline assign") && each.ok,
-    );
     diagram.show({
       figures: [
         [
@@ -102,12 +99,10 @@ export class Drawing {
           `is active in epoch ${count(registry.epoch)}`,
         ],
         ...(last.index ? [[equation(last), `is result ${count(last.index)}`]] : []),
-        ...(own ? [[equation(own.response), "by hand"]] : []),
       ],
       shapes: [wires, this.timeline(app, masters, timelineTop)],
       nodes: nodes.map((node) => ({ node, ...layout.get(node), ...describe(node, registry) })),
     });
-    this.element.toggleAttribute("data-served", Boolean(own));
     for (const master of masters) this.animate(master, nodes, places);
   }
 

@@ -95,7 +95,9 @@ export class Drawing {
     this.crowded = nodes.length > 12;
     this.hasDetails = nodes.length <= 7;
     this.radius = size * (this.crowded ? 1.2 : this.hasDetails ? 1.8 : 1.4);
-    const side = Math.min(width + size * 2, height - size * LEGEND_HEIGHT);
+    const isTight = width < size * 28;
+    // A narrow legend takes another line.
+    const side = Math.min(width + size * 2, height - size * (LEGEND_HEIGHT + (isTight ? 1 : 0)));
     const ringRadius = Math.min(
       side / 2 - size * (this.crowded ? 2.5 : 4.9),
       width / 2 - size * 3.6,
@@ -105,7 +107,7 @@ export class Drawing {
       nodes.map((node, at) => [node.key, onCircle(at, nodes.length, { x, y }, ringRadius)]),
     );
     this.stage.resize(width, side);
-    set(this.stage.picture, { "data-tight": width < size * 28 });
+    set(this.stage.picture, { "data-tight": isTight });
     set(this.term, { x, y: y + size * 0.2 });
     set(this.leaderLabel, { x, y: y + size * 2.1 });
   }
@@ -149,7 +151,7 @@ export class Drawing {
     this.animateMessages(nodes);
     // Each node has a row in the logs and a lane in the timeline.
     const room = (app.drawingHeight / size - TEXT_HEIGHT) / nodes.length;
-    this.log.update(nodes, leader, clamp(room * 0.66, 1.75, 2.8));
+    this.log.update(nodes, leader, clamp(room * 0.66, 1.65, 2.8));
     this.timeline.update(app, clamp(room * 0.33, 0.85, 1.5));
     const view = leader ? viewOf(leader) : null;
     const hasSessions = view?.tail.some((entry) => entry.command === SESSION);

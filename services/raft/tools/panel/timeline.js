@@ -54,7 +54,7 @@ export class Timeline {
       ),
       this.frame,
       legend("Legend of the timeline", [
-        ["leader (coloured by term)", { class: "swatch block band-leader" }],
+        ["leader (color: term)", { class: "swatch block band-leader" }],
         ["follower", { class: "swatch block band-follower" }],
         ["candidate", { class: "swatch block band-candidate" }],
         ["unreachable", { class: "swatch block band-unreachable" }],

@@ -96,7 +96,7 @@ export class Drawing {
     ];
     if (nodes.length === 0 || width === 0) return;
     const recorder = app.history.follow(Recorder);
-    const transfer = recorder.transfers.findLast((it) => it.began <= now);
+    const transfer = chooseTransfer(recorder.transfers, nodes, now);
     const samples = transfer?.samples.filter((it) => it.at <= now) ?? [];
     const last = samples.at(-1);
     const server = nodes.find((it) => it.key === transfer?.server) ?? nodes[0];
@@ -127,6 +127,17 @@ export class Drawing {
     );
     patch(this.table, nodes.flatMap(connectionsOf).toReversed().map(drawRow));
   }
+}
+
+/** The oldest running transfer, so that short ones do not interrupt a long one; else the latest. */
+function chooseTransfer(transfers, nodes, now) {
+  const begun = transfers.filter((transfer) => transfer.began <= now);
+  const isRunning = ({ samples, server: key }) => {
+    const server = nodes.find((node) => node.key === key);
+    const last = samples.findLast((sample) => sample.at <= now);
+    return server && phaseOf(last, server, now) === "running";
+  };
+  return begun.find(isRunning) ?? begun.at(-1);
 }
 
 /** The phase of the transfer with this last sample, or null if there is none. */

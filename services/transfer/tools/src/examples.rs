@@ -16,5 +16,6 @@ pub(crate) static EXAMPLES: Examples = Examples {
     ],
     crash: None,
     more: &["ensemble transfer generate --size 2M --limit 1M"],
-    traffic: &["ensemble transfer generate --size 20k", "ensemble transfer list"],
+    // It takes five seconds, so that the charts have something to draw.
+    traffic: &["ensemble transfer generate --size 500k --limit 100k"],
 };

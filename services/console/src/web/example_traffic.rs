@@ -1,0 +1,94 @@
+//! The Traffic switch. While it is on, the console sends each running system its example requests,
+//! so that diagrams, traces and dashboards have something to show.
+//!
+//! The requests are traced like a user's commands, but they are not listed among the actions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::response::Response;
+use command::{Commands, Output};
+use page::{Json, json_response};
+use serde::Deserialize;
+use serde_json::json;
+use tokio_stream::StreamExt as _;
+
+use super::Console;
+use super::run::Browser;
+use crate::messages::{Health, Node};
+use crate::traces::ConsoleSpan;
+
+/// The pause between a system's response and its next request.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The body of `POST /traffic`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SwitchRequest {
+    is_on: bool,
+}
+
+/// `POST /traffic`: turns the switch on or off for all viewers.
+pub(super) async fn switch(
+    State(console): State<Console>,
+    Json(request): Json<SwitchRequest>,
+) -> Response {
+    console.state().is_traffic_on = request.is_on;
+    json_response(&json!({ "ok": true }))
+}
+
+/// Starts a task for each system, so that a slow system does not hold up the others.
+pub(crate) fn spawn_senders(console: &Console) {
+    for commands in catalog::COMMANDS {
+        let console = console.clone();
+        tokio::spawn(async move {
+            let mut shutdown = console.0.shutdown.clone();
+            tokio::select! {
+                () = shutdown.requested() => (),
+                () = send_in_turn(&console, commands) => (),
+            }
+        });
+    }
+}
+
+/// Sends one request at a time, so that requests cannot pile up while the system is down.
+async fn send_in_turn(console: &Console, commands: &Commands) {
+    let system = commands.definition().get_name().to_owned();
+    for line in commands.examples.traffic.iter().cycle() {
+        tokio::time::sleep(PAUSE).await;
+        while !is_due(console, &system) {
+            tokio::time::sleep(PAUSE).await;
+        }
+        // Turning the switch off does not cancel a request, which might leave a lock held.
+        send(console, commands, line).await;
+    }
+}
+
+fn is_due(console: &Console, system: &str) -> bool {
+    let state = console.state();
+    let serves = |node: &Node| node.system == system && node.health == Health::Serving;
+    state.is_traffic_on && state.nodes.values().any(serves)
+}
+
+/// Runs a command to its end. A failure shows in its trace.
+async fn send(console: &Console, commands: &Commands, line: &str) {
+    let text = line.trim_start_matches("ensemble ");
+    let name = text.split(' ').take(2).collect::<Vec<_>>().join(" ");
+    let span = ConsoleSpan::start(&console.0.telemetry, name);
+    let run = async {
+        let mut execution = match commands.start_example(line, Arc::new(Browser::new(console))) {
+            Ok(execution) => execution,
+            Err(error) => return Some(error.to_string()),
+        };
+        let mut failure = None;
+        while let Some(output) = execution.next().await {
+            if let Output::Failure(error) = output {
+                failure = Some(error.to_string());
+            }
+        }
+        failure
+    };
+    let failure = span.span().clone().scope(run).await;
+    console.record_span(span.end(&format!("{text} (traffic)"), failure.as_deref()));
+}
