@@ -324,6 +324,8 @@ impl ClusterState {
         if is_restarted(node.started, identity.started) {
             node.started = identity.started;
             node.faults = ActiveFaults::default();
+            // Otherwise a former leader would seem to lead again until its first view arrives.
+            node.view = None;
         }
         node.role = role;
         node.address = address.to_string();

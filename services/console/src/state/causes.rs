@@ -59,7 +59,7 @@ impl ClusterState {
         }
         // The supervisor reports a first start before the console knows the node.
         for (started, key) in added {
-            self.add_cause(started, &key, "is up".to_owned());
+            self.add_event(started, key, "is up".to_owned());
         }
     }
 }

@@ -127,6 +127,16 @@ fn faults_are_shown_until_they_end_or_the_process_restarts() {
 }
 
 #[test]
+fn restarted_process_does_not_inherit_the_view_of_the_old_one() {
+    let mut state = one_node();
+    state.apply(1_000, &at(1), Update::View(r#"{"role":"leader"}"#.to_owned()));
+    state.apply(4_000, &at(1), identity("raft-node", "1", 900));
+    assert!(state.nodes["raft/1"].view.is_some(), "it has only reconnected");
+    state.apply(9_000, &at(1), identity("raft-node", "1", 8_000));
+    assert!(state.nodes["raft/1"].view.is_none());
+}
+
+#[test]
 fn invalid_and_long_reports_are_bounded() {
     let mut state = ClusterState::new(BYTES);
     let long = "ü".repeat(10_000);
