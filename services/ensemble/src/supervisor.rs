@@ -53,6 +53,8 @@ pub(crate) const SUPERVISOR_NAME: &str = "ensemble";
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two checks that commands can still find this supervisor.
 const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a second Ctrl-C counts as a confirmation. Log lines may have hidden the question.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(10);
 const REPORT_LIMIT: usize = 64;
 
 pub(crate) struct Supervisor {
@@ -160,8 +162,8 @@ struct Services {
     pending_starts: BTreeSet<String>,
     /// The services that other commands have added, apart from the extra nodes of `scale`.
     guests: BTreeSet<String>,
-    /// Whether Ctrl-C has named the current guests, so that the next one stops them.
-    has_warned_about_guests: bool,
+    /// When Ctrl-C last named the current guests. Another one soon afterwards stops them.
+    warned_about_guests: Option<Instant>,
     /// The latest events, for the console.
     events: VecDeque<console::supervisor::Event>,
     /// The runners of active services.
@@ -213,7 +215,7 @@ impl Services {
             paused: BTreeSet::new(),
             pending_starts: BTreeSet::new(),
             guests: BTreeSet::new(),
-            has_warned_about_guests: false,
+            warned_about_guests: None,
             events: VecDeque::new(),
             runners: JoinSet::new(),
             ended: Vec::new(),
@@ -484,7 +486,7 @@ impl Services {
                 self.is_summary_shown = false;
                 let guests = units.iter().filter(|unit| unit.copy_of.is_none());
                 self.guests.extend(guests.map(|unit| unit.service.clone()));
-                self.has_warned_about_guests = false;
+                self.warned_about_guests = None;
                 // The other command shows their logs.
                 return self.add(profiles, units, None);
             }
@@ -581,12 +583,20 @@ impl Services {
             return self.request_stop();
         }
         let guests = Vec::from_iter(guests).join(", ");
-        let message = if signal == StopSignal::Interrupt && !self.has_warned_about_guests {
-            self.has_warned_about_guests = true;
+        let is_confirmed =
+            self.warned_about_guests.is_some_and(|at| at.elapsed() < CONFIRMATION_TIME);
+        let message = if signal == StopSignal::Interrupt && !is_confirmed {
+            self.warned_about_guests = Some(Instant::now());
+            let lost = self.state.systems_that_lose_data(&self.state.names());
+            let loss = match lost.join(", ") {
+                systems if systems.is_empty() => systems,
+                systems => format!(" The data of {systems} is only in memory, and would be lost."),
+            };
             self.directory.address_commands(&format!(
                 "nothing has stopped yet, because this would also stop {guests}, which another \
-                 command started. Press Ctrl-C again to stop everything, or leave this running and \
-                 stop one system with `ensemble down SYSTEM` in another terminal."
+                 command started.{loss} Press Ctrl-C again within {} to stop everything, or leave \
+                 this running and stop one system with `ensemble down SYSTEM` in another terminal.",
+                short(CONFIRMATION_TIME)
             ))
         } else {
             self.request_stop();

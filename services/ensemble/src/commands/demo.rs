@@ -47,6 +47,15 @@ fn systems() -> Vec<&'static str> {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
+    let result = show_all(arguments, context).await;
+    // A demo that `| head` has cut short has not passed.
+    result.or_else(|error| match error.downcast_ref().map(io::Error::kind) {
+        Some(io::ErrorKind::BrokenPipe) => Ok(ExitCode::from(system::BROKEN_PIPE)),
+        _ => Err(error),
+    })
+}
+
+async fn show_all(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let started = Stopwatch::start();
     let mut chosen: Vec<_> = arguments.systems.iter().map(String::as_str).collect();
     if chosen.is_empty() {

@@ -79,6 +79,9 @@ async fn stop(
         return Ok(Vec::new());
     };
     if targets.is_empty() {
+        if let Some(state) = directory.running().ok().flatten().filter(|_| !arguments.volumes) {
+            services::warn_if_data_is_lost(&state, &state.names());
+        }
         stop_all(directory, pid, arguments.timeout).await?;
         return Ok(Vec::new());
     }
@@ -98,6 +101,9 @@ async fn stop(
     }
     let selected = services::select(context, directory, verb, &present).await?;
     let names = selected.names();
+    if !arguments.volumes {
+        services::warn_if_data_is_lost(&state, &names);
+    }
     state.services.retain(|it| selected.service(&it.service).is_none());
     if state.services.is_empty() || (state.systems().is_empty() && !state.keeps_console) {
         stop_all(directory, pid, arguments.timeout).await?;

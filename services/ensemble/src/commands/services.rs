@@ -12,7 +12,6 @@ use tokio::time::sleep;
 use super::targets::Candidates;
 use super::up::detach;
 use super::{Context, containers};
-use crate::compose::roles::system_of;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{Phase, State, StateDirectory};
 use crate::terminal::time::short;
@@ -99,6 +98,16 @@ pub(crate) async fn kill(arguments: &KillArguments, context: &Context) -> Result
     target.print_outcome("killed")
 }
 
+/// Warns if these services include the last running nodes of a system that has nothing on disk.
+pub(super) fn warn_if_data_is_lost(state: &State, stopping: &[String]) {
+    for system in state.systems_that_lose_data(stopping) {
+        eprintln!(
+            "ensemble: this takes down every running node of {system}, which keeps its data only \
+             in memory, so that data is lost"
+        );
+    }
+}
+
 /// Returns the state of the services that the targets name. If they run under Docker Compose
 /// instead, the error has its command for `verb`.
 pub(super) async fn select(
@@ -160,20 +169,8 @@ impl Target {
         Self { directory, names: state.names(), state, started: Stopwatch::start(), timeout }
     }
 
-    /// Warns if the targets include the last running nodes of a system that has nothing on disk.
     async fn warn_if_data_is_lost(&self) -> Result<()> {
-        let state = self.cluster_state().await?;
-        for role in catalog::in_memory_roles() {
-            let nodes = state.services.iter().filter(|service| service.role == role);
-            let mut running = nodes.filter(|node| node.pid.is_some()).peekable();
-            if running.peek().is_some() && running.all(|node| self.names.contains(&node.service)) {
-                let system = system_of(role).unwrap_or(role);
-                eprintln!(
-                    "ensemble: this takes down every running node of {system}, which keeps its \
-                     data only in memory, so that data is lost"
-                );
-            }
-        }
+        warn_if_data_is_lost(&self.cluster_state().await?, &self.names);
         Ok(())
     }
 

@@ -19,7 +19,7 @@ use super::Context;
 /// The name of the additional command of each system.
 const SHELL: &str = "shell";
 /// The exit code of Unix tools whose output pipe was closed early, as by `| head`.
-const BROKEN_PIPE: u8 = 141;
+pub(super) const BROKEN_PIPE: u8 = 141;
 
 #[derive(Clone, Debug)]
 pub(crate) struct System {

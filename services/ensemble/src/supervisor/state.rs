@@ -138,6 +138,17 @@ impl Phase {
 }
 
 impl State {
+    /// Returns the systems that keep their data only in memory, and that would have no running node
+    /// left without these services.
+    pub(crate) fn systems_that_lose_data(&self, stopping: &[String]) -> Vec<&'static str> {
+        let loses_all_nodes = |role: &&str| {
+            let nodes = self.services.iter().filter(|service| service.role == *role);
+            let mut running = nodes.filter(|node| node.pid.is_some()).peekable();
+            running.peek().is_some() && running.all(|node| stopping.contains(&node.service))
+        };
+        catalog::in_memory_roles().filter(loses_all_nodes).filter_map(system_of).collect()
+    }
+
     /// Returns the services with this role, sorted by id, except finished ones.
     pub(crate) fn nodes(&self, role: &str) -> Vec<Node> {
         let is_node = |service: &&ServiceState| {

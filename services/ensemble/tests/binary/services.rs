@@ -105,6 +105,8 @@ fn taking_down_the_last_node_with_data_in_memory_prints_a_warning() {
     assert!(!warns(&["stop", "gossip-1"]));
     assert!(warns(&["stop", "gossip-2"]));
     assert!(!warns(&["stop", "gossip"]), "nothing was left to lose");
+    sandbox.succeed(&["start", "gossip"]);
+    assert!(warns(&["down"]));
 }
 
 #[test]
@@ -171,7 +173,14 @@ fn ctrl_c_asks_before_it_stops_what_another_command_started() {
     // A supervisor that is stopping would reject this request.
     sandbox.succeed(&["start", "pink"]);
     assert_eq!(sandbox.pids(), pids);
-    send(first, Signal::INT);
+    // On a slow machine the question may have expired, and is then asked again.
+    eventually("a Ctrl-C counts as the confirmation", || {
+        let answers = || sandbox.wait_for_output("").matches("another command started").count();
+        let before = answers();
+        send(first, Signal::INT);
+        eventually("the supervisor answers", || (before < answers()).then_some(()));
+        sandbox.wait_for_output("").contains("also stopping pink").then_some(())
+    });
     assert_eq!(sandbox.wait_for_exit(), Some(0));
     sandbox.assert_all_stopped(&pids);
 }
