@@ -1,5 +1,5 @@
-# Prometheus of the profile `collector`. If you change a port by a variable of compose.yaml, change
-# it here too.
+# Prometheus of the profile `collector`. If you change a port by a variable of a Compose file,
+# change it here too.
 global:
   scrape_interval: 5s
   scrape_timeout: 2s

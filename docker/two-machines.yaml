@@ -1,5 +1,5 @@
-# Runs the overlay on two machines, in their own networks: see README.md. HOST_1 and HOST_2 are
-# their addresses.
+# Runs the overlay on two machines, in their own networks: see docs/two-machines.md. HOST_1 and
+# HOST_2 are their addresses.
 
 x-machines:
   - ${HOST_1:?set it to the address of the first machine}
@@ -18,9 +18,13 @@ x-environment: &environment
 
 # `!reset` removes values of compose.yaml: here a process needs no container that holds its address.
 services:
+  # No command selects this profile, so these two containers never start.
+  host-1: { profiles: [one-machine] }
+  host-2: { profiles: [one-machine] }
+
   console:
     <<: *machine
-    profiles: !override [host-1]
+    profiles: [host-1]
     networks: !reset []
     ports: !reset []
     environment:
@@ -36,38 +40,38 @@ services:
 
   overlay-a:
     <<: *machine
-    profiles: !override [host-1]
+    profiles: [host-1]
     depends_on: !reset []
     environment: *environment
 
   overlay-b:
     <<: *machine
-    profiles: !override [host-1]
+    profiles: [host-1]
     depends_on: !reset []
     environment: *environment
 
   overlay-c:
     <<: *machine
-    profiles: !override [host-2]
+    profiles: [host-2]
     depends_on: !reset []
     environment: *environment
 
   overlay-d:
     <<: *machine
-    profiles: !override [host-1]
+    profiles: [host-1]
     depends_on: !reset []
     environment: *environment
     build: { <<: *build, args: { ROLE: overlay-worker } }
 
   overlay-e:
     <<: *machine
-    profiles: !override [host-2]
+    profiles: [host-2]
     depends_on: !reset []
     environment: *environment
     build: { <<: *build, args: { ROLE: overlay-team-leader } }
 
   overlay-f:
     <<: *machine
-    profiles: !override [host-2]
+    profiles: [host-2]
     depends_on: !reset []
     environment: *environment

@@ -71,7 +71,7 @@ jobs:
           ENSEMBLE_VERSION=${GITHUB_REF_NAME#v} ENSEMBLE_REVISION=$GITHUB_SHA \
             ENSEMBLE_CREATED=$(git log -1 --format=%cI) \
             ENSEMBLE_SOURCE=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY scripts/images
-      - run: docker compose --profile raft up --no-build --detach --wait
+      - run: docker compose --file services/raft/compose.yaml up --no-build --detach --wait
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
         env: { TOKEN: "${{ github.token }}" }
       - name: Push the images
@@ -117,7 +117,8 @@ jobs:
         run: |
           docker logout ghcr.io
           tar -x -f files/ensemble-compose.tar.gz && cd ensemble-compose
-          if ! docker compose --profile '*' pull --quiet; then
+          if ! find . -name compose.yaml -print0 \
+            | xargs -0 -I FILE docker compose --file FILE --profile '*' pull --quiet; then
             echo "::error::an image cannot be pulled; make its package public, and repeat this job"
             exit 1
           fi

@@ -31,10 +31,11 @@ FILES = [
     "README.md",
     "LICENSE",
     "compose.yaml",
-    ".env",
     "scripts/start_macos.sh",
     "scripts/stop_all.sh",
     *(path.relative_to(ROOT) for path in ROOT.glob("services/*/*.json")),
+    *(path.relative_to(ROOT) for path in ROOT.glob("services/*/compose.yaml")),
+    *(path.relative_to(ROOT) for path in ROOT.glob("docker/*.yaml")),
 ]
 # The first block without a tag. It runs the only default member of the workspace. The other blocks
 # without a tag need the topology that it starts.
@@ -306,8 +307,8 @@ def test_example_succeeds_with_docker(containers, tag):
         Terminal(ROOT).run_block(block)
 
 
-def test_documented_down_removes_the_containers_of_another_profile(containers):
-    topology.compose("--profile", "text", "up", "--detach", "--no-build")
+def test_documented_down_removes_the_containers_of_another_system(containers):
+    topology.compose(*topology.file("text"), "up", "--detach", "--no-build")
     Terminal(ROOT).run(inline(r"docker compose [^`]*down") + " --volumes")
     assert topology.leftovers() == []
 
@@ -321,8 +322,8 @@ def test_containers_start_in_another_subnet(containers):
 def test_compose_override_sets_a_variable_on_every_node(new_terminal):
     terminal = new_terminal()
     [override] = re.findall(r"(?ms)^```yaml override\n(.*?)^```$", TEXT)
-    (terminal.directory / "compose.override.yaml").write_text(override)
-    config = json.loads(terminal.run("docker compose --profile raft config --format json"))
+    (terminal.directory / "services" / "raft" / "compose.override.yaml").write_text(override)
+    config = json.loads(terminal.run("cd services; cd raft; docker compose config --format json"))
     for name, service in config["services"].items():
         if name.startswith("raft-"):
             assert "RAFT_HEARTBEAT_MS" in service["environment"], name
@@ -335,6 +336,20 @@ def test_compose_accepts_the_printed_file_of_other_sizes(tmp_path, nodes):
     file = tmp_path / "printed.yaml"
     file.write_text(cli.ensemble("config", *systems, "--nodes", nodes))
     topology.run("docker", "compose", "--file", str(file), "config", "--quiet")
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("system", topology.SYSTEMS)
+def test_ensemble_flattens_a_compose_file_as_docker_does(tmp_path, system):
+    printed = tmp_path / "printed.yaml"
+    printed.write_text(cli.ensemble("config", system))
+    ours = topology.config("--file", str(printed), "--project-directory", str(ROOT))["services"]
+    dockers = topology.config(*topology.file(system))["services"]
+    # `ensemble config` leaves out the optional dependencies on services in other profiles.
+    for service in [*ours.values(), *dockers.values()]:
+        dependencies = service.get("depends_on", {})
+        service["depends_on"] = {name: dependencies[name] for name in dependencies if name in ours}
+    assert ours == dockers
 
 
 def test_collector_command_has_a_valid_configuration():

@@ -1,6 +1,5 @@
 """Tests the files of scripts/manifests, which deploy a release without the repository."""
 
-import json
 import pathlib
 import re
 
@@ -36,8 +35,9 @@ def test_every_system_has_a_manifest_that_pulls_only_published_images(files, pub
 
 def test_compose_archive_needs_no_build_and_no_other_file(files, published, tmp_path):
     topology.run("tar", "-xf", str(files / "ensemble-compose.tar.gz"), "-C", str(tmp_path))
-    options = ["--file", str(tmp_path / "ensemble-compose/compose.yaml"), "--profile", "*"]
-    services = json.loads(topology.compose(*options, "config", "--format", "json"))["services"]
+    services = {}
+    for file in (tmp_path / "ensemble-compose").rglob("compose.yaml"):
+        services |= topology.config("--file", str(file), "--profile", "*")["services"]
     assert published <= {service["image"] for service in services.values()}
     for name, service in services.items():
         assert not {"build", "pull_policy"} & set(service), name
@@ -51,4 +51,4 @@ def test_command_line_knows_the_roles_of_the_compose_archive(files, tmp_path):
     topology.run("tar", "-xf", str(files / "ensemble-compose.tar.gz"), "-C", str(tmp_path))
     file, certs = tmp_path / "ensemble-compose/compose.yaml", tmp_path / "certs"
     cli.ensemble("--file", str(file), "certs", "--out", str(certs))
-    assert {"console", "overlay-f", "raft-5"} <= {path.name for path in certs.iterdir()}
+    assert {"console", "overlay-f"} <= {path.name for path in certs.iterdir()}

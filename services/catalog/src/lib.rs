@@ -44,9 +44,9 @@ pub fn leaders() -> impl Iterator<Item = &'static Leader> {
     LEADERS.iter().flatten()
 }
 
-/// Returns the files that `compose.yaml` mounts, by their path from the root, with their content.
-pub fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
-    FILES.iter().copied().flatten().copied()
+/// Returns the name of each system that has its own `compose.yaml`, with the text of that file.
+pub fn topologies() -> impl Iterator<Item = (&'static str, &'static str)> {
+    TOPOLOGIES.iter().filter_map(|(system, text)| Some((*system, (*text)?)))
 }
 
 /// Returns the warnings of the systems that have some.
@@ -86,7 +86,8 @@ macro_rules! systems {
             enabled![$($feature => ($feature, $system.membership),)*];
         static IN_MEMORY_ROLES: &[Option<&str>] = enabled![$($feature => $system.in_memory_role,)*];
         static LEADERS: &[Option<Leader>] = enabled![$($feature => $system.leader,)*];
-        static FILES: &[&[(&str, &str)]] = enabled![$($feature => $system.files,)*];
+        static TOPOLOGIES: &[(&str, Option<&str>)] =
+            enabled![$($feature => ($feature, $system.topology),)*];
         static WARNINGS: &[Option<Warnings>] = enabled![$($feature => $system.warnings,)*];
         static CLIENT_VARIABLES: &[Option<ClientVariables>] =
             enabled![$($feature => $system.client_variables,)*];

@@ -1,7 +1,7 @@
 // Offers the systems that are not running. Under `ensemble up` a button starts one; elsewhere the
 // page shows the command.
 
-import { control } from "/page/control.js";
+import { composeUp, control } from "/page/control.js";
 import { Keyed, element, set, setText } from "/page/dom.js";
 import { title } from "/page/format.js";
 import { systems } from "/page/state.js";
@@ -49,7 +49,7 @@ export class Starter {
   async start(system) {
     if (this.starting.has(system)) return;
     if (!this.app.state.supervised) {
-      const compose = `docker compose --profile ${system} up --detach`;
+      const compose = composeUp(system);
       return this.report(`Run “${compose}”, or “kubectl apply -k k8s/overlays/${system}”.`);
     }
     this.starting.add(system);

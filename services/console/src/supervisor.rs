@@ -73,7 +73,7 @@ pub struct Status {
 /// A service of a supervisor.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Service {
-    /// Its name in compose.yaml.
+    /// Its name in its Compose file.
     pub name: String,
     /// The address of its gRPC port.
     pub address: SocketAddr,

@@ -315,7 +315,8 @@ impl Cli {
         chassis::platform::raise_file_limit();
         let is_for_cluster = match &self.command {
             Some(Command::Test(arguments)) => arguments.is_for_running_cluster(),
-            Some(Command::Config(_) | Command::Demo(_) | Command::Maelstrom(_)) => false,
+            Some(Command::Demo(arguments)) => arguments.running,
+            Some(Command::Config(_) | Command::Maelstrom(_)) => false,
             _ => true,
         };
         let context = Context::new(self.cluster, is_for_cluster)?;

@@ -1,10 +1,12 @@
-//! Turns `compose.yaml` into a plan: the child processes to run, with their environments.
+//! Turns Compose files into a plan: the child processes to run, with their environments.
 //!
-//! [`mod@file`] parses the file, [`sizes`] derives other numbers of nodes from it, [`interpolate`]
-//! fills in variables from the environment and from [`dotenv`], and [`topology`] selects and orders
-//! the services. [`substitute`] translates the addresses and paths of containers for this machine,
-//! and [`settings`] adds the user's settings.
+//! [`document`] flattens the files, [`sizes`] derives other numbers of nodes from the result, and
+//! [`mod@file`] reads the keys that matter for child processes. [`interpolate`] fills in variables
+//! from the environment and from [`dotenv`], and [`topology`] selects and orders the services.
+//! [`substitute`] translates the addresses and paths of containers for this machine, and
+//! [`settings`] adds the user's settings.
 
+mod document;
 pub(crate) mod dotenv;
 pub(crate) mod embedded;
 pub(crate) mod file;

@@ -1,6 +1,6 @@
 //! The `ensemble` command line.
 //!
-//! It runs the services of the repository's `compose.yaml` as child processes, without Docker, and
+//! It runs the services of the repository's Compose files as child processes, without Docker, and
 //! manages them: status, size, logs, certificates and health. Child processes exit with it, even if
 //! it is killed.
 //!

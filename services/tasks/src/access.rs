@@ -137,8 +137,9 @@ impl Access {
         }
         let given = header.and_then(|header| header.strip_prefix("Bearer "));
         let given = given.ok_or(Denial::Unauthenticated(
-            "this master requires the header `Authorization: Bearer TOKEN`; `ensemble` takes the \
-             token from TASKS_TOKEN, and containers keep it in /secrets/token",
+            "this master requires the header `Authorization: Bearer $TASKS_TOKEN`, which \
+             `ensemble` sends if that variable is set; under Docker Compose, get it with `export \
+             TASKS_TOKEN=$(docker compose -p ensemble exec -T tasks-worker-1 cat /secrets/token)`",
         ))?;
         // Compares in constant time, so that timing does not reveal how much of a guess is correct.
         let [submits, works, reads] = [&self.submit, &self.worker, &self.read]

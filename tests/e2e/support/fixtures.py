@@ -88,7 +88,7 @@ def images(request, docker) -> list[str]:
     if not request.config.getoption("--all"):
         image.import_roles(PROGRAMS, programs)
         request.addfinalizer(lambda: topology.run("docker", "rmi", PROGRAMS))
-        # compose.yaml reads it, so it also applies to each `docker compose up --build` of a test.
+        # docker/base.yaml reads it, so it also applies to a test's `docker compose up --build`.
         os.environ["IMAGE_PROGRAMS"] = PROGRAMS
     systems = SMOKE_SYSTEMS if is_smoke_run(request.config) else topology.SYSTEMS
     topology.build(*systems)

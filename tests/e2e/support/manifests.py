@@ -62,8 +62,9 @@ def versions() -> list[str]:
 
 @functools.cache
 def images() -> set[str]:
-    """The images that compose.yaml builds."""
-    return {each["image"] for each in topology.config(*topology.ALL_PROFILES)["services"].values()}
+    """The images that the Compose files build."""
+    configs = [topology.config(*topology.file(system)) for system in topology.SYSTEMS]
+    return {service["image"] for config in configs for service in config["services"].values()}
 
 
 def problems(resources: list[dict], releases: list[str]) -> list[str]:
@@ -263,7 +264,7 @@ def container_problems(container: dict) -> list[str]:
         f"{key} is not {value}" for key, value in HARDENED.items() if security.get(key) != value
     ]
     if container["image"] not in images():
-        found.append(f"{container['image']} is not an image of compose.yaml")
+        found.append(f"{container['image']} is not built by any Compose file")
     if "memory" not in container.get("resources", {}).get("limits", {}):
         found.append("there is no memory limit")
     for variable in container.get("env", []):

@@ -1,4 +1,4 @@
-"""Controls the containers of compose.yaml. Run as a program, it removes all of them."""
+"""Controls the containers of the Compose files. Run as a program, it removes all of them."""
 
 import contextlib
 import functools
@@ -15,13 +15,11 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 PROJECT = "ensemble-e2e"
 os.environ["COMPOSE_PROJECT_NAME"] = PROJECT
 PROCESSES = ["A", "B", "C", "D", "E", "F"]
-# Every system with end-to-end tests. Its profile in compose.yaml has the same name.
+# Every system with end-to-end tests.
 SYSTEMS = sorted(
     {path.parts[-3] for path in ROOT.glob("services/*/tests/e2e")} - {"console", "maelstrom"}
 )
-# The options of `docker compose` for all systems.
-ALL_PROFILES = tuple(word for system in SYSTEMS for word in ("--profile", system))
-# The label and the network of containers that are not in compose.yaml.
+# The label and the network of containers that are in no Compose file.
 EXTRA_LABEL = f"{PROJECT}=extra"
 EXTRA_NETWORK = f"{PROJECT}-extra"
 # The timeout of a command, in seconds. Only a command that hangs takes so long.
@@ -84,14 +82,19 @@ def compose(*arguments: str, timeout: float = TIMEOUT, **environment: str) -> st
     return run("docker", "compose", *arguments, timeout=timeout, **environment)
 
 
+def file(system: str) -> tuple[str, str]:
+    """The options of `docker compose` that select the file of a system."""
+    return "--file", "compose.yaml" if system == "overlay" else f"services/{system}/compose.yaml"
+
+
 def build(*systems: str) -> None:
     """Builds the images of these systems, or of all."""
     run("scripts/images", *systems, timeout=BUILD_TIMEOUT)
 
 
-def down(profiles: Iterable[str], *options: str) -> None:
+def down(selection: Iterable[str], *options: str) -> None:
     """Runs `docker compose down`."""
-    arguments = [*profiles, "down", *options]
+    arguments = [*selection, "down", *options]
     try:
         compose(*arguments)
     except RuntimeError as error:
@@ -116,7 +119,7 @@ def disconnect_removed_containers(network: str) -> None:
 
 @functools.cache
 def config(*options: str) -> dict:
-    """compose.yaml with its variables replaced."""
+    """A Compose file with its variables replaced, by default the overlay's."""
     return json.loads(compose(*options, "config", "--format", "json"))
 
 
@@ -212,7 +215,7 @@ def last_logs() -> str:
 
 
 def network(name: str = "overlay") -> str:
-    """A network of compose.yaml."""
+    """A network of the project."""
     return f"{PROJECT}_{name}"
 
 
@@ -246,13 +249,12 @@ def leftovers(word: str = "") -> list[str]:
 def remove() -> None:
     """Removes all containers, networks and volumes."""
     remove_extra()
-    down(
-        [*ALL_PROFILES, "--profile", "collector"], "--volumes", "--remove-orphans", "--timeout", "5"
-    )
+    # Given only the project's name, Compose finds the containers of all systems by their labels.
+    down(["--project-name", PROJECT], "--volumes", "--timeout", "5")
 
 
 def remove_extra() -> None:
-    """Removes the containers that are not in compose.yaml, and their network."""
+    """Removes the containers that are in no Compose file, and their network."""
     label = f"label={EXTRA_LABEL}"
     found = run("docker", "container", "ls", "--all", "--quiet", "--filter", label).split()
     if found:

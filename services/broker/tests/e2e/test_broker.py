@@ -12,7 +12,7 @@ import zmq
 from support import cli, programs, system, topology
 from support.wait import TIMEOUT, wait_until
 
-# The order of the broker's ports in compose.yaml.
+# The order of the broker's ports in its compose.yaml.
 CLIENT_INPUT, CLIENT_OUTPUT, WORKER_INPUT, WORKER_OUTPUT, SERVICE = range(5)
 
 

@@ -27,6 +27,7 @@ use self::workload::WORKLOAD;
 /// The entry in the catalog.
 pub const SYSTEM: System = System {
     fuzz_targets: FUZZ_TARGETS,
+    topology: Some(include_str!("../../compose.yaml")),
     ..System::new(broker::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 

@@ -9,7 +9,7 @@ from support import cli, rpc, system, topology
 from support.privileges import assert_unprivileged
 from support.wait import TIMEOUT, wait_until
 
-PROFILE = ("--profile", "chord")
+FILE = topology.file("chord")
 REGISTRY = "chord-registry"
 NODES = [f"chord-{number}" for number in range(1, 7)]
 ALL = [REGISTRY, *NODES]
@@ -35,7 +35,7 @@ def registered() -> list:
 @pytest.fixture(scope="module")
 def cluster(module_containers) -> None:
     """Runs the registry and a stable ring of six nodes."""
-    topology.compose(*PROFILE, "up", "--detach", "--no-build")
+    topology.compose(*FILE, "up", "--detach", "--no-build")
     wait_until("every container is healthy", lambda: topology.healthy(ALL))
     cli.ensemble("chord", "check", "--strict", "--within", str(TIMEOUT))
 
@@ -62,7 +62,7 @@ def test_log_lines_are_json_except_the_compat_line(service):
 # This test is the last one, because it removes the cluster.
 def test_stopped_nodes_leave_the_ring_and_compose_down_leaves_nothing():
     *others, last = NODES
-    topology.compose(*PROFILE, "stop", last)
+    topology.compose(*FILE, "stop", last)
     expected = [address(node) for node in others]
     wait_until(f"only {last} has left", lambda: [it.address for it in registered()] == expected)
     system.assert_shuts_down_cleanly("chord", ALL)

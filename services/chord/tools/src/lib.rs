@@ -39,6 +39,7 @@ pub const SYSTEM: System = System {
     membership: &scale::MEMBERSHIP,
     in_memory_role: Some("chord-node"),
     fuzz_targets: FUZZ_TARGETS,
+    topology: Some(include_str!("../../compose.yaml")),
     ..System::new(chord::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 

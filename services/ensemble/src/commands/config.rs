@@ -12,8 +12,8 @@ use crate::compose::sizes::Sizes;
 
 const HEADER: &str = "\
 # Written by `ensemble config`. Start it with `docker compose --file THIS_FILE up`.
-# To build the images, or to run the overlay, add `--project-directory` with the path of Ensemble's
-# repository, unless the file is there.
+# To build the images, add `--project-directory` with the path of Ensemble's repository, unless the
+# file is there.
 ";
 
 /// Print a file for Docker Compose with a system at any size
@@ -57,14 +57,9 @@ fn keep_only(selected: &BTreeSet<&str>, document: &mut Value) {
         service.as_object_mut().and_then(|service| service.shift_remove("profiles"));
         retain(service, "depends_on", |name| selected.contains(name));
         let mounts = service["volumes"].as_array().into_iter().flatten();
-        let source = |mount: &Value| match mount.as_str() {
-            Some(short) => short.split(':').next().map(str::to_owned),
-            None => mount["source"].as_str().map(str::to_owned),
-        };
+        let source = |mount: &Value| Some(mount.as_str()?.split(':').next()?.to_owned());
         volumes.extend(mounts.filter_map(source));
         networks.extend(service["networks"].as_object().into_iter().flat_map(Map::keys).cloned());
-        let listed = service["networks"].as_array().into_iter().flatten();
-        networks.extend(listed.filter_map(|name| name.as_str().map(str::to_owned)));
     }
     // The volumes of further nodes have no definition yet. The other sources are paths.
     volumes.retain(|source| source.starts_with(char::is_alphanumeric));

@@ -135,7 +135,7 @@ impl Project {
             sizes.insert(system.to_owned(), topology.size(system, Some(nodes))?);
         }
         let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
-        let mut units = topology.with_sizes(&sizes)?.preview(&selection)?.units;
+        let mut units = topology.with_sizes(&sizes)?.plan(&selection)?.units;
         units.retain(|unit| self.ports.contains(&unit.address.port()));
         Ok(units)
     }

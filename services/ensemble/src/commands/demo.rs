@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use chassis::clock::Stopwatch;
 use chassis::platform::StopSignals;
 use clap::builder::PossibleValuesParser;
-use command::{Colour, Commands, Example, INTERRUPTED, Output, paint, strip};
+use command::{Colour, Commands, Crash, Example, INTERRUPTED, Output, paint, strip};
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt as _;
 
@@ -40,6 +40,10 @@ pub(crate) struct Arguments {
     /// The systems to show [default: all]
     #[arg(value_name = "SYSTEM", value_parser = PossibleValuesParser::new(systems()))]
     systems: Vec<String>,
+    /// Send the requests to systems that you have just started, also under Docker Compose, and kill
+    /// nothing. This writes the examples' keys and files
+    #[arg(long, requires = "systems")]
+    pub(super) running: bool,
 }
 
 fn systems() -> Vec<&'static str> {
@@ -61,11 +65,18 @@ async fn show_all(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     if chosen.is_empty() {
         chosen = systems();
     }
-    let context = &with_default_settings(context)?;
     let mut signals = stop_signals()?;
     let mut failed = Vec::new();
     for system in &chosen {
-        match show_in_new_cluster(system, context, &mut signals).await {
+        let commands = system::find(system).context("the system has no commands")?;
+        let title = format!("━━ {system}: {}", commands.examples.origin);
+        print(&paint(Colour::Cyan, title), context)?;
+        let result = if arguments.running {
+            until_signal(show(system, commands, None, context), &mut signals).await
+        } else {
+            show_in_new_cluster(system, commands, context, &mut signals).await
+        };
+        match result {
             Ok(Ending::Finished) => (),
             Ok(Ending::Interrupted) => return Ok(ExitCode::from(INTERRUPTED)),
             Err(error) => {
@@ -99,28 +110,39 @@ enum Ending {
     Interrupted,
 }
 
+async fn until_signal(
+    work: impl Future<Output = Result<()>>,
+    signals: &mut StopSignals,
+) -> Result<Ending> {
+    tokio::select! {
+        result = work => result.map(|()| Ending::Finished),
+        _ = signals.next() => Ok(Ending::Interrupted),
+    }
+}
+
 async fn show_in_new_cluster(
     system: &str,
+    commands: &Commands,
     context: &Context,
     signals: &mut StopSignals,
 ) -> Result<Ending> {
-    let commands = system::find(system).context("the system has no commands")?;
-    let title = format!("━━ {system}: {}", commands.examples.origin);
-    print(&paint(Colour::Cyan, title), context)?;
     let home = tempfile::Builder::new().prefix("ensemble-demo-").tempdir();
     let home = home.context("cannot create a temporary directory; set TMPDIR to another one")?;
-    let context = prepare(&home.path().join("cluster"), &[], context)?;
+    let context = prepare(&home.path().join("cluster"), &[], &with_default_settings(context)?)?;
+    let crash = commands.examples.crash.as_ref();
     let work = async |context: &Context, _| {
-        tokio::select! {
-            result = show(system, commands, context) => result.map(|()| Ending::Finished),
-            _ = signals.next() => Ok(Ending::Interrupted),
-        }
+        until_signal(show(system, commands, crash, context), signals).await
     };
     with_topology(system, None, &context, work).await
 }
 
 /// Runs the examples of a system that is healthy, and then those that follow a crash.
-async fn show(system: &str, commands: &Commands, context: &Context) -> Result<()> {
+async fn show(
+    system: &str,
+    commands: &Commands,
+    crash: Option<&Crash>,
+    context: &Context,
+) -> Result<()> {
     let runner = Runner::new(system, commands, context).await?;
     let run_all = async |examples: &[Example]| {
         for example in examples {
@@ -130,7 +152,7 @@ async fn show(system: &str, commands: &Commands, context: &Context) -> Result<()
         anyhow::Ok(())
     };
     run_all(commands.examples.demo).await?;
-    let Some(crash) = &commands.examples.crash else { return Ok(()) };
+    let Some(crash) = crash else { return Ok(()) };
     print_command(&format!("ensemble kill {} --for {DOWNTIME}", crash.target), context)?;
     let services = vec![crash.target.to_owned()].into();
     services::kill(&KillArguments { services, downtime: DOWNTIME }, context).await?;

@@ -193,7 +193,7 @@ pub(super) async fn plan(
     Ok(plan)
 }
 
-/// Returns the plan on the ports that `assign` chooses, and writes the files that it needs.
+/// Returns the plan on the ports that `assign` chooses.
 pub(super) async fn plan_on_ports(
     topology: Topology,
     selection: &Selection,
@@ -201,7 +201,6 @@ pub(super) async fn plan_on_ports(
 ) -> Result<Plan> {
     let Assignment { ports, moved } = assign(topology.ports(selection)?).await?;
     let topology = topology.with_ports(&ports)?;
-    topology.write_if_embedded()?;
     let mut plan = topology.plan(selection)?;
     for (variable, documented) in moved {
         let port = &ports[&variable];

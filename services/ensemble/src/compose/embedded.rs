@@ -1,27 +1,47 @@
-//! The repository's compose file as part of the binary, so that the binary works without the
-//! repository.
+//! The repository's Compose files as part of the binary, so that it works without the repository.
 
-use std::fs;
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
 
-use anyhow::{Context, Result};
+use anyhow::{Context as _, Result};
 
-pub(crate) const COMPOSE: &str = include_str!("../../../../compose.yaml");
-/// The `.env` beside it, which has the default profile.
-pub(crate) const DOTENV: &str = include_str!("../../../../.env");
+use super::document::{Document, Loader, combine, entries};
 
-/// Writes the files that the compose file mounts.
-pub(crate) fn write_mounted(directory: &Path) -> Result<()> {
-    for (path, text) in catalog::files() {
-        let path = directory.join(path);
-        // A service that starts at this moment must not find a part of the file.
-        if fs::read_to_string(&path).is_ok_and(|present| present == text) {
-            continue;
+/// The system in the repository's root `compose.yaml`.
+pub(crate) const DEFAULT_SYSTEM: &str = "overlay";
+
+const ROOT_FILE: &str = "./compose.yaml";
+const FILES: [(&str, &str); 4] = [
+    (ROOT_FILE, include_str!("../../../../compose.yaml")),
+    ("./docker/base.yaml", include_str!("../../../../docker/base.yaml")),
+    ("./docker/console.yaml", include_str!("../../../../docker/console.yaml")),
+    ("./docker/telemetry.yaml", include_str!("../../../../docker/telemetry.yaml")),
+];
+
+/// Combines the topologies of all systems in this build. Each system becomes a profile with the
+/// services that `docker compose up` would start from its file.
+pub(super) fn document() -> Result<Document> {
+    let path = |system: &str| format!("./services/{system}/compose.yaml");
+    let read = |wanted: &str| {
+        let shared = FILES.into_iter().find(|(name, _)| *name == wanted);
+        let file = shared.or_else(|| catalog::topologies().find(|(name, _)| path(name) == wanted));
+        file.map(|(_, text)| text.to_owned()).ok_or(ErrorKind::NotFound.into())
+    };
+    let mut loader = Loader::new(&read);
+    let mut all = Document::new();
+    let mut profiles = BTreeMap::<String, Vec<&str>>::new();
+    let others = catalog::topologies().map(|(system, _)| (system, path(system)));
+    for (system, path) in [(DEFAULT_SYSTEM, ROOT_FILE.to_owned())].into_iter().chain(others) {
+        let mut document = loader.load(&path).with_context(|| path.clone())?;
+        for (name, service) in entries(&mut document, "services") {
+            if service.get("profiles").is_none() {
+                profiles.entry(name.clone()).or_default().push(system);
+            }
         }
-        let parent = path.parent().unwrap_or(directory);
-        chassis::trust::create_directory(parent, 0o700)
-            .and_then(|()| fs::write(&path, text))
-            .with_context(|| format!("cannot write {}", path.display()))?;
+        combine(&mut all, document).context(path)?;
     }
-    Ok(())
+    for (name, systems) in profiles {
+        all["services"][name]["profiles"] = systems.into();
+    }
+    Ok(all)
 }

@@ -1,20 +1,34 @@
-//! Parses the parts of a compose file that child processes need.
+//! The parts of a Compose document that child processes need.
 //!
-//! Other keys, such as capabilities and subnets, are ignored because they only concern containers.
+//! It accepts the syntax that our own files use. Anything else is an error that names the key, so
+//! that a service never runs differently here than under Docker without a word.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::marker::PhantomData;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use jiff::SignedDuration;
-use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserializer, Error as _, IgnoredAny};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::compose::interpolate::{Interpolation, VariableUse};
 use crate::compose::sizes::Scaling;
+
+/// The keys of a service that only concern containers, so that a child process can ignore them.
+const CONTAINER_KEYS: [&str; 11] = [
+    "cap_drop",
+    "hostname",
+    "init",
+    "logging",
+    "mem_limit",
+    "pids_limit",
+    "pull_policy",
+    "read_only",
+    "security_opt",
+    "tmpfs",
+    "working_dir",
+];
 
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Compose {
@@ -37,29 +51,25 @@ pub(crate) struct Service {
     #[serde(rename = "x-removed")]
     pub(crate) is_removed: bool,
     pub(crate) profiles: Vec<String>,
-    pub(crate) environment: Environment,
+    #[serde(deserialize_with = "variables")]
+    pub(crate) environment: BTreeMap<String, String>,
     pub(crate) network_mode: Option<String>,
-    networks: Networks,
-    pub(crate) depends_on: Dependencies,
+    networks: BTreeMap<String, Attachment>,
+    pub(crate) depends_on: BTreeMap<String, Dependency>,
     restart: Option<String>,
-    ports: Vec<PortForm>,
+    /// Such as `127.0.0.1:${TEXT_PORT:-5560}:${TEXT_PORT:-5560}`.
+    ports: Vec<String>,
     volumes: Vec<Volume>,
     stop_grace_period: Option<String>,
     healthcheck: HealthCheck,
+    #[serde(flatten)]
+    other_keys: BTreeMap<String, IgnoredAny>,
     /// The variables used in the values.
     #[serde(skip)]
     pub(crate) uses: Vec<VariableUse>,
     /// The variables that set its published ports.
     #[serde(skip)]
     pub(crate) published: Vec<PublishedPort>,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-#[serde(untagged)]
-enum PortForm {
-    /// Such as `127.0.0.1:${TEXT_PORT:-5560}:${TEXT_PORT:-5560}`.
-    Short(String),
-    Other(IgnoredAny),
 }
 
 /// A port that a variable sets.
@@ -70,22 +80,20 @@ pub(crate) struct PublishedPort {
     pub(crate) is_udp: bool,
 }
 
-/// The build argument `ROLE` selects the role.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, expecting = "a mapping")]
 struct Build {
-    role: Option<String>,
+    /// The argument `ROLE` selects the role.
+    #[serde(deserialize_with = "variables")]
+    args: BTreeMap<String, String>,
 }
 
-/// Environment variables. Those without a value are inherited.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Environment(pub(crate) BTreeMap<String, Option<String>>);
-
-/// The fixed IP addresses of a service.
-#[derive(Clone, Debug, Default)]
-struct Networks(Vec<String>);
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Dependencies(pub(crate) BTreeMap<String, Dependency>);
+/// A service's place in a network.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(expecting = "a mapping")]
+struct Attachment {
+    ipv4_address: Option<String>,
+}
 
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Dependency {
@@ -113,32 +121,18 @@ pub(crate) enum Condition {
 
 /// A directory or file that is mounted at `target` in the container.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(from = "VolumeForm")]
+#[serde(from = "String")]
 struct Volume {
     source: Option<String>,
     target: String,
 }
 
-#[derive(Deserialize)]
-#[serde(untagged, expecting = "a volume as SOURCE:TARGET[:MODE], or a mapping")]
-enum VolumeForm {
-    Short(String),
-    Long { source: Option<String>, target: String },
-}
-
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct HealthCheck {
-    test: Option<Test>,
+    test: Vec<String>,
     interval: Option<String>,
     retries: Option<u32>,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-#[serde(untagged)]
-enum Test {
-    Arguments(Vec<String>),
-    Shell(IgnoredAny),
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -152,24 +146,22 @@ pub(crate) enum Restart {
 const IMAGE_NAMESPACE: &str = "ensemble";
 
 impl Compose {
-    /// Parses YAML, including merge keys (`<<`). Variables are not interpolated yet.
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        serde_saphyr::from_str(text).map_err(|error| anyhow!("{}", error.without_snippet()))
-    }
-
-    /// Converts a file that is parsed already, because parsing takes most of the time of a start.
+    /// Reads a flattened document. Its variables are not interpolated yet.
     pub(crate) fn of_document(document: &Value) -> Result<Self> {
-        let mut converted = document.clone();
-        for service in converted["services"].as_object_mut().into_iter().flat_map(Map::values_mut) {
-            let variables = service.get_mut("environment").and_then(Value::as_object_mut);
-            for value in variables.into_iter().flat_map(Map::values_mut) {
-                if value.is_number() || value.is_boolean() {
-                    *value = value.to_string().into();
-                }
+        let compose: Self = serde_path_to_error::deserialize(document)
+            .map_err(|error| anyhow!("{}: {}", error.path(), error.inner()))?;
+        let is_ignored = |key: &&String| key.starts_with("x-") || CONTAINER_KEYS.contains(&&***key);
+        for (name, service) in
+            compose.services.iter().filter(|(_, service)| service.role().is_some())
+        {
+            if let Some(key) = service.other_keys.keys().find(|key| !is_ignored(key)) {
+                bail!(
+                    "services.{name}.{key} is not supported for local processes; remove it, or run \
+                     this file with `docker compose`"
+                );
             }
         }
-        // JSON is YAML, whose parser also takes other numbers as text.
-        serde_json::from_value(converted).or_else(|_| Self::parse(&document.to_string()))
+        Ok(compose)
     }
 
     pub(crate) fn interpolate(&mut self, lookup: &dyn Fn(&str) -> Option<String>) -> Result<()> {
@@ -187,15 +179,12 @@ impl Service {
             *value = interpolation.text(value).with_context(|| place.to_owned())?;
             Ok(())
         };
-        for (name, value) in &mut self.environment.0 {
-            match value {
-                Some(value) => replace(&format!("environment {name}"), value)?,
-                None => *value = lookup(name),
-            }
+        for (name, value) in &mut self.environment {
+            replace(&format!("environment {name}"), value)?;
         }
+        self.build.args.get_mut("ROLE").map_or(Ok(()), |role| replace("build.args.ROLE", role))?;
         for (place, value) in [
             ("image", &mut self.image),
-            ("build.args.ROLE", &mut self.build.role),
             ("network_mode", &mut self.network_mode),
             ("restart", &mut self.restart),
             ("stop_grace_period", &mut self.stop_grace_period),
@@ -203,10 +192,8 @@ impl Service {
         ] {
             value.as_mut().map_or(Ok(()), |value| replace(place, value))?;
         }
-        if let Some(Test::Arguments(words)) = &mut self.healthcheck.test {
-            words.iter_mut().try_for_each(|word| replace("healthcheck.test", word))?;
-        }
-        for address in &mut self.networks.0 {
+        self.healthcheck.test.iter_mut().try_for_each(|word| replace("healthcheck.test", word))?;
+        for address in self.networks.values_mut().flat_map(|network| &mut network.ipv4_address) {
             replace("networks.ipv4_address", address)?;
         }
         for volume in &mut self.volumes {
@@ -223,8 +210,7 @@ impl Service {
         lookup: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Vec<PublishedPort>> {
         let mut published = Vec::new();
-        for port in &self.ports {
-            let PortForm::Short(text) = port else { continue };
+        for text in &self.ports {
             let mut interpolation = Interpolation::new(lookup);
             let is_udp = interpolation.text(text)?.ends_with("/udp");
             for VariableUse { variable, value } in interpolation.uses {
@@ -239,11 +225,12 @@ impl Service {
     /// Returns `None` for an image that does not contain a role.
     pub(crate) fn role(&self) -> Option<&str> {
         let image = self.image.as_deref().and_then(role_of_image);
-        self.role.as_deref().or(self.build.role.as_deref()).or(image)
+        self.role.as_deref().or(self.build.args.get("ROLE").map(String::as_str)).or(image)
     }
 
-    pub(crate) fn addresses(&self) -> &[String] {
-        &self.networks.0
+    /// Returns the fixed IP addresses of the service.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &String> {
+        self.networks.values().flat_map(|network| &network.ipv4_address)
     }
 
     /// Returns the service whose network namespace this one shares.
@@ -274,8 +261,7 @@ impl Service {
     /// Returns the gRPC service in the health check `[CMD, /role, health, SERVICE]`. Empty for the
     /// whole process.
     pub(crate) fn health_service(&self) -> &str {
-        let Some(Test::Arguments(words)) = &self.healthcheck.test else { return "" };
-        match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        match self.healthcheck.test.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["CMD", _, "health", service] => service,
             _ => "",
         }
@@ -309,150 +295,21 @@ fn duration(text: &str) -> Result<Duration> {
     duration.with_context(|| format!("`{text}` is not a duration such as 500ms, 10s or 1m30s"))
 }
 
-/// Deserializes a list or a mapping. Scalars keep their text.
-struct ListOrMap<T, L, M, V> {
-    expecting: &'static str,
-    /// Adds an item of a list.
-    item: L,
-    /// Adds an entry of a mapping.
-    entry: M,
-    value: T,
-    entries: PhantomData<V>,
-}
-
-impl<'de, T, L, M, V> Visitor<'de> for ListOrMap<T, L, M, V>
-where
-    L: FnMut(&mut T, String),
-    M: FnMut(&mut T, String, V),
-    V: Deserialize<'de>,
-{
-    type Value = T;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.expecting)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<T, A::Error> {
-        while let Some(item) = items.next_element()? {
-            (self.item)(&mut self.value, item);
+/// Deserializes a mapping of variables, whose values may also be written as numbers or booleans.
+fn variables<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let text = |(name, value)| match value {
+        Value::String(text) => Ok((name, text)),
+        Value::Number(_) | Value::Bool(_) => Ok((name, value.to_string())),
+        Value::Null | Value::Array(_) | Value::Object(_) => {
+            Err(D::Error::custom(format!("{name} needs a value, such as ${{{name}:-}}")))
         }
-        Ok(self.value)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut entries: A) -> Result<T, A::Error> {
-        while let Some((key, value)) = entries.next_entry()? {
-            (self.entry)(&mut self.value, key, value);
-        }
-        Ok(self.value)
-    }
-
-    fn visit_unit<E>(self) -> Result<T, E> {
-        Ok(self.value)
-    }
+    };
+    BTreeMap::deserialize(from)?.into_iter().map(text).collect()
 }
 
-fn list_or_map<'de, D: Deserializer<'de>, T: Default, V: Deserialize<'de>>(
-    deserializer: D,
-    expecting: &'static str,
-    item: impl FnMut(&mut T, String),
-    entry: impl FnMut(&mut T, String, V),
-) -> Result<T, D::Error> {
-    let value = T::default();
-    let entries = PhantomData;
-    deserializer.deserialize_any(ListOrMap { expecting, item, entry, value, entries })
-}
-
-impl<'de> Deserialize<'de> for Environment {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        list_or_map(
-            deserializer,
-            "variables as a mapping or a list of NAME=value",
-            |all: &mut BTreeMap<_, _>, item: String| {
-                let (name, value) = match item.split_once('=') {
-                    Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-                    None => (item, None),
-                };
-                all.insert(name, value);
-            },
-            |all, name, value: Option<String>| {
-                all.insert(name, value);
-            },
-        )
-        .map(Self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Dependencies {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        list_or_map(
-            deserializer,
-            "services as a mapping or a list of names",
-            |all: &mut BTreeMap<_, _>, name| {
-                let dependency = Dependency { condition: Condition::default(), required: true };
-                all.insert(name, dependency);
-            },
-            |all, name, dependency: Dependency| {
-                all.insert(name, dependency);
-            },
-        )
-        .map(Self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Networks {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct Attachment {
-            ipv4_address: Option<String>,
-        }
-        list_or_map(
-            deserializer,
-            "networks as a mapping or a list of names",
-            |_: &mut Vec<_>, _| (),
-            |all, _, attachment: Option<Attachment>| {
-                all.extend(attachment.unwrap_or_default().ipv4_address);
-            },
-        )
-        .map(Self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Build {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct Mapping {
-            args: Environment,
-        }
-        struct Form;
-        impl<'de> Visitor<'de> for Form {
-            type Value = Build;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a directory, or a mapping with context and args")
-            }
-
-            fn visit_str<E>(self, _: &str) -> Result<Build, E> {
-                Ok(Build::default())
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<Build, A::Error> {
-                let entries = serde::de::value::MapAccessDeserializer::new(entries);
-                let mut mapping = Mapping::deserialize(entries)?;
-                Ok(Build { role: mapping.args.0.remove("ROLE").flatten() })
-            }
-        }
-        deserializer.deserialize_any(Form)
-    }
-}
-
-impl From<VolumeForm> for Volume {
-    fn from(form: VolumeForm) -> Self {
-        match form {
-            VolumeForm::Short(text) => short_volume(&text),
-            VolumeForm::Long { source, target } => Self { source, target },
-        }
+impl From<String> for Volume {
+    fn from(text: String) -> Self {
+        short_volume(&text)
     }
 }
 
@@ -481,22 +338,19 @@ fn short_volume(text: &str) -> Volume {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compose::document::Loader;
+
+    fn try_parse(text: &str) -> Result<Compose> {
+        let document = Loader::new(&|_| Ok(text.to_owned())).load("./compose.yaml")?;
+        Compose::of_document(&document.into())
+    }
 
     fn parse(text: &str) -> Compose {
-        Compose::parse(text).expect(text)
+        try_parse(text).expect(text)
     }
 
-    fn environment(service: &Service) -> Vec<(&str, Option<&str>)> {
-        service.environment.0.iter().map(|(k, v)| (k.as_str(), v.as_deref())).collect()
-    }
-
-    #[test]
-    fn built_in_file_is_the_same_as_text_and_as_document() {
-        let text = crate::compose::embedded::COMPOSE;
-        let converted = Compose::of_document(&crate::compose::sizes::document(text).unwrap());
-        assert!(
-            format!("{:?}", converted.unwrap()) == format!("{:?}", Compose::parse(text).unwrap())
-        );
+    fn environment(service: &Service) -> Vec<(&str, &str)> {
+        service.environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
     }
 
     #[test]
@@ -510,7 +364,7 @@ mod tests {
              \x20 t:\n    <<: [*kind, { network_mode: none }]\n",
         );
         let service = &compose.services["s"];
-        let expected = [("A", Some("1")), ("B", Some("2")), ("C", Some("3"))];
+        let expected = [("A", "1"), ("B", "2"), ("C", "3")];
         assert_eq!(environment(service), expected);
         assert_eq!(service.profiles, ["q"]);
         assert_eq!(service.role(), Some("r"));
@@ -521,61 +375,34 @@ mod tests {
     }
 
     #[test]
-    fn environment_scalars_keep_their_text() {
+    fn variables_and_volumes_keep_their_text() {
         let compose = parse(
-            "services:\n  s:\n    environment: \
-             { A: 1.10, B: on, C: 007, D: 0x10, E: , F: ~, G: '', H: true, I: 1e3 }\n",
+            "services:\n  s:\n    environment: { A: 10, B: on, C: '007', D: '', E: true }\n\
+             \x20   volumes: ['./a:/b:ro', 'data:/d', '/anonymous', '${X:-./y}:/z']\n",
         );
-        let expected = [
-            ("A", Some("1.10")),
-            ("B", Some("on")),
-            ("C", Some("007")),
-            ("D", Some("0x10")),
-            ("E", None),
-            ("F", None),
-            ("G", Some("")),
-            ("H", Some("true")),
-            ("I", Some("1e3")),
-        ];
-        assert_eq!(environment(&compose.services["s"]), expected);
+        let service = &compose.services["s"];
+        let expected = [("A", "10"), ("B", "on"), ("C", "007"), ("D", ""), ("E", "true")];
+        assert_eq!(environment(service), expected);
+        assert!(service.mounts().eq([("./a", "/b"), ("data", "/d"), ("${X:-./y}", "/z")]));
     }
 
     #[test]
-    fn lists_and_mappings_are_accepted() {
-        let compose = parse(
-            "services:\n\
-             \x20 s:\n    build: .\n    environment: [A=1, B, 'C=x=y']\n    depends_on: [t]\n\
-             \x20   networks: [n]\n\
-             \x20   volumes: ['./a:/b:ro', 'data:/d', '/anonymous', '${X:-./y}:/z']\n\
-             \x20   ports: ['1:2']\n    unknown: { x: [1] }\n\
-             \x20 t:\n    depends_on: { s: { condition: service_healthy, required: false } }\n\
-             \x20   networks: { n: { ipv4_address: 10.0.0.1 }, m: }\n\
-             \x20   volumes: [{ type: bind, source: ./a, target: /b, read_only: true }]\n",
-        );
-        let s = &compose.services["s"];
-        let t = &compose.services["t"];
-        assert_eq!(environment(s), [("A", Some("1")), ("B", None), ("C", Some("x=y"))]);
-        assert_eq!(s.depends_on.0["t"].condition, Condition::Started);
-        let mounts = s.mounts().collect::<Vec<_>>();
-        assert_eq!(mounts, [("./a", "/b"), ("data", "/d"), ("${X:-./y}", "/z")]);
-        assert_eq!(t.depends_on.0["s"].condition, Condition::Healthy);
-        assert!(!t.depends_on.0["s"].required);
-        assert_eq!(t.addresses(), ["10.0.0.1"]);
-        assert!(t.mounts().eq([("./a", "/b")]));
-    }
-
-    #[test]
-    fn invalid_yaml_is_reported_with_line_and_column() {
-        for (text, expected) in [
-            ("services:\n  s:\n    environment: {A: 1\n  t: 1\n", "line 4, column 4"),
-            ("services:\n  s:\n    <<: *nothing\n", "line 3, column 9"),
-            ("services:\n  s: {}\n  s: {}\n", "line 3, column 3"),
-            ("services:\n  s:\n    environment: 3\n", "line 3, column 5"),
-            ("services:\n  s:\n    depends_on: { t: { condition: never } }\n", "line 3"),
+    fn unsupported_syntax_is_an_error_that_names_the_key() {
+        for (line, expected) in [
+            ("environment: [A=1]", "services.s.environment: invalid type: sequence"),
+            ("environment: { A: }", "services.s.environment: A needs a value"),
+            ("depends_on: [t]", "services.s.depends_on: invalid type: sequence"),
+            ("depends_on: { t: { condition: never } }", "services.s.depends_on.t.condition: "),
+            ("volumes: [{ source: a, target: /b }]", "services.s.volumes[0]: invalid type: map"),
+            ("healthcheck: { test: exit 0 }", "services.s.healthcheck.test: invalid type"),
+            ("env_file: settings.env", "services.s.env_file is not supported"),
         ] {
-            let error = Compose::parse(text).expect_err(text).to_string();
-            assert!(error.contains(expected), "{error}");
+            let text = format!("services:\n  s:\n    image: ensemble/text-server\n    {line}\n");
+            let error = try_parse(&text).expect_err(line).to_string();
+            assert!(error.starts_with(expected), "{error}");
         }
+        // Only Docker runs another image, so its keys don't matter.
+        parse("services: { s: { image: postgres, command: [postgres] } }");
     }
 
     #[test]
@@ -600,7 +427,6 @@ mod tests {
             ("[CMD, /role, health, '${S:-p.v1.T}']", "p.v1.T"),
             ("[CMD, /role, health]", ""),
             ("[CMD-SHELL, /role health x]", ""),
-            ("/role health x", ""),
         ] {
             let text = format!("services:\n  s:\n    healthcheck: {{ test: {test} }}\n");
             let mut compose = parse(&text);

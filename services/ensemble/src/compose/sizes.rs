@@ -7,17 +7,19 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, ensure};
 use chassis::Environment;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+
+use super::roles::system_of;
 
 /// The distance between two ports of one further node.
 const PORT_STEP: u32 = 50;
 /// The bits of an id for a system that starts with more nodes than the default allows.
 const LARGE_ID_BITS: u32 = 8;
 
-/// How a system changes its size: an entry of `x-sizes`, which `compose.yaml` explains.
+/// How a system changes its size: an entry of `x-sizes`, which `docs/containers.md` explains.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Scaling {
@@ -60,19 +62,18 @@ impl Scaling {
         services.into_iter().filter_map(|name| self.number_of(name.as_ref())).max().unwrap_or(0)
     }
 
-    /// Returns the size of a system that starts with so many nodes. `compose` is the text of the
-    /// file.
+    /// Returns the size of a system that starts with so many nodes.
     pub(super) fn new_size(
         &self,
         system: &str,
         nodes: u32,
-        compose: &str,
+        document: &Value,
         caller: &Environment,
     ) -> Result<Size> {
         let id_bits = self.id_bits.as_ref().and_then(|variable| match caller.get(variable) {
             Some(set) => set.parse().ok(),
             None => {
-                let bits = default_of(variable, compose)?;
+                let bits = default_of(variable, &document.to_string())?;
                 Some(if nodes <= count_ids(bits) { bits } else { LARGE_ID_BITS })
             }
         });
@@ -125,36 +126,23 @@ fn number_of(service: &str, prefix: &str) -> Option<u32> {
     }
 }
 
-/// Parses a compose file. Anchors are resolved, and variables are not.
-pub(super) fn document(compose: &str) -> Result<Value> {
-    // Otherwise the value `on` would become `true`.
-    let options = serde_saphyr::options! { strict_booleans: true };
-    let mut document: Map<String, Value> = serde_saphyr::from_str_with_options(compose, options)
-        .map_err(|error| anyhow!("{}", error.without_snippet()))?;
-    document.retain(|key, _| !key.starts_with("x-") || key == "x-sizes");
-    Ok(document.into())
-}
-
-/// Returns the [`document`] of a compose file with these sizes. `parsed` saves parsing it again.
+/// Returns a flattened Compose document with these sizes.
 pub(super) fn derive(
-    compose: &str,
-    parsed: Option<&Value>,
+    written: &Value,
     scalings: &BTreeMap<String, Scaling>,
     sizes: &Sizes,
 ) -> Result<Value> {
-    let mut text = compose.to_owned();
+    let mut document = written.clone();
     for (system, size) in sizes {
-        if let Some((variable, bits)) = scalings[system].id_bits.as_ref().zip(size.id_bits)
-            && let Some(default) = default_of(variable, compose)
-        {
+        let Some((variable, bits)) = scalings[system].id_bits.as_ref().zip(size.id_bits) else {
+            continue;
+        };
+        let text = document.to_string();
+        if let Some(default) = default_of(variable, &text) {
             let expression = |bits| format!("${{{variable}:-{bits}}}");
-            text = text.replace(&expression(default), &expression(bits));
+            document = text.replace(&expression(default), &expression(bits)).parse()?;
         }
     }
-    let mut document = match parsed.filter(|_| text == compose) {
-        Some(parsed) => parsed.clone(),
-        None => document(&text)?,
-    };
     let services = document.get_mut("services").and_then(Value::as_object_mut);
     let services = services.context("there are no services")?;
     for (system, size) in sizes {
@@ -199,7 +187,7 @@ impl<'a> Nodes<'a> {
         services.retain(|name, _| number_of(name, self.prefix).is_none_or(|it| it <= kept));
         for number in written + 1..=kept {
             let mut node = self.copy(&self.second, &self.first, number);
-            if node["depends_on"] == json!([self.name(1)]) {
+            if node["depends_on"] == json!({ self.name(1): { "condition": "service_started" } }) {
                 // The first nodes start in order, and form the system. A node that started before
                 // them would try to form one of its own.
                 let condition = json!({ "condition": "service_healthy", "required": false });
@@ -209,7 +197,7 @@ impl<'a> Nodes<'a> {
         }
         for (name, service) in services.iter_mut() {
             // The console lists the present nodes, and the system its initial members.
-            let is_of_system = service["profiles"] == self.second["profiles"];
+            let is_of_system = system_of(name) == system_of(self.prefix);
             let count = if is_of_system { listed } else { size.nodes };
             let settings = service.get_mut("environment").and_then(Value::as_object_mut);
             for value in settings.into_iter().flat_map(Map::values_mut) {

@@ -11,7 +11,7 @@ use chassis::Environment;
 use chassis::client::channel::is_loopback;
 use serde_json::Value;
 
-use crate::compose::dotenv;
+use crate::compose::document::Loader;
 use crate::compose::embedded;
 use crate::compose::file::{Compose, PublishedPort, Service};
 use crate::compose::plan::{MountedPath, Plan, Port, PortChoice, Ports, Unit};
@@ -48,17 +48,12 @@ const INHERITED_VARIABLES: [&str; 11] = [
 pub(crate) struct Topology {
     /// The name of the file in errors.
     file: String,
-    /// The text of the file, with the variables still in it.
-    text: String,
-    /// The same, parsed.
+    /// The flattened file, with the variables still in it.
+    document: Arc<Value>,
+    /// The parts of it that child processes need.
     compose: Compose,
-    /// The same as JSON, if it was parsed that way.
-    document: Option<Arc<Value>>,
-    /// The base of relative paths in the file.
+    /// The base of relative paths in the file. The built-in topology uses the current directory.
     directory: PathBuf,
-    /// Whether the file comes from the binary. The files that it mounts are then written to
-    /// `directory` before services start.
-    embedded: bool,
     /// Contains a directory for each volume.
     volumes: PathBuf,
     /// The user's variables.
@@ -81,26 +76,31 @@ impl Topology {
     /// Loads `file`, or else the topology in the binary. `cluster` is the directory of the cluster.
     pub(crate) fn load(file: Option<&Path>, cluster: &Path, caller: &Environment) -> Result<Self> {
         let Some(file) = file else {
-            let topology = Self::parse(EMBEDDED_NAME, embedded::COMPOSE, cluster, caller)?;
-            return Ok(Self { embedded: true, ..topology });
+            let document = embedded::document().context(EMBEDDED_NAME)?;
+            return Self::of_document(EMBEDDED_NAME, document.into(), cluster, caller);
         };
         let name = file.display().to_string();
         let text = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
         let directory = file.parent().unwrap_or(file).to_owned();
-        Ok(Self { directory, ..Self::parse(&name, &text, cluster, caller)? })
+        let own = format!("./{}", file.file_name().unwrap_or_default().display());
+        let read = |path: &str| {
+            if path == own { Ok(text.clone()) } else { fs::read_to_string(directory.join(path)) }
+        };
+        let document = Loader::new(&read).load(&own).with_context(|| name.clone())?;
+        Ok(Self { directory, ..Self::of_document(&name, document.into(), cluster, caller)? })
     }
 
-    fn parse(file: &str, text: &str, cluster: &Path, caller: &Environment) -> Result<Self> {
-        // A user's file is parsed as text, so that an error names its line.
-        let document = (file == EMBEDDED_NAME).then(|| sizes::document(text)).transpose()?;
-        let compose = document.as_ref().map_or_else(|| Compose::parse(text), Compose::of_document);
+    fn of_document(
+        file: &str,
+        document: Value,
+        cluster: &Path,
+        caller: &Environment,
+    ) -> Result<Self> {
         let topology = Self {
             file: file.to_owned(),
-            text: text.to_owned(),
-            compose: compose.with_context(|| file.to_owned())?,
-            document: document.map(Arc::new),
-            directory: cluster.join("topology"),
-            embedded: false,
+            compose: Compose::of_document(&document).with_context(|| file.to_owned())?,
+            document: Arc::new(document),
+            directory: PathBuf::from("."),
             volumes: cluster.join("volumes"),
             caller: caller.clone(),
             services: BTreeMap::new(),
@@ -124,9 +124,7 @@ impl Topology {
         }
         let document = self.document(&sizes)?;
         let compose = Compose::of_document(&document).with_context(|| self.file.clone())?;
-        // JSON is YAML.
-        let text = document.to_string();
-        Self { text, compose, document: Some(Arc::new(document)), ..self.clone() }.interpolated()
+        Self { compose, document: Arc::new(document), ..self.clone() }.interpolated()
     }
 
     /// Returns the topology with these ports.
@@ -146,13 +144,12 @@ impl Topology {
 
     /// Returns the whole file with these numbers of nodes, and with the variables still in it.
     pub(crate) fn document(&self, sizes: &Sizes) -> Result<Value> {
-        let derived =
-            sizes::derive(&self.text, self.document.as_deref(), &self.compose.sizes, sizes);
+        let derived = sizes::derive(&self.document, &self.compose.sizes, sizes);
         derived.with_context(|| self.file.clone())
     }
 
     pub(crate) fn settings(&self) -> UserSettings {
-        UserSettings::new(&self.caller, &self.text)
+        UserSettings::new(&self.caller, &self.document.to_string())
     }
 
     /// Returns how each system changes its size.
@@ -177,7 +174,7 @@ impl Topology {
     pub(crate) fn size(&self, system: &str, nodes: Option<u32>) -> Result<sizes::Size> {
         let scaling = self.scaling(system)?;
         let nodes = nodes.unwrap_or_else(|| scaling.count(self.services.keys()));
-        scaling.new_size(system, nodes, &self.text, &self.caller)
+        scaling.new_size(system, nodes, &self.document, &self.caller)
     }
 
     /// Returns the directories of the volumes of a service.
@@ -185,10 +182,6 @@ impl Topology {
         let mounts = self.services.get(service).map(|it| self.mounts(it)).unwrap_or_default();
         let volumes = mounts.into_iter().filter(|(_, mount)| mount.is_volume);
         volumes.map(|(_, mount)| mount.path).collect()
-    }
-
-    pub(crate) fn write_if_embedded(&self) -> Result<()> {
-        if self.embedded { embedded::write_mounted(&self.directory) } else { Ok(()) }
     }
 
     pub(crate) fn profiles(&self) -> BTreeSet<&str> {
@@ -212,12 +205,12 @@ impl Topology {
         let Some(definition) = self.services.get(service) else {
             return names;
         };
-        names.extend_from_slice(definition.addresses());
+        names.extend(definition.addresses().cloned());
         if let Some((name, host)) =
             definition.network_of().and_then(|name| self.services.get_key_value(name))
         {
             names.push(name.clone());
-            names.extend_from_slice(host.addresses());
+            names.extend(host.addresses().cloned());
         }
         names
     }
@@ -237,7 +230,8 @@ impl Topology {
         let collector = self.caller.get("OTEL_EXPORTER_OTLP_ENDPOINT").unwrap_or_default();
         let collector = collector.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
         let mut ports = Ports::new();
-        let is_machine = |it: &Service| selection.host.is_some() && !it.addresses().is_empty();
+        let is_machine =
+            |service: &Service| selection.host.is_some() && service.addresses().next().is_some();
         for service in self.services.values().filter(|service| !is_machine(service)) {
             for PublishedPort { variable, number, is_udp } in service.published.clone() {
                 let choice = if self.caller.get(&variable).is_some() {
@@ -301,23 +295,6 @@ impl Topology {
         Ok(Plan { profiles, units, skipped, scalings: self.scalings().clone() })
     }
 
-    /// Like [`Self::plan`], but leaves no files behind. This is used to find the addresses of
-    /// containers.
-    pub(crate) fn preview(&self, selection: &Selection) -> Result<Plan> {
-        if !self.embedded {
-            return self.plan(selection);
-        }
-        // Roles read their configuration files to find their addresses.
-        let directory =
-            std::env::temp_dir().join(format!("ensemble-preview-{}", chassis::secret()));
-        let created = chassis::trust::create_directory(&directory, 0o700);
-        created.with_context(|| format!("cannot create the directory {}", directory.display()))?;
-        let topology = Self { directory: directory.clone(), ..self.clone() };
-        let plan = topology.write_if_embedded().and_then(|()| topology.plan(selection));
-        let _ = fs::remove_dir_all(directory);
-        plan
-    }
-
     /// Whether a service runs on this host. Services without a host belong to every host that runs
     /// one of their profiles.
     fn runs_on(&self, service: &Service, host: &str, profiles: &[String]) -> bool {
@@ -336,12 +313,13 @@ impl Topology {
     /// service brings its dependencies, whatever their profiles. A name of both means the profile.
     pub(crate) fn select(&self, names: &[String]) -> Result<(Vec<String>, BTreeSet<&str>)> {
         let known = self.profiles();
-        let default_profiles = self.default_profiles()?;
+        let default_profiles = self.default_profiles();
         let names = if names.is_empty() { &default_profiles } else { names };
         let (profiles, mut pending): (Vec<_>, Vec<_>) =
             names.iter().cloned().partition(|name| name == "*" || known.contains(name.as_str()));
         let is_unknown = |name: &&String| self.services.get(*name).is_none_or(|it| it.is_removed);
         if let Some(name) = pending.iter().find(is_unknown) {
+            roles::ensure_is_built(name)?;
             for (system, scaling) in self.scalings() {
                 if let Some(number) = scaling.number_of(name) {
                     bail!("there is no {name}; `ensemble scale {system} {number}` adds it");
@@ -357,7 +335,7 @@ impl Topology {
             if let Some((name, service)) = self.services.get_key_value(&name)
                 && active.insert(name.as_str())
             {
-                let required = service.depends_on.0.iter().filter(|(_, it)| it.required);
+                let required = service.depends_on.iter().filter(|(_, it)| it.required);
                 pending.extend(required.map(|(other, _)| other.clone()));
             }
         }
@@ -370,14 +348,11 @@ impl Topology {
 
     /// Returns the profiles in `COMPOSE_PROFILES`, or else the built-in default. Those that the
     /// file lacks are left out, because the variable may be meant for another project.
-    fn default_profiles(&self) -> Result<Vec<String>> {
+    fn default_profiles(&self) -> Vec<String> {
         let is_known = |name: &String| name == "*" || self.profiles().contains(name.as_str());
         let known = |list: &str| names(list).into_iter().filter(is_known).collect::<Vec<_>>();
         let chosen = known(self.caller.get(PROFILES).unwrap_or_default());
-        if !chosen.is_empty() {
-            return Ok(chosen);
-        }
-        Ok(known(&dotenv::parse(embedded::DOTENV, |_| None)?[PROFILES]))
+        if chosen.is_empty() { known(embedded::DEFAULT_SYSTEM) } else { chosen }
     }
 
     fn list_profiles(&self) -> String {
@@ -397,7 +372,7 @@ impl Topology {
 
     pub(crate) fn host_address(&self, number: u32) -> Result<&str> {
         let name = self.host(number)?;
-        let address = self.services.get(&name).and_then(|service| service.addresses().first());
+        let address = self.services.get(&name).and_then(|service| service.addresses().next());
         address
             .map(String::as_str)
             .ok_or_else(|| anyhow!("{}: {name} has no ipv4_address", self.file))
@@ -412,7 +387,7 @@ impl Topology {
         let mut order: Vec<&str> = Vec::with_capacity(chosen.len());
         let mut remaining: Vec<&str> = chosen.keys().copied().collect();
         for (name, (_, service)) in chosen {
-            for (other, dependency) in &service.depends_on.0 {
+            for (other, dependency) in &service.depends_on {
                 if dependency.required && !active.contains(other.as_str()) {
                     let file = &self.file;
                     bail!("{file}: service {name} depends on {other}, which is not in its profile");
@@ -421,7 +396,7 @@ impl Topology {
         }
         while !remaining.is_empty() {
             let waits = |name: &&str| {
-                let mut others = chosen[name].1.depends_on.0.keys();
+                let mut others = chosen[name].1.depends_on.keys();
                 others.any(|other| remaining.contains(&other.as_str()))
             };
             let (waiting, ready): (Vec<_>, Vec<_>) =
@@ -451,19 +426,17 @@ impl Topology {
         crate::compose::security::remove_generated_tokens(&mut environment, &mounts);
         let variables = environment.clone().into_iter().collect();
         let address = role.check(&variables)?;
-        let after =
-            service.depends_on.0.iter().filter(|(other, _)| order.contains(&other.as_str()));
+        let after = service.depends_on.iter().filter(|(other, _)| order.contains(&other.as_str()));
         let after = after.map(|(other, dependency)| (other.clone(), dependency.condition));
-        let blank = service.environment.0.iter().filter(|(_, value)| value.as_deref() == Some(""));
+        let blank = service.environment.iter().filter(|(_, value)| value.is_empty());
         let mut joins = self.scalings().values().filter_map(|scaling| scaling.join.as_ref());
-        // If the current directory has been deleted, the supervisor chooses another.
-        let directory = if self.embedded { Path::new(".") } else { &self.directory };
         Ok(Unit {
             service: name.to_owned(),
             role,
             has_joined: joins.any(|setting| environment.contains_key(setting)),
             environment,
-            directory: absolute(directory).unwrap_or_default(),
+            // If the current directory has been deleted, the supervisor chooses another.
+            directory: absolute(&self.directory).unwrap_or_default(),
             copy_of: None,
             ports,
             notes: Vec::new(),
@@ -519,10 +492,7 @@ impl Topology {
         let mounts: Vec<_> = mounts.collect();
         let hosts = self.hosts(selection);
         let services: BTreeSet<String> = self.services.keys().cloned().collect();
-        for (variable, value) in &service.environment.0 {
-            let Some(value) = value.as_deref().filter(|value| !value.is_empty()) else {
-                continue;
-            };
+        for (variable, value) in service.environment.iter().filter(|(_, value)| !value.is_empty()) {
             let value = match selection.certs {
                 Some(_) => &to_tls(value, &services),
                 None => value,
@@ -556,8 +526,8 @@ impl Topology {
         let mut hosts = BTreeMap::new();
         for (name, service) in &self.services {
             // With `--host`, the hosts are separate machines.
-            let machine = service.addresses().first().filter(|_| selection.host.is_some());
-            for host in service.addresses().iter().chain([name]) {
+            let machine = service.addresses().next().filter(|_| selection.host.is_some());
+            for host in service.addresses().chain([name]) {
                 hosts.insert(host.clone(), machine.map_or(LOOPBACK, String::as_str).to_owned());
             }
         }
@@ -568,7 +538,7 @@ impl Topology {
 /// Returns those of the published ports that the settings of a service contain.
 fn used_ports(service: &Service, published: &Ports) -> Ports {
     // The console names the ports of all systems, but gets them from its supervisor.
-    let variables: Vec<_> = if service.environment.0.contains_key(CONSOLE_NODES) {
+    let variables: Vec<_> = if service.environment.contains_key(CONSOLE_NODES) {
         service.published.iter().map(|port| &port.variable).collect()
     } else {
         service.uses.iter().map(|used| &used.variable).collect()

@@ -7,7 +7,7 @@ use crate::sandbox::{Sandbox, eventually, is_alive};
 
 #[test]
 fn files_and_variables_of_another_project_are_not_obeyed() {
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     sandbox.write("compose.yaml", "services: { db: { image: postgres } }");
     sandbox.write(".env", "KEY=\"two\nlines\"\nGRAFANA_PORT=1\nexport TEXT_PORT=wrong\n");
     fs::create_dir_all(sandbox.path().join("python/.env")).expect("created");
@@ -27,9 +27,9 @@ fn files_and_variables_of_another_project_are_not_obeyed() {
 
 #[test]
 fn second_cluster_has_its_own_ports_and_data() {
-    let first = Sandbox::empty();
+    let first = Sandbox::new();
     // The same home, and other ports only for the console.
-    let mut second = Sandbox::empty();
+    let mut second = Sandbox::new();
     second.variables.push(("ENSEMBLE_HOME".to_owned(), first.home().display().to_string()));
     second.variables.push(("ENSEMBLE_NAME".to_owned(), "second".to_owned()));
     first.succeed(&["up", "raft", "--nodes", "1", "--detach"]);
@@ -52,7 +52,7 @@ fn second_cluster_has_its_own_ports_and_data() {
 
 #[test]
 fn temporary_cluster_starts_empty_leaves_nothing_and_spares_other_data() {
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     let up = ["up", "raft", "--nodes", "1", "--rm", "--detach"];
     assert!(sandbox.fail(&up, 1).contains("--rm would delete your default cluster"));
     sandbox.variables.push(("ENSEMBLE_NAME".to_owned(), "scratch".to_owned()));
@@ -75,7 +75,7 @@ fn temporary_cluster_starts_empty_leaves_nothing_and_spares_other_data() {
 
 #[test]
 fn services_stop_when_the_directory_of_their_cluster_is_deleted() {
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     let supervisor = sandbox.up(&["text"]);
     let pids = sandbox.pids();
     // The supervisor may write a file meanwhile.
@@ -86,7 +86,7 @@ fn services_stop_when_the_directory_of_their_cluster_is_deleted() {
 
 #[test]
 fn unusable_home_or_name_is_an_error_with_a_remedy() {
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     assert!(sandbox.fail(&["up", "--name", "../other"], 1).contains("use up to 40 letters"));
     sandbox.write("file", "");
     sandbox.variables.push(("ENSEMBLE_HOME".to_owned(), "file/home".to_owned()));
@@ -95,7 +95,7 @@ fn unusable_home_or_name_is_an_error_with_a_remedy() {
 
 #[test]
 fn nothing_is_written_or_deleted_below_a_directory_that_others_can_change() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     let open = sandbox.path().join("open");
     fs::create_dir_all(open.join("home/volumes/raft-1")).expect("created");
     sandbox.write("open/home/volumes/raft-1/meta", "");
@@ -128,7 +128,7 @@ fn nothing_is_written_or_deleted_below_a_directory_that_others_can_change() {
 
 #[test]
 fn system_with_a_udp_port_moves_too() {
-    let clusters = [Sandbox::empty(), Sandbox::empty()];
+    let clusters = [Sandbox::new(), Sandbox::new()];
     for cluster in &clusters {
         cluster.succeed(&["up", "transfer", "--detach"]);
         cluster.succeed(&["transfer", "--timeout=60", "check"]);

@@ -152,7 +152,7 @@ fn closed_pipe_and_ctrl_c_exit_with_an_error_code() {
 
 #[test]
 fn invalid_setting_in_an_env_file_is_named() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     for (line, expected) in [
         ("RAFT_HEARTBEAT_MS=soon", "RAFT_HEARTBEAT_MS=soon"),
         ("TASKS_TOKEN=$ecret123", "TASKS_TOKEN refers to $ecret123, which is not set"),
@@ -166,7 +166,7 @@ fn invalid_setting_in_an_env_file_is_named() {
 
 #[test]
 fn binary_alone_never_mentions_a_compose_file() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     for line in ["--help", "up --help", "certs --help", "up rft", "up --host 3", "up jaeger"] {
         let output = sandbox.run(&line.split(' ').collect::<Vec<_>>());
         let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");

@@ -46,7 +46,7 @@ fn demo_ignores_the_users_cluster_and_settings_and_leaves_nothing_behind() {
 #[test]
 #[ignore = "takes a minute; CI runs it with --ignored"]
 fn demo_passes_for_every_system() {
-    let output = Sandbox::empty().succeed(&["demo"]);
+    let output = Sandbox::new().succeed(&["demo"]);
     let summary = format!("The demo passed for all {} systems", catalog::COMMANDS.len());
     assert!(output.contains(&summary), "{output}");
 }

@@ -219,7 +219,7 @@ fn injected_bug_prints_a_counterexample() {
 
 #[test]
 fn files_of_the_user_in_the_output_directory_are_kept() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     fs::create_dir(sandbox.path().join("cluster")).expect("created");
     sandbox.write("cluster/index.html", "mine");
     let test = ["test", "text", "--for", "1s", "--without-faults", "--output", "."];

@@ -10,7 +10,7 @@ fn check(events: &[&str]) -> (Option<i32>, String) {
         }
         _ => (*event).to_owned(),
     };
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     sandbox.write("h.jsonl", &events.iter().map(line).collect::<Vec<_>>().join("\n"));
     let output = sandbox.run(&["test", "history", "--model", "register", "h.jsonl"]);
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())

@@ -34,7 +34,7 @@ const FAILED: i32 = 3;
 const INCONCLUSIVE: i32 = 4;
 
 fn sandbox(script: &str) -> Sandbox {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     let pids = sandbox.path().join("pids");
     sandbox.write("node.sh", &format!("{LIBRARY}pids='{}'\n{script}\n", pids.display()));
     sandbox
@@ -143,13 +143,13 @@ fn program_that_cannot_start_is_explained() {
         ("import sys\n", 0o755, "import sys\nMake `#!/usr/bin/env python3` its first line"),
         ("#!/bin/sh\r\n", 0o755, "Unix line endings"),
     ] {
-        let sandbox = Sandbox::empty();
+        let sandbox = Sandbox::new();
         sandbox.write("node.py", text);
         fs::set_permissions(sandbox.path().join("node.py"), Permissions::from_mode(mode)).unwrap();
         let text = run(&sandbox, "--bin ./node.py", 1);
         assert!(text.contains(remedy), "{text}");
     }
-    assert!(run(&Sandbox::empty(), "--bin ./missing", 1).contains("no program ./missing"));
+    assert!(run(&Sandbox::new(), "--bin ./missing", 1).contains("no program ./missing"));
 }
 
 #[test]

@@ -125,7 +125,7 @@ fn only_partial_results_are_marked_as_incomplete() {
 #[test]
 fn another_cluster_is_reached_only_by_its_addresses() {
     let running = start_with_long_timeouts();
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     let address = format!("127.0.0.1:{}", running.ports[0]);
     assert_eq!(sandbox.succeed(&["overlay", "forward", "--at", &address, "hello"]), COMPLETE);
     sandbox.succeed(&["health", &address]);
@@ -144,14 +144,14 @@ fn another_cluster_is_reached_only_by_its_addresses() {
 #[test]
 fn configuration_files_are_checked_and_drawn() {
     let sandbox = Sandbox::new();
-    let (file, _) = catalog::files().next().expect("a file");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../overlay/two_hosts_config.json");
     assert!(sandbox.succeed(&["overlay", "lint", file]).contains("6 processes, no problem"));
     assert!(sandbox.succeed(&["overlay", "graph", file]).starts_with("<svg "));
     sandbox.write("mine.svg", "mine");
     assert!(sandbox.fail(&["overlay", "graph", "--out", "mine.svg"], 1).contains("--force"));
     assert_eq!(fs::read_to_string(sandbox.path().join("mine.svg")).expect("readable"), "mine");
     sandbox.succeed(&["overlay", "graph", "--out", "mine.svg", "--force"]);
-    let text = fs::read_to_string(sandbox.path().join(file)).expect("readable");
+    let text = fs::read_to_string(file).expect("readable");
     sandbox.write("broken.json", &text.replace("[\"E\"]", "[]"));
     let output = sandbox.run(&["overlay", "lint", "broken.json"]);
     assert_eq!(output.status.code(), Some(1));

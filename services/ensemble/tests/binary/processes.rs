@@ -68,16 +68,15 @@ fn services_exit_with_a_killed_supervisor_and_up_waits_for_them() {
 
 /// Two services. The first cannot start, because its certificates are missing.
 fn broken_first(policy: &str) -> String {
-    let environment = "{ OVERLAY_CONFIG: /c, OVERLAY_ADDRESSES: \
+    let environment = "{ OVERLAY_ADDRESSES: \
                        'A=127.0.0.1:${OVERLAY_A_PORT}, B=127.0.0.1:${OVERLAY_B_PORT}, \
                        C=127.0.0.1:${OVERLAY_C_PORT}, D=127.0.0.1:${OVERLAY_D_PORT}, \
                        E=127.0.0.1:${OVERLAY_E_PORT}, F=127.0.0.1:${OVERLAY_F_PORT}'";
-    let mount = format!("volumes: ['./{}:/c']", catalog::files().next().expect("a file").0);
     format!(
         "services:\n\
-         \x20 first:\n    image: ensemble/overlay-worker\n    {mount}\n    restart: {policy}\n\
+         \x20 first:\n    image: ensemble/overlay-worker\n    restart: {policy}\n\
          \x20   environment: {environment}, OVERLAY_ID: C, ENSEMBLE_TLS_DIR: /nowhere }}\n\
-         \x20 second:\n    image: ensemble/overlay-worker\n    {mount}\n\
+         \x20 second:\n    image: ensemble/overlay-worker\n\
          \x20   environment: {environment}, OVERLAY_ID: D }}\n\
          \x20   depends_on: {{ first: {{ condition: service_healthy }} }}\n"
     )

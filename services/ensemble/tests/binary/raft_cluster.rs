@@ -37,7 +37,7 @@ impl Drop for Process {
 
 impl Cluster {
     pub(crate) fn new(nodes: usize) -> Self {
-        let mut sandbox = Sandbox::empty();
+        let mut sandbox = Sandbox::new();
         sandbox.variables.push(("PATH".to_owned(), "/usr/bin:/bin".to_owned()));
         let addresses = free_ports(nodes).iter().map(|port| format!("127.0.0.1:{port}")).collect();
         Self { nodes: BTreeMap::new(), addresses, sandbox }

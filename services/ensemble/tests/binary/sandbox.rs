@@ -87,18 +87,7 @@ pub(crate) fn free_ports(count: usize) -> Vec<u16> {
 }
 
 impl Sandbox {
-    /// A directory with the files that the topology mounts.
     pub(crate) fn new() -> Self {
-        let sandbox = Self::empty();
-        for (path, text) in catalog::files() {
-            let to = sandbox.path().join(path);
-            fs::create_dir_all(to.parent().expect("a directory")).expect("created");
-            fs::write(to, text).expect("written");
-        }
-        sandbox
-    }
-
-    pub(crate) fn empty() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let mut ports = free_ports(SERVICES.len() + 2);
         let console = [ports.remove(0), ports.remove(0)];

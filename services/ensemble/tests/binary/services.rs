@@ -206,7 +206,7 @@ fn up_and_ps_say_that_the_cluster_is_an_older_build() {
 
 #[test]
 fn every_system_has_a_status_that_fails_without_a_node() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     sandbox.succeed(&["up", "all", "--detach", "--timeout=200"]);
     let ps = sandbox.ps();
     let services = ps["services"].as_array().expect("a list");
@@ -228,7 +228,7 @@ fn every_system_has_a_status_that_fails_without_a_node() {
 
 #[test]
 fn systems_are_controlled_by_name_and_the_last_one_stops_everything() {
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     sandbox.up(&["console"]);
     assert_eq!(Vec::from_iter(sandbox.pids().keys()), ["console"]);
     sandbox.succeed(&["up", "raft", "text", "--detach"]);
@@ -263,7 +263,7 @@ fn systems_are_controlled_by_name_and_the_last_one_stops_everything() {
 
 #[test]
 fn commands_for_containers_name_the_command_of_compose() {
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     sandbox.write(
         "docker",
         "#!/bin/sh

@@ -32,7 +32,7 @@ fn output(sandbox: &Sandbox, script: &str) -> String {
 /// environment, only its process group identifies it.
 #[test]
 fn command_ends_when_its_shim_is_killed_at_its_start() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     let script = "echo started; kill -s KILL $PPID
         exec /usr/bin/env -i /bin/sh -c '/bin/sleep 60; echo survived'";
     for _ in 0..200 {
@@ -46,6 +46,6 @@ fn child_outside_the_process_group_ends_when_its_shim_is_killed() {
     let child = "echo started; kill -s KILL $PPID; sleep 60; echo survived";
     for launcher in ["timeout 600", "setsid"] {
         let script = format!(r#"export PATH=/usr/bin:/bin; {launcher} sh -c "{child}" & wait"#);
-        assert_eq!(output(&Sandbox::empty(), &script), "started\n", "{launcher}");
+        assert_eq!(output(&Sandbox::new(), &script), "started\n", "{launcher}");
     }
 }

@@ -12,7 +12,7 @@ use crate::sandbox::Sandbox;
 /// next heading is an excerpt of its run.
 #[test]
 fn experiments_in_the_readmes_are_lessons() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     for system in catalog::simulations().map(|simulation| simulation.system) {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(system).join("README.md");
         let readme = fs::read_to_string(path).expect("a README");
@@ -36,7 +36,7 @@ fn experiments_in_the_readmes_are_lessons() {
 
 #[test]
 fn printed_run_of_a_fault_test_ends_at_its_violation() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     let test = sandbox.run(&["test", "raft", "--bug", "vote-for-anyone"]);
     let text = String::from_utf8_lossy(&test.stdout);
     let script = text.split_once("simulate raft --run '").and_then(|it| it.1.split('\'').next());
@@ -47,19 +47,19 @@ fn printed_run_of_a_fault_test_ends_at_its_violation() {
 #[test]
 fn run_says_when_its_faults_exceed_the_limits_of_the_algorithm() {
     let script = "setup nodes=3; run 1s; wipe n1 n2 n3; run 1s";
-    let text = Sandbox::empty().succeed(&["simulate", "raft", "--print", "--run", script]);
+    let text = Sandbox::new().succeed(&["simulate", "raft", "--print", "--run", script]);
     assert_eq!(text.matches("no longer checked, because a node has lost its disk").count(), 1);
 }
 
 #[test]
 fn seeds_of_the_random_tests_can_be_chosen() {
-    let text = Sandbox::empty().succeed(&["simulate", "raft", "--seeds", "7..9", "--test", "mild"]);
+    let text = Sandbox::new().succeed(&["simulate", "raft", "--seeds", "7..9", "--test", "mild"]);
     assert_eq!(text.trim(), "raft mild: seeds 7..9 passed");
 }
 
 #[test]
 fn invalid_choice_names_the_remedy() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     let fail = |arguments: &[&str], code| sandbox.fail(&[&["simulate"], arguments].concat(), code);
     assert!(fail(&["text"], 2).contains("possible values"));
     assert!(fail(&["raft", "--lesson", "none"], 1).contains("the lessons are replicated-log"));
@@ -80,7 +80,7 @@ impl Drop for Server {
 
 #[test]
 fn server_records_runs_and_rejects_other_sites() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     let mut command =
         sandbox.command(&["simulate", "raft", "--port", "0", "--run", "setup; run 1s"]);
     let mut server = Server(command.stdout(Stdio::piped()).spawn().expect("started"));

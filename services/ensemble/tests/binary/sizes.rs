@@ -53,7 +53,7 @@ fn assert_keeps_keys(sandbox: &Sandbox, system: &str, sizes: &[u32]) {
 
 #[test]
 fn raft_keeps_its_settings_and_its_size() {
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     sandbox.variables.push(("RAFT_CLUSTER".to_owned(), "lab".to_owned()));
     sandbox.succeed(&words("up raft --nodes 2 --detach"));
     // A new node without this setting would be rejected.
@@ -81,7 +81,7 @@ fn raft_keeps_its_settings_and_its_size() {
 
 #[test]
 fn data_of_another_cluster_or_version_is_neither_deleted_nor_overlooked() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     let run = |line: &str| sandbox.succeed(&words(line));
     let volume = |name| sandbox.home().join("volumes").join(name);
     run("up raft --nodes 1 --detach");
@@ -113,7 +113,7 @@ fn data_of_another_cluster_or_version_is_neither_deleted_nor_overlooked() {
 
 #[test]
 fn worker_leaves_only_after_its_task_has_finished() {
-    let sandbox = Sandbox::empty();
+    let sandbox = Sandbox::new();
     sandbox.succeed(&words("up tasks --nodes 2 --detach"));
     let draining =
         || sandbox.succeed(&words("tasks --timeout=60 workers")).matches("draining").count();
@@ -138,7 +138,7 @@ fn worker_leaves_only_after_its_task_has_finished() {
 #[test]
 fn partitioned_node_leaves_only_after_the_others_have_its_keys() {
     for system in ["chord", "gossip"] {
-        let sandbox = Sandbox::empty();
+        let sandbox = Sandbox::new();
         let run = |line: &str| sandbox.succeed(&words(&line.replace("SYSTEM", system)));
         run("up SYSTEM --nodes 2 --detach");
         run("SYSTEM --timeout=60 put city Kazan");
@@ -157,7 +157,7 @@ fn partitioned_node_leaves_only_after_the_others_have_its_keys() {
 #[ignore = "takes half a minute; CI runs it with --ignored"]
 fn every_other_system_grows_and_shrinks_under_load() {
     let start = |system: &str| {
-        let sandbox = Sandbox::empty();
+        let sandbox = Sandbox::new();
         sandbox.succeed(&["up", system, "--nodes", "3", "--detach", "--timeout", "200"]);
         sandbox
     };

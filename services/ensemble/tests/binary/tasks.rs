@@ -26,7 +26,8 @@ fn configured_token_is_required_by_clients_and_the_console() {
     assert!(variables.contains("TASK_ID") && !variables.contains("a secret token"), "{variables}");
     assert_eq!(Console::of(&sandbox).get("/history").0, 401);
     sandbox.variables.pop();
-    assert!(sandbox.fail(&["tasks", "--timeout", "60", "list"], 1).contains("Bearer TOKEN"));
+    let error = sandbox.fail(&["tasks", "--timeout", "60", "list"], 1);
+    assert!(error.contains("Bearer $TASKS_TOKEN"), "{error}");
     for private in ["logs", "volumes", "volumes/tasks/tasks.db"] {
         let file = sandbox.path().join(".ensemble").join(private).metadata().expect("it exists");
         assert_eq!(file.permissions().mode() & 0o077, 0, "{private}");

@@ -46,7 +46,7 @@ impl Drop for Process {
 
 impl Ring {
     fn start() -> Self {
-        let mut sandbox = Sandbox::empty();
+        let mut sandbox = Sandbox::new();
         sandbox.variables.push(("PATH".to_owned(), PATH.to_owned()));
         let addresses: Vec<_> = free_ports(3).iter().map(|it| format!("127.0.0.1:{it}")).collect();
         let machines = (0..).zip(&addresses).map(|(id, address)| format!("l{id}={address}"));

@@ -6,7 +6,7 @@ use crate::sandbox::{Sandbox, eventually, free_ports};
 
 #[test]
 fn client_needs_no_temporary_directory() {
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     let ports = free_ports(2);
     let [address, side] = [0, 1].map(|index| format!("127.0.0.1:{}", ports[index]));
     sandbox.variables.push(("TMPDIR".to_owned(), "/dev/null/missing".to_owned()));

@@ -18,7 +18,7 @@ done
 "#;
 
 pub(crate) fn test(page: &mut Page) {
-    let mut sandbox = Sandbox::empty();
+    let mut sandbox = Sandbox::new();
     sandbox.write("node.sh", NODE);
     let line = "maelstrom test --bin /bin/sh node.sh -w echo --node-count 3 --time-limit 3600 \
                 --watch --port 0";

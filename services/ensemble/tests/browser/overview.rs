@@ -45,7 +45,7 @@ fn nodes_come_and_go(cluster: &mut Cluster, page: &mut Page) {
     page.open(&cluster.console.address);
     // Without a supervisor the page cannot start a system.
     page.click("[data-start=raft]");
-    page.expect_text("#starter-status", "docker compose --profile raft up");
+    page.expect_text("#starter-status", "raft/compose.yaml up --build");
     page.wait_until(
         "the clock advances without events",
         "const shown = document.getElementById('moment').textContent;

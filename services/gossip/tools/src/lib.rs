@@ -32,6 +32,7 @@ pub const SYSTEM: System = System {
     membership: &scale::MEMBERSHIP,
     in_memory_role: Some("gossip-node"),
     fuzz_targets: FUZZ_TARGETS,
+    topology: Some(include_str!("../../compose.yaml")),
     ..System::new(gossip::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 

@@ -50,7 +50,7 @@ pub type Work = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;
 
 /// The fault test of one system: its clients, its checkers and the faults that it tolerates.
 pub struct Workload {
-    /// The name of the system, and of its profile in `compose.yaml`.
+    /// The name of the system, as in `ensemble up SYSTEM`.
     pub system: &'static str,
     /// What the clients do and what is checked, in one or two sentences.
     pub about: &'static str,

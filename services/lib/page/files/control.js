@@ -25,5 +25,11 @@ export function faultsUnavailable(app, node) {
   return app.state.supervised
     ? `Faults are off for ${node.service}. Start its system with ENSEMBLE_FAULTS=on.`
     : `Faults are off for ${node.service}. Start it with ENSEMBLE_FAULTS=on, in Compose: ` +
-        `ENSEMBLE_FAULTS=on docker compose --profile ${node.system} up`;
+        `ENSEMBLE_FAULTS=on ${composeUp(node.system)}`;
+}
+
+/** Returns the command that starts a system in containers, from the repository's root. */
+export function composeUp(system) {
+  const file = system === "overlay" ? "" : ` -f services/${system}/compose.yaml`;
+  return `docker compose${file} up --build --detach`;
 }

@@ -35,8 +35,8 @@ pub struct System {
     pub in_memory_role: Option<&'static str>,
     /// The process that `SYSTEM:leader` names.
     pub leader: Option<Leader>,
-    /// The files that `compose.yaml` mounts, by their path from the root, with their content.
-    pub files: &'static [(&'static str, &'static str)],
+    /// The text of its `compose.yaml`. The system in the repository's root file has none.
+    pub topology: Option<&'static str>,
     /// What `ensemble up` warns about.
     pub warnings: Option<Warnings>,
     /// What `ensemble env` prints for other people's clients.
@@ -63,7 +63,7 @@ impl System {
             membership: &Membership::AUTOMATIC,
             in_memory_role: None,
             leader: None,
-            files: &[],
+            topology: None,
             warnings: None,
             client_variables: None,
             fuzz_targets: &[],

@@ -31,6 +31,7 @@ pub const SYSTEM: System = System {
     membership: &scale::MEMBERSHIP,
     in_memory_role: Some("multicast-node"),
     fuzz_targets: FUZZ_TARGETS,
+    topology: Some(include_str!("../../compose.yaml")),
     ..System::new(multicast::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 

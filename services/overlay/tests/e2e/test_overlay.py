@@ -84,7 +84,7 @@ def test_host_has_its_address_and_this_machine_has_no_route_to_it(overlay, host,
 @pytest.mark.smoke
 @pytest.mark.parametrize("process", topology.PROCESSES)
 def test_process_is_unprivileged(overlay, process):
-    assert_unprivileged(topology.service_of(process), [("bind", "/two_hosts_config.json")])
+    assert_unprivileged(topology.service_of(process), [])
 
 
 @pytest.mark.parametrize("host", ["host-1", "host-2"])
@@ -145,6 +145,14 @@ def test_processes_recover_after_their_host_loses_its_network_namespace(overlay)
     before = topology.pid("host-2")
     topology.kill(before)
     wait_until("Docker restarts the host", lambda: topology.pid("host-2") != before)
+    wait_until_complete()
+
+
+def test_compose_up_brings_back_a_killed_host_with_its_processes(overlay):
+    topology.compose("kill", "host-2")
+    wait_until_missing("E")
+    # Without --no-recreate, the fixture's settings would be replaced.
+    topology.compose("up", "--detach", "--no-build", "--no-recreate")
     wait_until_complete()
 
 

@@ -30,7 +30,6 @@ pub const SYSTEM: System = System {
     simulation: Some(&overlay_model::SIMULATION),
     // `overlay:leader` is the process that receives the requests.
     leader: Some(Leader { role: "overlay-leader", term: None }),
-    files: &[("services/overlay/two_hosts_config.json", overlay::TWO_HOSTS)],
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(overlay::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

@@ -26,6 +26,7 @@ pub const SYSTEM: System = System {
         role: "pipeline-master",
         term: Some(|view| view["epoch"].as_u64().filter(|_| view["role"] == "active")),
     }),
+    topology: Some(include_str!("../../compose.yaml")),
     ..System::new(pipeline::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 

@@ -22,7 +22,10 @@ use self::commands::COMMANDS;
 use self::workload::WORKLOAD;
 
 /// The entry in the catalog.
-pub const SYSTEM: System = System::new(primes::ROLES, &COMMANDS, &PANEL, &WORKLOAD);
+pub const SYSTEM: System = System {
+    topology: Some(include_str!("../../compose.yaml")),
+    ..System::new(primes::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
+};
 
 /// The page in the console.
 static PANEL: Panel = Panel {

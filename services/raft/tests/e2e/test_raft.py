@@ -11,7 +11,7 @@ from support.privileges import assert_unprivileged
 from support.wait import wait_until
 
 STORE = "etcdserverpb.KV"
-PROFILE = ("--profile", "raft")
+FILE = topology.file("raft")
 NODES = [f"raft-{number}" for number in range(1, 6)]
 # The output of a fault test that has passed.
 PASSED = "raft passed:"
@@ -34,7 +34,7 @@ def wait_until_ready() -> None:
 
 def start() -> None:
     """Starts all nodes, with fault injection for `ensemble test`."""
-    topology.compose(*PROFILE, "up", "--detach", "--no-build", ENSEMBLE_FAULTS="on")
+    topology.compose(*FILE, "up", "--detach", "--no-build", ENSEMBLE_FAULTS="on")
     wait_until_ready()
 
 
@@ -88,7 +88,7 @@ def test_five_nodes_elect_a_leader(cluster):
 
 
 def test_profile_uses_only_the_default_network():
-    assert list(topology.config(*PROFILE)["networks"]) == ["default"]
+    assert list(topology.config(*FILE)["networks"]) == ["default"]
 
 
 @pytest.mark.parametrize("node", NODES)
@@ -127,7 +127,7 @@ def test_keys_survive_compose_down_and_up(cluster):
     wait_until("a key is set", lambda: cli.ensemble("raft", "put", "colour", "blue"))
     before = contents(NODES[0])
     assert b"colour" in before
-    topology.down(PROFILE)
+    topology.down(FILE)
     assert [each for each in topology.leftovers("raft") if not each.startswith("volume")] == []
     start()
     for node in NODES:

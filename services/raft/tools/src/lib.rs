@@ -42,6 +42,7 @@ pub const SYSTEM: System = System {
     client_variables: Some(ClientVariables { role: "raft-node", for_nodes: etcdctl_variables }),
     membership: &scale::MEMBERSHIP,
     fuzz_targets: FUZZ_TARGETS,
+    topology: Some(include_str!("../../compose.yaml")),
     ..System::new(raft::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 

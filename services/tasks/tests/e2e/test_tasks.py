@@ -15,9 +15,11 @@ SERVICES = ["tasks-master", *(f"tasks-worker-{number}" for number in (1, 2, 3))]
 
 
 def generated_token() -> str:
-    """The token, read as OPERATIONS.md describes."""
-    arguments = ("--profile", "tasks", "exec", "-T", "tasks-worker-1", "cat", "/secrets/token")
-    return topology.compose(*arguments).strip()
+    """The token, read with the command that the master names when it refuses a request."""
+    with pytest.raises(urllib.error.HTTPError) as refusal:
+        urllib.request.urlopen(f"http://127.0.0.1:{system.port('tasks', 'tasks-master', 1)}/tasks")
+    [command] = re.findall(r"\$\((docker compose [^)]+)\)", refusal.value.read().decode())
+    return topology.run(*command.replace("-p ensemble", f"-p {topology.PROJECT}").split()).strip()
 
 
 def call(token: str, path: str, body: dict | None = None) -> bytes:
@@ -62,8 +64,8 @@ def test_result_survives_an_orderly_restart_in_the_worst_order(running):
             return None if task["state"] in states else task
 
         wait_until("the task runs", lambda: task_unless("queued"))
-        topology.compose("--profile", "tasks", "stop", "tasks-master")
-        topology.compose("--profile", "tasks", "down")
-        topology.compose("--profile", "tasks", "up", "--detach", "--wait", *SERVICES)
+        topology.compose(*topology.file("tasks"), "stop", "tasks-master")
+        topology.compose(*topology.file("tasks"), "down")
+        topology.compose(*topology.file("tasks"), "up", "--detach", "--wait", *SERVICES)
         task = wait_until("the task has ended", lambda: task_unless("running"))
         assert (task["state"], task["attempt"]) == ("succeeded", 1)

@@ -136,11 +136,14 @@ async fn requests_without_the_token_are_rejected() {
     )
     .fail("list", 1)
     .await;
-    assert!(rejected.contains("Authorization: Bearer TOKEN"), "gRPC on the REST port: {rejected}");
+    assert!(
+        rejected.contains("Authorization: Bearer $TASKS_TOKEN"),
+        "gRPC on the REST port: {rejected}"
+    );
     let token = "Authorization: Bearer a secret token\r\n";
     assert_eq!(send(&cluster, "GET /tasks", token, "").await.status, 200);
     let rejected = cluster.shell().fail("list", 1).await;
-    assert!(rejected.contains("Authorization: Bearer TOKEN"), "{rejected}");
+    assert!(rejected.contains("Authorization: Bearer $TASKS_TOKEN"), "{rejected}");
     let address = free_address();
     let master = cluster.addresses[0].clone();
     let variables = [("TASKS_ADDRESS", address), ("TASKS_MASTERS", master)];

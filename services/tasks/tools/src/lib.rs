@@ -33,6 +33,7 @@ pub const SYSTEM: System = System {
     warnings: Some(tasks::warnings),
     membership: &scale::MEMBERSHIP,
     fuzz_targets: FUZZ_TARGETS,
+    topology: Some(include_str!("../../compose.yaml")),
     ..System::new(tasks::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 

@@ -15,5 +15,5 @@ def lock() -> int:
 def test_fencing_token_grows_after_all_containers_restart(running):
     with running("tokenring", *NODES):
         before = lock()
-        topology.compose("--profile", "tokenring", "restart", *NODES)
+        topology.compose(*topology.file("tokenring"), "restart", *NODES)
         assert lock() > before

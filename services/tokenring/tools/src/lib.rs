@@ -37,6 +37,7 @@ pub const SYSTEM: System = System {
     }),
     membership: &scale::MEMBERSHIP,
     fuzz_targets: FUZZ_TARGETS,
+    topology: Some(include_str!("../../compose.yaml")),
     ..System::new(tokenring::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 

@@ -26,6 +26,7 @@ use self::workload::WORKLOAD;
 pub const SYSTEM: System = System {
     simulation: Some(&transfer_model::SIMULATION),
     fuzz_targets: FUZZ_TARGETS,
+    topology: Some(include_str!("../../compose.yaml")),
     ..System::new(transfer::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };
 

@@ -16,12 +16,13 @@ fn repository() -> PathBuf {
 }
 
 fn repository_topology(caller: &Environment) -> Topology {
-    let parsed = Topology::parse("compose.yaml", embedded::COMPOSE, Path::new(CLUSTER), caller);
-    Topology { directory: repository(), ..parsed.expect("well formed") }
+    Topology::load(None, Path::new(CLUSTER), caller).expect("well formed")
 }
 
 fn parse(text: &str) -> Topology {
-    Topology::parse("compose.yaml", text, Path::new(CLUSTER), &environment(&[])).expect(text)
+    let document = Loader::new(&|_| Ok(text.to_owned())).load("./compose.yaml").expect(text);
+    Topology::of_document("compose.yaml", document.into(), Path::new(CLUSTER), &environment(&[]))
+        .expect(text)
 }
 
 fn profiles(names: &[&str]) -> Selection {
@@ -43,7 +44,7 @@ fn nodes(plan: &Plan) -> Vec<&Unit> {
 
 /// Asserts that `CONSOLE_NODES` in the file has exactly these nodes, with their ports.
 fn assert_console_lists_the_nodes(topology: &Topology, plan: &Plan) {
-    let listed = topology.services["console"].environment.0[CONSOLE_NODES].as_ref().expect("set");
+    let listed = topology.services["console"].environment[CONSOLE_NODES].as_str();
     let entry = |node: &str| {
         let (service, address) = node.split_once('=').expect("an entry");
         format!("{service} {}", address.rsplit(':').next().expect("a port"))
@@ -159,9 +160,6 @@ fn overlay_has_six_roles_and_the_console() {
     ];
     assert_eq!(found, expected);
     let unit = &plan.units[1];
-    let config = repository().join(catalog::files().next().expect("a file").0);
-    assert_eq!(unit.environment["OVERLAY_CONFIG"], config.display().to_string());
-    assert_eq!(unit.mounts, [MountedPath { path: config, is_volume: false }]);
     assert_eq!(unit.environment["ENSEMBLE_EXIT_WITH_PARENT"], "on");
     assert_eq!(unit.environment["PATH"], "/bin");
     assert_eq!(unit.environment["OTEL_RESOURCE_ATTRIBUTES"], "a=b");
@@ -224,7 +222,7 @@ fn host_selects_three_roles_with_real_addresses() {
     assert_eq!(topology.host_address(1).expect("a host"), "10.1.1.1");
     let selection = Selection { host: Some(3), ..Selection::default() };
     let error = plan_error(&topology, &selection);
-    assert_eq!(error, "compose.yaml has no service host-3: its hosts are 1, 2");
+    assert_eq!(error, "the built-in topology has no service host-3: its hosts are 1, 2");
     let profiles = vec!["raft".to_owned()];
     let error = plan_error(
         &topology,
@@ -329,20 +327,26 @@ fn faults_are_on_only_on_loopback() {
 }
 
 #[test]
-fn binary_contains_all_mounted_files() {
-    let topology = repository_topology(&environment(&[]));
-    for name in topology.role_services() {
-        for (_, mounted) in topology.mounts(&topology.services[name]) {
-            if mounted.is_volume {
-                continue;
-            }
-            let path = mounted.path.strip_prefix(repository()).expect("in the repository");
-            let name = path.to_str().expect("unicode");
-            assert!(
-                catalog::files().any(|(it, _)| it == name),
-                "add {name} to the `files` of its system"
-            );
-        }
+fn each_file_in_the_repository_gives_the_same_plan_as_its_copy_in_the_binary() {
+    let caller = environment(&[]);
+    let embedded = repository_topology(&caller);
+    let settings = |plan: Plan| -> Vec<_> {
+        plan.units.into_iter().map(|unit| (unit.service, unit.environment, unit.mounts)).collect()
+    };
+    for (system, _) in catalog::topologies() {
+        let file = repository().join("services").join(system).join("compose.yaml");
+        let topology = Topology::load(Some(&file), Path::new(CLUSTER), &caller).expect(system);
+        let mut from_file = settings(topology.plan(&Selection::default()).expect(system));
+        let mut built_in = settings(embedded.plan(&profiles(&[system])).expect(system));
+        // The console of a single file doesn't know that the other systems' nodes are services.
+        from_file.retain(|(service, ..)| service != "console");
+        built_in.retain(|(service, ..)| service != "console");
+        assert_eq!(from_file, built_in, "{system}");
+        let mut mounts = built_in.iter().flat_map(|(_, _, mounts)| mounts);
+        assert!(
+            mounts.all(|mount| mount.is_volume),
+            "the binary has no file to mount for {system}"
+        );
     }
 }
 
@@ -371,10 +375,7 @@ const TWO_PROFILES: &str = "services:\n\
 fn unknown_profile_error_lists_known_ones() {
     let topology = repository_topology(&environment(&[]));
     let error = plan_error(&topology, &profiles(&["overlai"]));
-    assert!(
-        error.starts_with("compose.yaml has no profile or service overlai: did you mean overlay?"),
-        "{error}"
-    );
+    assert!(error.ends_with("has no profile or service overlai: did you mean overlay?"), "{error}");
     let error = plan_error(&parse(TWO_PROFILES), &profiles(&["nothing"]));
     assert!(error.contains("use one of overlay, p"), "{error}");
 }
@@ -411,9 +412,11 @@ fn with_dependencies(graph: &[(&str, &[&str])]) -> Topology {
     let mut text = "services:\n".to_owned();
     for (name, after) in graph {
         let variables = "OVERLAY_ID: A, OVERLAY_ADDRESSES: 'A=127.0.0.1:1', OVERLAY_CONFIG: /tmp";
+        let after: Vec<_> = after.iter().map(|other| format!("{other}: {{}}")).collect();
+        let after = after.join(", ");
         text += &format!(
             "  {name}:\n    build: {{ args: {{ ROLE: overlay-worker }} }}\n    \
-             environment: {{ {variables} }}\n    depends_on: {after:?}\n"
+             environment: {{ {variables} }}\n    depends_on: {{ {after} }}\n"
         );
     }
     parse(&text)
@@ -454,7 +457,8 @@ fn security_policy_lists_every_published_port() {
         Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
     };
     let listed: Vec<_> = policy.split([' ', ',', ';']).filter_map(range).flatten().collect();
-    let published: Vec<_> = embedded::COMPOSE.split("\"127.0.0.1:${").skip(1).collect();
+    let text = repository_topology(&environment(&[])).document.to_string();
+    let published: Vec<_> = text.split("\"127.0.0.1:${").skip(1).collect();
     assert!(!published.is_empty());
     for mapping in published {
         let (variable, port) = mapping.split('}').next().unwrap().split_once(":-").unwrap();

@@ -65,7 +65,7 @@ impl Up {
         command
     }
 
-    /// The address whose port this variable of `compose.yaml` sets.
+    /// The address whose port this variable of a Compose file sets.
     pub fn address(&self, variable: &str) -> SocketAddr {
         let name = format!("ENSEMBLE_{}_ADDRESS", variable.trim_end_matches("_PORT"));
         self.variables[&name].parse().expect("`ensemble env` prints addresses")

@@ -45,10 +45,7 @@ const LISTS: &[List] = &[
     List::new(CATALOG, "\"SYSTEM-tools\"", "SYSTEM-tools as the optional dependency SYSTEM"),
     List::new(CATALOG, "\"SYSTEM\"", "SYSTEM to `default`").between("default = [", "]"),
     List::new("services/catalog/src/lib.rs", "\"SYSTEM\" =>", "a line for SYSTEM"),
-    List::new("compose.yaml", "profiles: [SYSTEM]", "services with the profile SYSTEM"),
-    List::new("compose.yaml", "SYSTEM", "SYSTEM to the profiles of the console")
-        .between("\n  console:\n", "image:"),
-    List::new("compose.yaml", " SYSTEM", "the nodes of SYSTEM to CONSOLE_NODES")
+    List::new("docker/console.yaml", " SYSTEM", "the nodes of SYSTEM to CONSOLE_NODES")
         .between("CONSOLE_NODES:", "\n\n"),
     List::new("docker/prometheus.yaml", "job_name: SYSTEM\n", "a job with the nodes of SYSTEM"),
     List::new("k8s/base/SYSTEM/kustomization.yaml", "resources:", "the manifests of SYSTEM"),
@@ -67,6 +64,18 @@ fn every_list_has_every_system() {
     let systems = PACKAGES.iter().filter_map(|it| text(&it["name"]).strip_suffix("-tools"));
     let missing = systems.flat_map(|system| LISTS.iter().filter_map(|list| list.missing(system)));
     assert_none(&missing.collect::<Vec<_>>());
+}
+
+#[test]
+fn every_system_has_a_short_compose_file() {
+    let systems = PACKAGES.iter().filter_map(|it| text(&it["name"]).strip_suffix("-tools"));
+    let root_file = fs::read_to_string(root().join("compose.yaml")).expect("it is readable");
+    for system in systems {
+        let path = format!("services/{system}/compose.yaml");
+        let own = fs::read_to_string(root().join(&path)).unwrap_or_else(|_| root_file.clone());
+        assert!(own.contains(&format!("ensemble up {system} ")), "add {path}");
+        assert!(own.lines().count() <= 150, "the Compose file of {system} exceeds 150 lines");
+    }
 }
 
 #[test]

@@ -1,0 +1,14 @@
+# Text: one gRPC server.
+#
+#   docker compose up --build    in containers, from this directory
+#   ensemble up text             as local processes, from a copy of this file in the binary
+name: ensemble
+include: [../../docker/console.yaml, ../../docker/telemetry.yaml]
+
+services:
+  text:
+    extends: { file: ../../docker/base.yaml, service: role-with-build }
+    image: localhost/ensemble/text-server:dev
+    build: { args: { ROLE: text-server } }
+    ports: ["127.0.0.1:${TEXT_PORT:-5560}:${TEXT_PORT:-5560}"]
+    environment: { TEXT_ADDRESS: "text:${TEXT_PORT:-5560}" }

@@ -1,0 +1,14 @@
+"""Starts every system from its own Compose file, and sends it the requests of `ensemble demo`."""
+
+import pytest
+
+from support import cli, topology
+
+
+@pytest.mark.parametrize("system", topology.SYSTEMS)
+def test_system_starts_in_its_directory_and_passes_the_demo(containers, system):
+    directory = (topology.ROOT / topology.file(system)[1]).parent
+    up = 'cd "$0" && docker compose up --no-build --detach --wait'
+    topology.run("sh", "-c", up, str(directory), TASKS_TOKEN="a token for this test")
+    demo = [str(cli.build()), "demo", system, "--running"]
+    print(topology.run(*demo, TASKS_TOKEN="a token for this test"))
