@@ -27,6 +27,7 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
     page.open(&cluster.console.address);
     page.expect_text("#connection", "Live");
     token_ring(page);
+    raft_logs(page);
     leaders(page, "raft", "raft-node", |term| json!({ "role": "leader", "term": term }));
     leaders(
         page,
@@ -56,6 +57,17 @@ fn token_ring(page: &Page) {
     assert_eq!(most_tokens("textbook", true, &late_sender), 1, "node 1 reports late");
     let started_twice = [[7, 0, 0], [7, 0, 8]];
     assert_eq!(most_tokens("twice", true, &started_twice), 2, "one hop cannot reach node 3");
+}
+
+fn raft_logs(page: &Page) {
+    let member = |number: u32, role: &str, last: usize| {
+        let tail = vec![json!({ "term": 2, "command": "x=1" }); last];
+        let view = json!({ "role": role, "term": 2, "last": last, "commit": last, "tail": tail });
+        node("raft", "raft-node", number, &view)
+    };
+    open_history(page, "raft", "logs", &[vec![member(1, "leader", 1), member(2, "follower", 3)]]);
+    let facts = page.expect_text("#raft-facts", "Committed");
+    assert!(facts.contains("3 of 3"), "the leader has all that its follower has: {facts}");
 }
 
 fn leaders(page: &Page, system: &str, role: &str, leader_in: fn(u64) -> Value) {

@@ -8,7 +8,14 @@ import { Links } from "/page/links.js";
 import { Log, legend, logLegend } from "./log.js";
 import { isPartitioned, links, nodesOf } from "/page/state.js";
 import { Timeline } from "./timeline.js";
-import { leaderOf, inferMessages, isCandidate, viewOf, votersOf } from "./terms.js";
+import {
+  leaderOf,
+  inferMessages,
+  isCandidate,
+  viewOf,
+  votersOf,
+  withCurrentLeader,
+} from "./terms.js";
 import { Timers } from "./timers.js";
 import { liveLook } from "/page/glyph.js";
 import { onCircle } from "/page/layout.js";
@@ -103,8 +110,10 @@ export class Drawing {
       width / 2 - size * 3.6,
     );
     const [x, y] = [width / 2, side / 2 - size * 0.6];
+    // A low ring uses the width, so that the captions stay clear of the other nodes.
+    const across = Math.max(ringRadius, Math.min(width / 2 - size * 3.6, size * 8.5));
     this.places = new Map(
-      nodes.map((node, at) => [node.key, onCircle(at, nodes.length, { x, y }, ringRadius)]),
+      nodes.map((node, at) => [node.key, onCircle(at, nodes.length, { x, y }, across, ringRadius)]),
     );
     this.stage.resize(width, side);
     set(this.stage.picture, { "data-tight": isTight });
@@ -113,7 +122,7 @@ export class Drawing {
   }
 
   update(app, jumped) {
-    const nodes = nodesOf(app.state, "raft");
+    const nodes = withCurrentLeader(nodesOf(app.state, "raft"));
     // A jump in time is not animated, even if nothing can be drawn yet.
     if (jumped) {
       this.stage.flights.clear();

@@ -56,6 +56,28 @@ export function leaderOf(nodes) {
   return best;
 }
 
+/**
+ * The nodes, with the leader's log brought up to date. A follower may report an entry of the
+ * current term before the leader does. Only the leader can have created that entry, so by Log
+ * Matching it has the follower's whole log, and must not be drawn as if it lacked a part.
+ */
+export function withCurrentLeader(nodes) {
+  const leader = leaderOf(nodes);
+  if (!leader) return nodes;
+  const { term, last, commit } = viewOf(leader);
+  const isAhead = (view) => view.last > last && view.tail.at(-1)?.term === term;
+  const ahead = nodes.filter((node) => node.health !== "unreachable" && isAhead(viewOf(node)));
+  const newest = ahead.toSorted((a, b) => viewOf(a).last - viewOf(b).last).at(-1);
+  if (!newest) return nodes;
+  const view = {
+    ...leader.view,
+    last: newest.view.last,
+    tail: newest.view.tail,
+    commit: Math.max(commit, ...ahead.map((node) => viewOf(node).commit)),
+  };
+  return nodes.map((node) => (node === leader ? { ...leader, view } : node));
+}
+
 /** Whether a node is a candidate or a pre-candidate. */
 export const isCandidate = (view) => view.role === "candidate" || view.role === "pre_candidate";
 
