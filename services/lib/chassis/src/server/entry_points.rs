@@ -16,7 +16,6 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tonic_health::ServingStatus;
 use tracing::{info, warn};
 
 use crate::client::health::READINESS;
@@ -207,9 +206,7 @@ impl Chassis {
         let (health, health_server) = tonic_health::server::health_reporter();
         let names = [&services.names[..], &["", READINESS]].concat();
         // tonic-health starts with the status SERVING for the whole process.
-        for name in &names {
-            health.set_service_status(*name, ServingStatus::NotServing).await;
-        }
+        health::report_not_serving(&health, &names).await;
         let ready = services.ready.clone();
         let calls = Arc::new(Calls::new(&self.telemetry, self.traffic.clients())?);
         let mut services = with_reflection(services.with(health_server))?;
@@ -250,9 +247,7 @@ impl Chassis {
         let report_shutdown = async {
             shutdown.requested().await;
             reports.shutdown().await;
-            for name in &names {
-                health.set_service_status(*name, ServingStatus::NotServing).await;
-            }
+            health::report_not_serving(&health, &names).await;
         };
         let grace = Duration::from_millis(self.common.grace_ms);
         let limit = Arc::new(Semaphore::new(self.common.connections));

@@ -60,6 +60,13 @@ impl Page {
     }
 }
 
+/// Sets the status of each of these services to `NOT_SERVING`.
+pub(super) async fn report_not_serving(health: &HealthReporter, names: &[&'static str]) {
+    for name in names {
+        health.set_service_status(*name, ServingStatus::NotServing).await;
+    }
+}
+
 /// Keeps the status of each of these services current, until the set is dropped.
 pub(super) async fn report_health(
     health: &HealthReporter,
