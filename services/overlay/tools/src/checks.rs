@@ -217,7 +217,7 @@ mod tests {
     fn response(visits: &str, missing: &str) -> Value {
         let visit = |name: char| {
             json!({ "process": name, "role": "", "team": "", "parent": "", "queued_us": 0,
-                "total_us": 0, "part": null })
+                "total_us": 0, "part": null, "host": 1 })
         };
         let absent = |name: char| json!({ "process": name, "reason": "timed_out", "part": null });
         json!({ "result": "A|C-processed", "complete": missing.is_empty(), "detours": [],
