@@ -64,10 +64,12 @@ impl Nemesis<'_> {
     pub(super) async fn resize(&mut self, kind: FaultKind) -> Result<()> {
         let system = self.cluster.scalable().context("only local processes can be scaled")?;
         self.resized = Some(self.newest().index);
-        let result = match kind {
-            FaultKind::UnsafeRemoval => self.remove_needed_member(&*system).await,
-            FaultKind::Move => self.move_grown_system(&*system).await.map(|()| None),
-            _ => self.interrupt_scaling(&*system).await,
+        let result = if kind == FaultKind::UnsafeRemoval {
+            self.remove_needed_member(&*system).await
+        } else if kind == FaultKind::Move {
+            self.move_grown_system(&*system).await.map(|()| None)
+        } else {
+            self.interrupt_scaling(&*system).await
         };
         match result {
             Ok(Some(problem)) => bail!(problem),
