@@ -103,7 +103,7 @@ pub(in crate::service) fn explain_unknown_call(path: &str) -> Option<Status> {
             "a lab server or client called {call}, but this node uses another service name; start \
              it with {}={}",
             LabService::VARIABLE,
-            chassis::excerpt(&service.to_string())
+            chassis::excerpt(service.to_string())
         )
     } else {
         format!(
