@@ -231,7 +231,9 @@ fn command_reads_the_terminal_gets_ctrl_c_and_gives_the_terminal_back() {
     use std::io::Write as _;
 
     let ring = Ring::start();
-    let inner = "trap 'exit 6' INT; read line; touch $line; while :; do sleep 1; done";
+    // Only built-in commands: a shell whose child is stopped between `vfork` and `exec` hangs
+    // without being reported as stopped, so nobody would resume it.
+    let inner = "trap 'exit 6' INT; read line; : > $line; while :; do :; done";
     ring.sandbox.write("inner", inner);
     let ensemble = env!("CARGO_BIN_EXE_ensemble");
     let address = &ring.addresses[0];
