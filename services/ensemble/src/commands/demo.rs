@@ -17,6 +17,7 @@ use super::services::{self, KillArguments};
 use super::system::frontend::Terminal;
 use super::throwaway::{prepare, with_topology};
 use super::{Context, system};
+use crate::compose::roles::systems;
 use crate::supervisor::state::Files;
 use crate::supervisor::stop_signals;
 use crate::terminal::time::short;
@@ -46,10 +47,6 @@ pub(crate) struct Arguments {
     pub(super) running: bool,
 }
 
-fn systems() -> Vec<&'static str> {
-    catalog::PANELS.iter().map(|panel| panel.system).collect()
-}
-
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let result = show_all(arguments, context).await;
     // A demo that `| head` has cut short has not passed.
@@ -63,7 +60,7 @@ async fn show_all(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     let started = Stopwatch::start();
     let mut chosen: Vec<_> = arguments.systems.iter().map(String::as_str).collect();
     if chosen.is_empty() {
-        chosen = systems();
+        chosen = systems().collect();
     }
     let mut signals = stop_signals()?;
     let mut failed = Vec::new();
