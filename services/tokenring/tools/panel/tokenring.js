@@ -200,13 +200,12 @@ function describeTextbook(holder, counter, unseenMs) {
 
 function describeLock(members, holder) {
   if (holder?.view.lock) return `${clientName(holder.view.lock.label)} has the lock`;
-  if (members.filter(({ view }) => view.is_ready).length * 2 <= members.length)
-    return "No majority";
+  const ready = members.map(({ view }) => view).filter((view) => view.is_ready);
+  if (ready.length * 2 <= members.length) return "No majority";
   // Between two nodes that work, the token is only on its way.
   const hasFailed = (name) =>
     members.some(({ node, view }) => node.name === name && !view.is_ready);
   // Only the node with the highest fencing token knows where the token went last.
-  const ready = members.map(({ view }) => view).filter((view) => view.is_ready);
   const newest = ready.toSorted((a, b) => number(a.fencing_token) - number(b.fencing_token)).at(-1);
   const isLost = !holder && hasFailed(newest.holder);
   return isLost ? "The token is lost" : "The lock is free";
