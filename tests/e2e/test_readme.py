@@ -322,8 +322,9 @@ def test_containers_start_in_another_subnet(containers):
 def test_compose_override_sets_a_variable_on_every_node(new_terminal):
     terminal = new_terminal()
     [override] = re.findall(r"(?ms)^```yaml override\n(.*?)^```$", TEXT)
-    (terminal.directory / "services" / "raft" / "compose.override.yaml").write_text(override)
-    config = json.loads(terminal.run("cd services; cd raft; docker compose config --format json"))
+    directory = (terminal.directory / topology.file("raft")[1]).parent
+    (directory / "compose.override.yaml").write_text(override)
+    config = json.loads(terminal.run(f"cd {directory}; docker compose config --format json"))
     for name, service in config["services"].items():
         if name.startswith("raft-"):
             assert "RAFT_HEARTBEAT_MS" in service["environment"], name
