@@ -49,6 +49,7 @@ def test_compose_archive_needs_no_build_and_no_other_file(files, published, tmp_
 
 def test_command_line_knows_the_roles_of_the_compose_archive(files, tmp_path):
     topology.run("tar", "-xf", str(files / "ensemble-compose.tar.gz"), "-C", str(tmp_path))
-    file, certs = tmp_path / "ensemble-compose/compose.yaml", tmp_path / "certs"
-    cli.ensemble("--file", str(file), "certs", "--out", str(certs))
-    assert {"console", "overlay-f"} <= {path.name for path in certs.iterdir()}
+    for system, node in [("overlay", "overlay-f"), ("raft", "raft-5")]:
+        file, certs = tmp_path / "ensemble-compose" / topology.file(system)[1], tmp_path / system
+        cli.ensemble("--file", str(file), "certs", "--out", str(certs))
+        assert {"console", node} <= {path.name for path in certs.iterdir()}

@@ -15,9 +15,8 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
         page.expect(&format!("[data-tab={system}]"));
     }
     for (nodes, name) in [
-        (&["overlay/A", "overlay/B", "overlay/D"][..], "overlay host 1"),
-        (&["overlay/C", "overlay/E", "overlay/F"], "overlay host 2"),
-        (&["raft/1", "raft/2", "raft/3", "raft/4", "raft/5"], "raft"),
+        (["overlay/A", "overlay/B", "overlay/D"], "overlay host 1"),
+        (["overlay/C", "overlay/E", "overlay/F"], "overlay host 2"),
     ] {
         page.wait_until(
             "the nodes are in their box",
@@ -29,6 +28,19 @@ pub(crate) fn test(cluster: &mut Cluster, page: &mut Page) {
             &[json!(nodes), json!(name)],
         );
     }
+    page.wait_until(
+        "every node is in the box of its system",
+        "const glyphs = [...document.querySelectorAll('#overview .glyph')];
+         return glyphs.length === 18 && glyphs.every((glyph) => {
+           const system = glyph.dataset.node.split('/')[0];
+           const outer = document.querySelector(`[data-box=${system}] > rect`)
+             .getBoundingClientRect();
+           const body = glyph.querySelector('.glyph-body').getBoundingClientRect();
+           return body.left >= outer.left && body.right <= outer.right
+             && body.top >= outer.top && body.bottom <= outer.bottom;
+         });",
+        &[],
+    );
     check_roles(page);
     stop(cluster, page);
     // With the overlay alone, the order of the keyboard focus is known.
