@@ -64,7 +64,10 @@ async fn ring_works_without_its_registry() {
     let client = ring.client(2);
     client.find(b"key-0", None).await.unwrap();
     ring.kill_registry();
-    until_logged(&ring.nodes[1], "the registry does not respond; continuing without it").await;
+    // A node that misses the outage has no reason to report its end.
+    for node in [&ring.nodes[1], &ring.nodes[3]] {
+        until_logged(node, "the registry does not respond; continuing without it").await;
+    }
     assert!(!ring.state(1).await.registered);
     ring.nodes.kill(2);
     ring.assert_all_found(&keys).await;
