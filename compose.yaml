@@ -4,7 +4,7 @@
 #   docker compose up --build    in containers
 #   ensemble up overlay          as local processes, from a copy of this file in the binary
 name: ensemble
-include: [docker/console.yaml, docker/telemetry.yaml]
+include: [docker/console.yaml, docker/shared.yaml]
 
 x-environment: &environment
   # The roles, teams and neighbors are in services/overlay/two_hosts_config.json.

@@ -8,7 +8,7 @@
 #   export TASKS_TOKEN=$(docker compose -p ensemble exec -T tasks-worker-1 cat /secrets/token)
 #   curl localhost:9092/tasks -H "Authorization: Bearer $TASKS_TOKEN" --json '{"cmd":"echo hi"}'
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/telemetry.yaml]
+include: [../../docker/console.yaml, ../../docker/shared.yaml]
 
 # How `ensemble scale` derives other sizes from this file: see docs/containers.md.
 x-sizes:

@@ -14,7 +14,7 @@ OPTIONS = [
 
 
 def start() -> None:
-    """Starts it in the default network, with the collector's name in docker/telemetry.yaml. Its
+    """Starts it in the default network, with the collector's name in docker/shared.yaml. Its
     container is empty, except for the libraries of this machine."""
     agent = next(topology.ROOT.glob("target/tools/lib/python*/site-packages/rotel/rotel-agent"))
     linked = topology.run("ldd", str(agent))

@@ -15,7 +15,7 @@ const FILES: [(&str, &str); 4] = [
     (ROOT_FILE, include_str!("../../../../compose.yaml")),
     ("./docker/base.yaml", include_str!("../../../../docker/base.yaml")),
     ("./docker/console.yaml", include_str!("../../../../docker/console.yaml")),
-    ("./docker/telemetry.yaml", include_str!("../../../../docker/telemetry.yaml")),
+    ("./docker/shared.yaml", include_str!("../../../../docker/shared.yaml")),
 ];
 
 /// Combines the topologies of all systems in this build. Each system becomes a profile with the
