@@ -115,8 +115,6 @@ pub(crate) enum Condition {
     Started,
     #[serde(rename = "service_healthy")]
     Healthy,
-    #[serde(rename = "service_completed_successfully")]
-    Completed,
 }
 
 /// A directory or file that is mounted at `target` in the container.
@@ -139,8 +137,7 @@ struct HealthCheck {
 pub(crate) enum Restart {
     No,
     Always,
-    /// With a maximum number of restarts.
-    OnFailure(Option<u32>),
+    OnFailure,
 }
 
 const IMAGE_NAMESPACE: &str = "ensemble";
@@ -240,16 +237,12 @@ impl Service {
 
     pub(crate) fn restart(&self) -> Result<Restart> {
         match self.restart.as_deref() {
-            None | Some("no" | "false") => Ok(Restart::No),
-            Some("always" | "unless-stopped") => Ok(Restart::Always),
-            Some("on-failure") => Ok(Restart::OnFailure(None)),
-            Some(other) => other
-                .strip_prefix("on-failure:")
-                .and_then(|times| times.parse().ok())
-                .map(|times| Restart::OnFailure(Some(times)))
-                .ok_or_else(|| {
-                    anyhow!("restart `{other}`: use no, always, unless-stopped or on-failure[:N]")
-                }),
+            None | Some("no") => Ok(Restart::No),
+            Some("always") => Ok(Restart::Always),
+            Some("on-failure") => Ok(Restart::OnFailure),
+            Some(other) => {
+                bail!("restart `{other}` is not supported; use no, always or on-failure")
+            }
         }
     }
 
@@ -449,12 +442,11 @@ mod tests {
     #[test]
     fn restart_policies_are_parsed() {
         let policy = |text: &str| Service { restart: Some(text.to_owned()), ..Service::default() };
-        assert_eq!(policy("on-failure:3").restart().expect("known"), Restart::OnFailure(Some(3)));
-        assert_eq!(policy("on-failure").restart().expect("known"), Restart::OnFailure(None));
-        assert_eq!(policy("unless-stopped").restart().expect("known"), Restart::Always);
+        assert_eq!(policy("on-failure").restart().expect("known"), Restart::OnFailure);
+        assert_eq!(policy("always").restart().expect("known"), Restart::Always);
         assert_eq!(Service::default().restart().expect("known"), Restart::No);
-        let error = policy("sometimes").restart().expect_err("unknown").to_string();
-        assert!(error.contains("`sometimes`"), "{error}");
+        let error = policy("on-failure:3").restart().expect_err("unknown").to_string();
+        assert!(error.contains("restart `on-failure:3`"), "{error}");
     }
 
     #[test]

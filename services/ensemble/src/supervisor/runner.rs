@@ -104,7 +104,6 @@ impl ServiceRunner {
             return self.report(Change::Stopped { killed: false }).await;
         }
         let mut backoff = BACKOFF;
-        let mut restarts = 0;
         loop {
             let (reason, success, healthy_for) = match self.run_process().await {
                 Exit::Requested { killed } => return self.report(Change::Stopped { killed }).await,
@@ -113,7 +112,7 @@ impl ServiceRunner {
             if healthy_for >= RECOVERY_TIME {
                 backoff.reset();
             }
-            let restart = should_restart(self.unit.restart, success, restarts);
+            let restart = should_restart(self.unit.restart, success);
             let delay = backoff.next_delay().max(self.downtime.send_replace(Duration::ZERO));
             let mut downtime = self.downtime.subscribe();
             let restart_delay = restart.then_some(delay);
@@ -128,7 +127,6 @@ impl ServiceRunner {
                     return self.report(Change::Stopped { killed: false }).await;
                 }
             }
-            restarts += 1;
         }
     }
 
@@ -218,15 +216,14 @@ fn is_met(condition: Condition, phase: Phase) -> bool {
         _ if matches!(phase, Phase::Stopped | Phase::Finished) => true,
         Condition::Started => phase.runs(),
         Condition::Healthy => phase == Phase::Healthy,
-        Condition::Completed => false,
     }
 }
 
-fn should_restart(restart: Restart, success: bool, restarts: u32) -> bool {
+fn should_restart(restart: Restart, success: bool) -> bool {
     match restart {
         Restart::No => false,
         Restart::Always => true,
-        Restart::OnFailure(limit) => !success && limit.is_none_or(|limit| restarts < limit),
+        Restart::OnFailure => !success,
     }
 }
 
@@ -323,12 +320,10 @@ mod tests {
 
     #[test]
     fn restart_policies_are_applied() {
-        assert!(!should_restart(Restart::No, false, 0));
-        assert!(should_restart(Restart::Always, true, 1000));
-        assert!(!should_restart(Restart::OnFailure(None), true, 0));
-        assert!(should_restart(Restart::OnFailure(None), false, 1000));
-        assert!(should_restart(Restart::OnFailure(Some(2)), false, 1));
-        assert!(!should_restart(Restart::OnFailure(Some(2)), false, 2));
+        assert!(!should_restart(Restart::No, false));
+        assert!(should_restart(Restart::Always, true));
+        assert!(!should_restart(Restart::OnFailure, true));
+        assert!(should_restart(Restart::OnFailure, false));
     }
 
     #[test]
@@ -339,7 +334,7 @@ mod tests {
         assert!(!is_met(Condition::Healthy, Phase::Starting));
         assert!(is_met(Condition::Healthy, Phase::Healthy));
         assert!(is_met(Condition::Healthy, Phase::Stopped));
-        assert!(!is_met(Condition::Completed, Phase::Failed));
-        assert!(is_met(Condition::Completed, Phase::Finished));
+        assert!(!is_met(Condition::Healthy, Phase::Failed));
+        assert!(is_met(Condition::Healthy, Phase::Finished));
     }
 }

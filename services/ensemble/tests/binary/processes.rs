@@ -98,9 +98,9 @@ fn service_starts_only_after_its_dependency_is_healthy() {
 }
 
 #[test]
-fn restart_policy_limits_restarts() {
+fn up_fails_when_its_last_service_has_failed_for_good() {
     let mut sandbox = Sandbox::new();
-    let text = broken_first("on-failure:2");
+    let text = broken_first("'no'");
     let only_first = text.split("  second:").next().expect("a service");
     sandbox.use_topology(only_first);
     sandbox.start(&[]);
@@ -111,8 +111,8 @@ fn restart_policy_limits_restarts() {
         "{output}"
     );
     for (what, times) in [
-        ("first exited with 1: fatal error reason=/nowhere/tls.crt: No such file", 3),
-        ("restarting in ", 2),
+        ("first exited with 1: fatal error reason=/nowhere/tls.crt: No such file", 1),
+        ("restarting in ", 0),
         ("its restart policy does not restart it", 1),
     ] {
         assert_eq!(output.matches(what).count(), times, "{what} in {output}");
