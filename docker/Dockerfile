@@ -40,11 +40,11 @@ COPY --from=programs --chown=65532:65532 /data /data
 COPY --from=programs --chown=65532:65532 /data /secrets
 COPY --from=programs /libraries /
 # Declared late, so that all roles share the layers above.
-ARG ROLE=named-by-build-arg-ROLE
+ARG ROLE
 COPY --from=programs /roles/${ROLE} /role
 USER 65532:65532
 # A container has no other users, and many Kubernetes volumes are writable by everyone.
-ENV ENSEMBLE_CHECK_PATHS=off
+ENV ENSEMBLE_CHECK_PATHS=off ENSEMBLE_IN_CONTAINER=on
 ENTRYPOINT ["/role"]
 ARG VERSION=unreleased
 ARG REVISION=unknown

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use chassis::client::channel::is_address;
-use chassis::{Chassis, Environment, Role, Services, Settings as _, Start};
+use chassis::{Chassis, Environment, Role, Services, Settings as _, Start, advice};
 use tokio::task::JoinSet;
 
 use crate::queue::Limits;
@@ -239,8 +239,7 @@ async fn work(chassis: Chassis, name: &str, handler: &'static Handler) -> anyhow
     };
     let is_ready = worker.is_ready.subscribe();
     let address = &settings.address;
-    let waiting =
-        format!("waits for the broker at {address}; start it with `ensemble start broker`");
+    let waiting = format!("waits for the broker at {address}; {}", advice::start("broker"));
     let services = Services::default().ready_while(is_ready, waiting);
     chassis.serve_view_beside(id, services, move || observed.view(), work).await
 }

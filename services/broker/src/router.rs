@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
-use chassis::{Events, excerpt, log_limited};
+use chassis::{Events, advice, excerpt, log_limited};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -161,7 +161,7 @@ impl Router {
     /// What the broker waits for, and how to end the wait.
     pub(crate) fn waiting(&self) -> Option<String> {
         let service = self.queue.service_without_worker()?;
-        Some(format!("waits for a worker of {service}; start one with `ensemble start broker`"))
+        Some(format!("waits for a worker of {service}; {}", advice::start("broker")))
     }
 
     pub(crate) fn view(&self) -> View {

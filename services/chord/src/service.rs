@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use chassis::peers::{Identity, Peers};
 use chassis::telemetry::Span;
-use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown};
+use chassis::{Chassis, EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, advice};
 use chord_protocol::{
     Chord, Event, Interval, Message, Mode, Neighbours, Notification, OperationError,
     OperationResult, Peer, Record, Request, View,
@@ -133,21 +133,21 @@ impl Service {
     async fn waiting(self) -> Option<String> {
         let view = self.view().await.ok()?;
         let ids: Vec<_> = view.awaited.iter().map(|peer| peer.id.to_string()).collect();
+        let start = advice::start("chord");
         Some(match view.phase {
             "joining" => match self.0.peers.rejection() {
                 Some(rejection) => format!("waits to join, because {rejection}"),
-                None => "waits for a member of the ring, or for all contacts of a new one; start \
-                         them with `ensemble start chord`"
-                    .to_owned(),
+                None => format!(
+                    "waits for a member of the ring, or for all contacts of a new one; {start}"
+                ),
             },
-            "member" if self.0.node.is_textbook && view.ready.is_none() => {
+            "member" if self.0.node.is_textbook && view.ready.is_none() => format!(
                 "waits until stabilization brings it a predecessor and its keys, which takes a few \
-                 rounds; if a node has crashed, start it again with `ensemble start chord`"
-                    .to_owned()
-            }
+                 rounds; if a node has crashed, {start}"
+            ),
             "member" if !ids.is_empty() => format!(
-                "waits for the nodes {}, which had its keys; start them with `ensemble start \
-                 chord`, or if they are lost for good, run `ensemble chord forget {}`",
+                "waits for the nodes {}, which had its keys; {start}, or if they are lost for \
+                 good, run `ensemble chord forget {}`",
                 ids.join(", "),
                 ids.join(" ")
             ),

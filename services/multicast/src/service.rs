@@ -9,7 +9,7 @@ use chassis::client::channel::is_address;
 use chassis::peers::{Hooks, Peer, Peers, rejection};
 use chassis::process::compat::print;
 use chassis::server::status::invalid;
-use chassis::{Chassis, EffectHandler, Events, Inbox, Services, Shutdown, log_limited};
+use chassis::{Chassis, EffectHandler, Events, Inbox, Services, Shutdown, advice, log_limited};
 use multicast_protocol::{
     Batch, Clock, History, MAX_POST_BYTES, Message, Multicast, Notification, Phase, Post, PostId,
     Request, Timestamp,
@@ -94,16 +94,17 @@ impl Service {
         self.check_phase().err()?;
         Some(match self.0.peers.rejection() {
             Some(rejection) => format!("waits to join the group, and {rejection}"),
-            None if self.0.is_textbook => {
-                "waits for all nodes, because the textbook version needs \
-                 each one and takes no restarted one back; run `ensemble stop multicast`, and \
-                 then `ensemble start multicast`"
-                    .to_owned()
-            }
-            None => "waits for a majority of the members, or for all nodes if a majority has \
-                     restarted; start them with `ensemble start multicast`, or end a partition \
-                     with `ensemble fault heal`"
-                .to_owned(),
+            None if self.0.is_textbook => format!(
+                "waits for all nodes, because the textbook version needs each one and takes no \
+                 restarted one back; {}",
+                advice::restart_together("multicast")
+            ),
+            None => format!(
+                "waits for a majority of the members, or for all nodes if a majority has \
+                 restarted; {}{}",
+                advice::start("multicast"),
+                advice::or_heal()
+            ),
         })
     }
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use chassis::client::CallError;
 use chassis::clock::timeout;
 use chassis::telemetry::Telemetry;
-use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, Traffic, log_limited};
+use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, Traffic, advice, log_limited};
 use num_bigint::BigInt;
 use serde::Serialize;
 use tokio::io::AsyncWriteExt as _;
@@ -100,7 +100,7 @@ impl View {
     /// What the master waits for, and how to end the wait.
     pub(crate) fn waiting(&self) -> Option<String> {
         let role = self.missing?;
-        Some(format!("waits for a {role} that responds; start one with `ensemble start pipeline`"))
+        Some(format!("waits for a {role} that responds; {}", advice::start("pipeline")))
     }
 }
 

@@ -9,8 +9,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use chassis::advice::{self, Runtime};
 use chassis::platform::lists_connections;
 use chassis::{Environment, OtherUser};
+use const_format::concatcp;
 use subtle::ConstantTimeEq as _;
 use tempfile::NamedTempFile;
 
@@ -136,11 +138,7 @@ impl Access {
             return Ok(());
         }
         let given = header.and_then(|header| header.strip_prefix("Bearer "));
-        let given = given.ok_or(Denial::Unauthenticated(
-            "this master requires the header `Authorization: Bearer $TASKS_TOKEN`, which \
-             `ensemble` sends if that variable is set; under Docker Compose, get it with `export \
-             TASKS_TOKEN=$(docker compose -p ensemble exec -T tasks-worker-1 cat /secrets/token)`",
-        ))?;
+        let given = given.ok_or_else(|| Denial::Unauthenticated(missing_token()))?;
         // Compares in constant time, so that timing does not reveal how much of a guess is correct.
         let [submits, works, reads] = [&self.submit, &self.worker, &self.read]
             .map(|it| it.as_ref().is_some_and(|it| given.as_bytes().ct_eq(it.as_bytes()).into()));
@@ -192,6 +190,25 @@ pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
     (is_open(settings) && !is_for_owner).then_some(
         "Every local user of this machine can run commands as you; set TASKS_TOKEN to prevent it",
     )
+}
+
+/// Returns the error for a request without a token, with the command that fetches the token.
+fn missing_token() -> &'static str {
+    const REQUIRED: &str = "this master requires the header `Authorization: Bearer $TASKS_TOKEN`, \
+                            which `ensemble` sends if that variable is set";
+    match advice::runtime() {
+        Runtime::Local => REQUIRED,
+        Runtime::Compose => concatcp!(
+            REQUIRED,
+            "; get it with `export TASKS_TOKEN=$(docker compose -p ensemble exec -T \
+             tasks-worker-1 cat /secrets/token)`"
+        ),
+        Runtime::Kubernetes => concatcp!(
+            REQUIRED,
+            "; get it with `export TASKS_TOKEN=$(kubectl get secret tasks --output \
+             'jsonpath={.data.token}' | base64 --decode)` in the master's namespace"
+        ),
+    }
 }
 
 /// Returns the messages that `ensemble up` prints after it has started a role with these settings.

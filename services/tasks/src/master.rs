@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::clock::{Stopwatch, timeout};
-use chassis::{Events, log_limited};
+use chassis::{Events, advice, log_limited};
 use serde::Serialize;
 use sqlx::{AnyConnection, Connection as _};
 use tasks_protocol::FailureDetector;
@@ -252,9 +252,14 @@ impl Master {
     pub(crate) fn waiting(&self) -> Option<String> {
         let Counts { ready, running, oldest_ms, .. } = self.view().queue;
         let is_stuck = 0 < ready && running == 0 && oldest_ms + UNASSIGNED_MS < now_ms();
-        let workers = "waits for a worker that may run its queued tasks; `ensemble tasks show ID` \
-                       says what one needs, and `ensemble start tasks` starts the workers";
-        self.0.health.waiting().or_else(|| is_stuck.then(|| workers.to_owned()))
+        let workers = || {
+            format!(
+                "waits for a worker that may run its queued tasks; `ensemble tasks show ID` says \
+                 what one needs, and if no worker is running, {}",
+                advice::start("tasks")
+            )
+        };
+        self.0.health.waiting().or_else(|| is_stuck.then(workers))
     }
 
     pub(crate) fn view(&self) -> View {

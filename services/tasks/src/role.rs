@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::platform::{self, shim};
-use chassis::{Chassis, Environment, Role, Services, Settings as _, Switch};
+use chassis::{Chassis, Environment, Role, Services, Settings as _, Switch, advice};
 use tokio::task::JoinSet;
 
 use crate::access::{self, Access, TokenSource};
@@ -290,8 +290,8 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     let is_ready = worker.is_ready.subscribe();
     let masters = &settings.masters;
     let waiting = format!(
-        "waits for a master at {masters} that accepts its token; start one with `ensemble start \
-         tasks-master`"
+        "waits for a master at {masters} that accepts its token; {}",
+        advice::start("tasks-master")
     );
     let services = Services::default().ready_while(is_ready, waiting);
     let connector = match settings.other_users {

@@ -10,7 +10,8 @@ use chassis::peers::{Peer, Peers};
 use chassis::process::compat::print;
 use chassis::server::status::{exhausted, invalid, status_with_reason};
 use chassis::{
-    EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, log_limited, time_left,
+    EffectHandler, Events, Inbox, PendingRequests, Services, Shutdown, advice, log_limited,
+    time_left,
 };
 use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_server::{LockService, LockServiceServer};
@@ -113,10 +114,9 @@ impl Service {
         };
         Some(match self.0.peers.rejection() {
             Some(rejection) => format!("waits for {missing}, and {rejection}"),
-            None => format!(
-                "waits for {missing}; start the other nodes with `ensemble start tokenring`, or \
-                 end a partition with `ensemble fault heal`"
-            ),
+            None => {
+                format!("waits for {missing}; {}{}", advice::start("tokenring"), advice::or_heal())
+            }
         })
     }
 

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use chassis::Inbox;
 use chassis::client::channel::{Channel, Connector};
 use chassis::client::{Backoff, request};
+use chassis::{Inbox, advice};
 use chord_protocol::{Chord, Id, IdSpace, Peer, Request};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::registry_service_client::RegistryServiceClient;
@@ -127,14 +127,15 @@ impl Registration {
     /// What [`Self::obtain_id`] waits for, and how to end the wait.
     pub(crate) fn waiting(&self) -> String {
         if self.is_early.load(Ordering::Relaxed) {
-            return "waits for the previous node of CHORD_ORDER; start it with `ensemble start \
-                    chord`"
-                .to_owned();
+            return format!(
+                "waits for the previous node of CHORD_ORDER; {}",
+                advice::start("chord")
+            );
         }
         format!(
-            "waits for an id from the registry at {}; start it with `ensemble start \
-             chord-registry`",
-            self.registry
+            "waits for an id from the registry at {}; {}",
+            self.registry,
+            advice::start("chord-registry")
         )
     }
 

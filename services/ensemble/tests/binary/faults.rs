@@ -64,7 +64,7 @@ fn chord_explains_its_waits_and_forgets_no_node_that_runs() {
     sandbox.succeed(&["fault", "heal"]);
     sandbox.succeed(&["stop", "chord-registry"]);
     sandbox.succeed(&["kill", "chord-2"]);
-    wait_for_ps(&sandbox, "start it with `ensemble start chord-registry`");
+    wait_for_ps(&sandbox, "run `ensemble start chord-registry`");
     eventually("inconclusive", || {
         let error = sandbox.run(&["chord", "check"]).stderr;
         String::from_utf8_lossy(&error).contains("chord-2 waits for an id").then_some(())

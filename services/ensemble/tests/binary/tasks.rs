@@ -41,7 +41,7 @@ fn worker_without_a_master_is_not_healthy() {
     let is_healthy = || sandbox.run(&["health", "tasks-worker-1"]).status.success();
     sandbox.succeed(&["stop", "tasks-master"]);
     eventually("it is not ready", || (!is_healthy()).then_some(()));
-    let remedy = "start one with `ensemble start tasks-master`";
+    let remedy = "run `ensemble start tasks-master`";
     eventually("ps explains it", || sandbox.succeed(&["ps"]).contains(remedy).then_some(()));
     assert!(sandbox.fail(&["tasks", "check"], 4).contains(remedy));
     sandbox.succeed(&["start", "tasks-master"]);

@@ -6,6 +6,7 @@
 //! - [`process`]: roles, settings, start and shutdown.
 //! - [`server`]: ports, gRPC services, health and observation.
 //! - [`client`]: connections to other processes, retries and backoff.
+//! - [`advice`]: remedies that fit a local process, a container or a pod.
 //! - [`clock`]: timeouts that do not count the time during which this process was suspended.
 //! - [`disk`]: durable files, and the injected faults of a disk.
 //! - [`trust`]: the check that no other user controls a path that we write to.
@@ -15,6 +16,7 @@
 //! - [`terminal`]: output that does not disturb a prompt.
 //! - [`platform`]: the code that differs between operating systems.
 
+pub mod advice;
 pub mod client;
 pub mod clock;
 pub mod disk;

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chassis::peers::{Hooks, Identity, Links, Peer, Peers, rejection};
-use chassis::{Chassis, Inbox};
+use chassis::{Chassis, Inbox, advice};
 use protocol::{Input, NodeId};
 use raft_protocol::{ConfChange, Configuration, Index, MemberRole};
 use raft_store::replicated::{Raft, Request};
@@ -179,19 +179,23 @@ impl Membership {
         } else if !state.has_log && state.bootstraps.is_none() && !unmet.is_empty() {
             format!(
                 "waits for the nodes {} of a new cluster, because they may have data that this \
-                 node has lost; start them (`ensemble start raft`), or let any majority elect: \
-                 set RAFT_BOOTSTRAP=majority, or ENSEMBLE_TEXTBOOK=on for the paper's Raft",
-                list(&unmet)
+                 node has lost; {}, or let any majority elect: set RAFT_BOOTSTRAP=majority, or \
+                 ENSEMBLE_TEXTBOOK=on for the paper's Raft",
+                list(&unmet),
+                advice::start("raft")
             )
         } else if unlinked.is_empty() {
-            "waits for a leader; `ensemble raft member list` shows whether it is still a member, \
-             and `ensemble fault heal` ends injected faults"
-                .to_owned()
+            format!(
+                "waits for a leader; check with `ensemble raft member list` that it is still a \
+                 member{}",
+                advice::or_heal()
+            )
         } else {
             format!(
-                "waits for a majority, and does not reach the nodes {}; start them with `ensemble \
-                 start raft`, or see `ensemble raft recover --help` if they are lost",
-                list(&unlinked)
+                "waits for a majority, and does not reach the nodes {}; {}, or see `ensemble raft \
+                 recover --help` if they are lost",
+                list(&unlinked),
+                advice::start("raft")
             )
         }
     }

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use anyhow::{Context as _, ensure};
 
 use crate::process::settings::{self, CommonSettings, Environment, Variable};
-use crate::server::clear_text::reject_clear_text;
+use crate::server::clear_text::permitted_address;
 use crate::{Chassis, telemetry};
 
 const CONNECTION_LIMIT: usize = 1 << 20;
@@ -64,7 +64,7 @@ impl Chassis {
     /// A setting is invalid, or the address needs TLS.
     pub fn update_address(&mut self, role: &Role) -> anyhow::Result<()> {
         self.address = role.check(&self.environment)?;
-        reject_clear_text(self.address, self.connector.is_secure())
+        permitted_address(self.address, self.connector.is_secure()).map(drop)
     }
 }
 

@@ -17,12 +17,12 @@ use crate::client::health;
 use crate::platform::shim;
 use crate::process::role::listen_address;
 use crate::process::settings::{CommonSettings, Environment, Settings};
-use crate::server::clear_text::reject_clear_text;
+use crate::server::clear_text::permitted_address;
 use crate::server::waiting::Waiting;
 use crate::telemetry::log_stream::Logs;
 use crate::telemetry::{Telemetry, log_limit, log_output};
 use crate::{
-    Chassis, Events, InjectedFaults, Role, Shutdown, Switch, Tls, Traffic, disk, platform,
+    Chassis, Events, InjectedFaults, Role, Shutdown, Switch, Tls, Traffic, advice, disk, platform,
 };
 
 /// The `main` of a role's binary.
@@ -95,6 +95,7 @@ fn probe(role: &Role, environment: &Environment, service: &str) -> anyhow::Resul
 fn run_process(role: &'static Role, environment: Environment) -> anyhow::Result<ExitCode> {
     let common: CommonSettings = environment.read()?;
     platform::raise_file_limit();
+    advice::init(&common, &environment);
     let address = role.check(&environment)?;
     let mut runtime = match common.threads {
         1 => tokio::runtime::Builder::new_current_thread(),
@@ -138,7 +139,8 @@ fn start_telemetry(
         tls.check_names()?;
     }
     let connector = Connector::new(tls);
-    reject_clear_text(common.bound(address), connector.is_secure())?;
+    // Fails early, before the role has touched its data.
+    permitted_address(common.bound(address), connector.is_secure())?;
     Ok((Arc::new(Telemetry::start(role.name, environment, &connector)?), connector))
 }
 

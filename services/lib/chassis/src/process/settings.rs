@@ -83,7 +83,8 @@ pub enum LogFormat {
 settings! {
     /// The settings that all roles share.
     pub struct CommonSettings from "ENSEMBLE_" {
-        /// Address and port to listen on, instead of the role's own.
+        /// Address and port to listen on, instead of the role's own. `[::]:PORT` means IPv4 and
+        /// IPv6, or only IPv4 where IPv6 is disabled.
         listen: Option<String> = "",
         /// `on` listens on all interfaces, for a container in several networks. The process still
         /// exits when no interface has its own address any more.
@@ -112,6 +113,8 @@ settings! {
         textbook: Switch = "off",
         /// `off` allows writing through directories and links that other users control.
         check_paths: Switch = "on",
+        /// `on` makes messages suggest commands of Docker Compose or Kubernetes. The images set it.
+        in_container: Switch = "off",
         /// Time for open requests to finish at shutdown, in milliseconds.
         grace_ms: u64 = "5000",
         /// The maximum number of concurrent connections; further clients get an error.

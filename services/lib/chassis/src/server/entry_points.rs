@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::client::health::READINESS;
-use crate::server::clear_text::reject_clear_text;
+use crate::server::clear_text::permitted_address;
 use crate::server::connection::Port;
 use crate::server::fault_service::{FaultInjector, PeerNames};
 use crate::server::health::{self, report_health};
@@ -156,8 +157,12 @@ impl Chassis {
     async fn take_listener(&mut self) -> anyhow::Result<TcpListener> {
         match self.listener.take() {
             Some(listener) => Ok(listener),
-            None => listen(self.common.bound(self.address), &self.shutdown).await,
+            None => self.bind(self.common.bound(self.address)).await,
         }
+    }
+
+    async fn bind(&self, address: SocketAddr) -> anyhow::Result<TcpListener> {
+        listen(permitted_address(address, self.connector.is_secure())?, &self.shutdown).await
     }
 
     /// Logs the one line of a healthy start, which names every port.
@@ -211,14 +216,13 @@ impl Chassis {
         let calls = Arc::new(Calls::new(&self.telemetry, self.traffic.clients())?);
         let mut services = with_reflection(services.with(health_server))?;
         let second = services.second_listener.take();
-        if let Some((address, ..)) = &second {
-            reject_clear_text(*address, self.connector.is_secure())?;
-        }
         let pages = services.pages.clone();
         let metrics = metrics_router(&self.telemetry, refresh.clone());
         let http = services.pages.into_iter().chain(services.http).fold(metrics, Router::merge);
         let routes = Arc::new(Routes { http, ..services.routes });
         let listener = self.take_listener().await?;
+        let is_wildcard = self.address.ip().is_unspecified();
+        let address = if is_wildcard { listener.local_addr()? } else { self.address };
         let tls = self.connector.tls().cloned();
         let shutdown = self.shutdown.clone();
         let rights = services.rights;
@@ -233,7 +237,7 @@ impl Chassis {
             Port { tls, routes, pages, health: page, rights, marks_other_users, calls, shutdown };
         let second = match second {
             Some((address, purpose, routes)) => {
-                let listener = listen(address, &self.shutdown).await?;
+                let listener = self.bind(address).await?;
                 self.ports.push((purpose, listener.local_addr()?));
                 Some((listener, Port { routes: Arc::new(routes), pages: None, ..port.clone() }))
             }
@@ -241,7 +245,7 @@ impl Chassis {
         };
         let _background = self.start_background_tasks(refresh, services.explain);
         let mut reports = report_health(&health, &names, &ready).await;
-        self.ports.push((purpose, self.address));
+        self.ports.push((purpose, address));
         self.log_ports();
         let mut shutdown = self.shutdown.clone();
         let report_shutdown = async {

@@ -14,7 +14,7 @@ use tracing::{debug, error, warn};
 
 use crate::client::channel::keep_alive;
 use crate::clock::Stopwatch;
-use crate::server::clear_text::{reject_clear_text, reject_public_address};
+use crate::server::clear_text::{permitted_address, permitted_address_with};
 use crate::server::overload::{PortKind, Rejections};
 use crate::{Chassis, Shutdown, platform};
 
@@ -46,8 +46,7 @@ impl Chassis {
         S: Fn(TcpStream, SocketAddr) -> F,
         F: Future<Output = ()> + Send + 'static,
     {
-        reject_clear_text(address, false)?;
-        let listener = listen(address, &self.shutdown).await?;
+        let listener = listen(permitted_address(address, false)?, &self.shutdown).await?;
         self.ports.push((purpose, listener.local_addr()?));
         let limit = Arc::new(Semaphore::new(self.common.connections));
         let grace = Duration::from_millis(self.common.grace_ms);
@@ -66,11 +65,12 @@ impl Chassis {
     ///
     /// No port of the host can be used.
     pub async fn listen_on_any_port(&mut self) -> anyhow::Result<bool> {
-        let listener = match TcpListener::bind(self.address).await {
+        let wanted = permitted_address(self.address, self.connector.is_secure())?;
+        let listener = match TcpListener::bind(wanted).await {
             Ok(listener) => listener,
-            Err(_) => listen((self.address.ip(), 0).into(), &self.shutdown).await?,
+            Err(_) => listen((wanted.ip(), 0).into(), &self.shutdown).await?,
         };
-        let wanted = std::mem::replace(&mut self.address, listener.local_addr()?);
+        self.address = listener.local_addr()?;
         self.listener = Some(listener);
         Ok(self.address != wanted)
     }
@@ -88,7 +88,7 @@ impl Chassis {
         is_encrypted: bool,
         protection: &str,
     ) -> anyhow::Result<UdpSocket> {
-        reject_public_address(address, is_encrypted, protection)?;
+        let address = permitted_address_with(address, is_encrypted, protection)?;
         let socket = UdpSocket::bind(address).map_err(|error| listen_error(address, &error))?;
         self.ports.push((purpose, socket.local_addr()?));
         Ok(socket)
@@ -164,7 +164,9 @@ pub(super) async fn accept<F>(
             () = shutdown.requested() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => (),
             accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) => {
+                Ok((stream, mut peer)) => {
+                    // A port on `[::]` sees the IPv4 client 10.0.0.1 as ::ffff:10.0.0.1.
+                    peer.set_ip(peer.ip().to_canonical());
                     let Ok(permit) = limit.clone().try_acquire_owned() else {
                         rejections.reject(stream, kind);
                         continue;

@@ -14,14 +14,12 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::metadata::BinaryMetadataValue;
 
-use crate::{Events, InjectedFaults, disk};
+use crate::{Events, InjectedFaults, advice, disk};
 
 /// The metadata key of the text in the response to a health check.
 pub(crate) const WAITING_KEY: &str = "ensemble-waiting-bin";
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 const HEAL: &str = "`ensemble fault heal`";
-const DISK: &str =
-    "waits for its disk, which does not respond; `ensemble fault heal` ends an injected stall";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// In bytes. A header has a limited size, and the text may quote a peer.
 const TEXT_LIMIT: usize = 1_000;
@@ -64,7 +62,10 @@ impl Waiting {
             sleep(INTERVAL).await;
             let before = std::mem::replace(&mut disk_progress, disk::progress());
             let text = match &explain {
-                _ if before.is_some() && before == disk_progress => Ok(Some(DISK.to_owned())),
+                _ if before.is_some() && before == disk_progress => Ok(Some(format!(
+                    "waits for its disk, which does not respond; check the disk{}",
+                    advice::or_heal()
+                ))),
                 Some(explain) => timeout(INTERVAL, explain()).await,
                 None => Ok(None),
             };

@@ -1,0 +1,76 @@
+//! Remedies that depend on where the process runs. `ensemble start raft` helps on a laptop, but it
+//! misleads someone who reads the log of a container or a pod.
+
+use std::sync::OnceLock;
+
+use crate::{CommonSettings, Environment, Switch};
+
+/// What started this process, and therefore which commands control it and its peers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Runtime {
+    /// `ensemble up`, or a shell.
+    #[default]
+    Local,
+    /// Docker Compose.
+    Compose,
+    /// Kubernetes.
+    Kubernetes,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Surroundings {
+    runtime: Runtime,
+    allows_faults: bool,
+}
+
+static SURROUNDINGS: OnceLock<Surroundings> = OnceLock::new();
+
+/// Records where this process runs. Until then, all advice is for local processes.
+pub(crate) fn init(common: &CommonSettings, environment: &Environment) {
+    let runtime = match common.in_container {
+        Switch::Off => Runtime::Local,
+        // The kubelet sets this variable in every container.
+        Switch::On if environment.get("KUBERNETES_SERVICE_HOST").is_some() => Runtime::Kubernetes,
+        Switch::On => Runtime::Compose,
+    };
+    SURROUNDINGS
+        .get_or_init(|| Surroundings { runtime, allows_faults: common.faults == Switch::On });
+}
+
+fn surroundings() -> Surroundings {
+    SURROUNDINGS.get().copied().unwrap_or_default()
+}
+
+/// Returns what started this process.
+pub fn runtime() -> Runtime {
+    surroundings().runtime
+}
+
+/// Returns a clause that tells the user how to bring back a stopped service, or the stopped nodes
+/// of a system, such as "run `ensemble start raft`".
+pub fn start(name: &str) -> String {
+    match runtime() {
+        Runtime::Local => format!("run `ensemble start {name}`"),
+        Runtime::Compose => "run `docker compose up --detach`".to_owned(),
+        // Kubernetes restarts pods by itself, so something must be preventing that.
+        Runtime::Kubernetes => "look for missing pods with `kubectl get pods`".to_owned(),
+    }
+}
+
+/// Returns a clause that tells the user how to stop all nodes of a system before any starts again.
+pub fn restart_together(system: &str) -> String {
+    match runtime() {
+        Runtime::Local => format!("run `ensemble stop {system}`, and then {}", start(system)),
+        Runtime::Compose => format!("run `docker compose stop`, and then {}", start(system)),
+        Runtime::Kubernetes => {
+            format!("run `kubectl delete pods --selector app.kubernetes.io/instance={system}`")
+        }
+    }
+}
+
+/// Returns a suffix for other advice that suggests ending injected faults. It is empty if this
+/// process does not allow fault injection.
+pub fn or_heal() -> &'static str {
+    let allows_faults = surroundings().allows_faults;
+    if allows_faults { ", or end injected faults with `ensemble fault heal`" } else { "" }
+}
