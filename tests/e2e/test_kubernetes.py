@@ -100,6 +100,17 @@ class Client(Background):
         self.reported = len(self.errors)
 
 
+def deploy(namespace: Namespace, name: str) -> None:
+    """Starts a system and a pod for its client, and waits until they are ready."""
+    if name == "tasks":
+        values = [f"database={namespace.start_postgres()}", f"token={TOKEN}"]
+        options = [f"--from-literal={value}" for value in values]
+        namespace.kubectl("create", "secret", "generic", "tasks", *options)
+    namespace.apply(name)
+    namespace.start_client(name)
+    namespace.wait_until_ready()
+
+
 def wait_for_voters(raft: Client, count: int) -> None:
     wait_until(f"{count} members vote", lambda: raft.run("member list").count("voter") == count, 1)
 
@@ -225,16 +236,27 @@ def test_raft_and_chord_keep_their_keys_through_scaling_and_appear_in_the_consol
         )
 
 
+@pytest.mark.parametrize("name", SYSTEMS)
+def test_system_works_as_an_arbitrary_user(namespace, name):
+    namespace.assigned_user = 1_000_680_000
+    deploy(namespace, name)
+    with Client(namespace, name) as client:
+        client.check("apply")
+
+
+def test_pod_gives_advice_for_kubernetes(namespace):
+    namespace.apply("broker")
+    namespace.kubectl("scale", "deployment/broker", "--replicas=0")
+    wait_until(
+        "a worker explains how to find the broker",
+        lambda: "`kubectl get pods`" in namespace.kubectl("logs", "deployment/broker-gcd"),
+    )
+
+
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize("name", SYSTEMS)
 def test_system_works_after_every_change(namespace, name):
-    if name == "tasks":
-        values = [f"database={namespace.start_postgres()}", f"token={TOKEN}"]
-        options = [f"--from-literal={value}" for value in values]
-        namespace.kubectl("create", "secret", "generic", "tasks", *options)
-    namespace.apply(name)
-    namespace.start_client(name)
-    namespace.wait_until_ready()
+    deploy(namespace, name)
     with Client(namespace, name) as client:
         client.check("apply")
         changes = [scale_up, scale_down] if client.system.scale else []

@@ -11,7 +11,9 @@ pytestmark = pytest.mark.kubernetes
 
 
 @pytest.mark.parametrize(
-    "components", [(), ("tls", "tls-optional", "textbook")], ids=["plain", "components"]
+    "components",
+    [(), ("tls", "tls-optional", "textbook", "openshift")],
+    ids=["plain", "components"],
 )
 @pytest.mark.parametrize("overlay_path", manifests.overlays(), ids=lambda path: path.name)
 def test_manifests_are_valid(overlay_path, components):

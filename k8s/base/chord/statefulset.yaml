@@ -25,7 +25,7 @@ spec:
               containerPort: 50081
           env:
             - name: ENSEMBLE_LISTEN
-              value: 0.0.0.0:50081
+              value: "[::]:50081"
             - name: POD_NAME
               valueFrom:
                 fieldRef:

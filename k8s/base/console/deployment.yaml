@@ -35,9 +35,9 @@ spec:
               containerPort: 4317
           env:
             - name: CONSOLE_ADDRESS
-              value: 0.0.0.0:8080
+              value: "[::]:8080"
             - name: CONSOLE_TRACES
-              value: 0.0.0.0:4317
+              value: "[::]:4317"
             # Without this secret, the console generates a token at every start and logs it.
             - name: CONSOLE_TOKEN
               valueFrom:

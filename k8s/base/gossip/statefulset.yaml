@@ -18,7 +18,7 @@ spec:
               containerPort: 50101
           env:
             - name: ENSEMBLE_LISTEN
-              value: 0.0.0.0:50101
+              value: "[::]:50101"
             # A member's id is the number that its name ends with.
             - name: GOSSIP_ID
               valueFrom:

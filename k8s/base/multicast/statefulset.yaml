@@ -22,7 +22,7 @@ spec:
               containerPort: 50111
           env:
             - name: ENSEMBLE_LISTEN
-              value: 0.0.0.0:50111
+              value: "[::]:50111"
             - name: MULTICAST_ID
               valueFrom:
                 fieldRef:

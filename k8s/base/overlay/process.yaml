@@ -18,7 +18,7 @@ spec:
               containerPort: 50051
           env:
             - name: ENSEMBLE_LISTEN
-              value: 0.0.0.0:50051
+              value: "[::]:50051"
             - name: OVERLAY_ID
               valueFrom:
                 fieldRef:

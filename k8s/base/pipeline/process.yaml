@@ -18,7 +18,7 @@ spec:
                 fieldRef:
                   fieldPath: status.podIP
             - name: PIPELINE_SIDE_ADDRESS
-              value: 0.0.0.0:50141
+              value: "[::]:50141"
           startupProbe: &probe
             grpc:
               port: 50141

@@ -17,7 +17,7 @@ spec:
               containerPort: 50132
           env:
             - name: PRIMES_HOST
-              value: 0.0.0.0
+              value: "[::]"
             - name: PRIMES_PORT
               value: "5550"
             - name: PRIMES_ID

@@ -27,7 +27,7 @@ spec:
               containerPort: 50071
           env:
             - name: ENSEMBLE_LISTEN
-              value: 0.0.0.0:50071
+              value: "[::]:50071"
             # The id of a node is the number at the end of its name.
             - name: RAFT_ID
               valueFrom:

@@ -15,7 +15,7 @@ spec:
               containerPort: 5560
           env:
             - name: TEXT_ADDRESS
-              value: 0.0.0.0:5560
+              value: "[::]:5560"
             - name: TEXT_ID
               valueFrom:
                 fieldRef:

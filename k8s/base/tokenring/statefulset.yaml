@@ -26,7 +26,7 @@ spec:
               containerPort: 50091
           env:
             - name: ENSEMBLE_LISTEN
-              value: 0.0.0.0:50091
+              value: "[::]:50091"
             - name: TOKENRING_ID
               valueFrom:
                 fieldRef:

@@ -20,9 +20,9 @@ spec:
               containerPort: 50131
           env:
             - name: TRANSFER_ADDRESS
-              value: 0.0.0.0:12300
+              value: "[::]:12300"
             - name: TRANSFER_SIDE_ADDRESS
-              value: 0.0.0.0:50131
+              value: "[::]:50131"
             - name: TRANSFER_ID
               valueFrom:
                 fieldRef:

@@ -10,6 +10,8 @@ import shlex
 import shutil
 import sys
 
+import yaml
+
 from support import cli, image, manifests, programs, topology
 from support.wait import TIMEOUT, wait_until
 
@@ -57,12 +59,23 @@ def client_image() -> str:
     return load_programs("client", cli.build())
 
 
+def assign_user(pod: dict, user: int) -> None:
+    """Admits a pod as OpenShift's default policy does: the pod must not choose its ids, and gets an
+    arbitrary user in the root group."""
+    assigned = {"runAsUser": user, "runAsGroup": 0, "fsGroup": user}
+    for part in [pod, *pod["containers"]]:
+        assert not assigned.keys() & part["securityContext"].keys()
+    pod["securityContext"] |= assigned
+
+
 class Namespace:
     """A namespace with a random name."""
 
     def __init__(self, directory: pathlib.Path):
         self.name = f"{topology.PROJECT}-{secrets.token_hex(3)}"
         self.directory = directory
+        # The user that the platform assigns to all pods, as OpenShift does.
+        self.assigned_user: int | None = None
 
     def kubectl(self, *arguments: str, **options) -> str:
         """Runs kubectl in this namespace."""
@@ -88,8 +101,14 @@ class Namespace:
 
     def apply(self, system: str, *components: str) -> None:
         """Applies the overlay of a system."""
-        text = manifests.kustomize(pathlib.Path("k8s/overlays", system), *components)
-        self.kubectl("apply", "--filename=-", stdin=text)
+        overlay = pathlib.Path("k8s/overlays", system)
+        if self.assigned_user:
+            resources = manifests.render(overlay, *components, "openshift")
+            for workload in manifests.workloads(resources):
+                assign_user(manifests.pod(workload), self.assigned_user)
+        else:
+            resources = manifests.render(overlay, *components)
+        self.kubectl("apply", "--filename=-", stdin=yaml.safe_dump_all(resources))
 
     def pods(self) -> list[str]:
         """The pods of all systems, including those that are stopping."""
@@ -163,7 +182,8 @@ class Namespace:
             echo host all all all trust >>data/pg_hba.conf
             postgres -D data -h '*' -k '' -c fsync=off -c jit=off"""
         self.start_pod("postgres", load_programs("postgres", *files), script, {})
-        return f"postgres://test@{self.get('pod/postgres')['status']['podIP']}/postgres"
+        address = self.get("pod/postgres")["status"]["podIP"]
+        return f"postgres://test@{f'[{address}]' if ':' in address else address}/postgres"
 
     @contextlib.contextmanager
     def port_forward(self, target: str, port: int):

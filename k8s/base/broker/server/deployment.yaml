@@ -28,7 +28,7 @@ spec:
               containerPort: 50133
           env:
             - name: BROKER_HOST
-              value: 0.0.0.0
+              value: "[::]"
           startupProbe: &probe
             grpc:
               port: 50133

@@ -16,7 +16,7 @@ spec:
             - name: BROKER_ADDRESS
               value: broker:5559
             - name: BROKER_HOST
-              value: 0.0.0.0
+              value: "[::]"
             - name: BROKER_SIDE_PORT
               value: "50134"
             - name: BROKER_ID

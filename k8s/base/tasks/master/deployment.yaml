@@ -17,9 +17,9 @@ spec:
               containerPort: 9092
           env:
             - name: TASKS_ADDRESS
-              value: 0.0.0.0:50061
+              value: "[::]:50061"
             - name: TASKS_REST_ADDRESS
-              value: 0.0.0.0:9092
+              value: "[::]:9092"
             - name: TASKS_ID
               valueFrom:
                 fieldRef:

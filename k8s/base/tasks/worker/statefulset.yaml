@@ -24,7 +24,7 @@ spec:
               containerPort: 50062
           env:
             - name: TASKS_ADDRESS
-              value: 0.0.0.0:50062
+              value: "[::]:50062"
             - name: TASKS_ID
               valueFrom:
                 fieldRef:
