@@ -6,6 +6,7 @@ import { Feed } from "./feed.js";
 import { truncate, some, title } from "/page/format.js";
 import { overview, sharedHosts } from "./layout.js";
 import { Links } from "/page/links.js";
+import { missingSystemsNote } from "./missing.js";
 import { Nemesis } from "./nemesis.js";
 import { Starter } from "./starter.js";
 import { HEALTH, hostOf, links, roleOf, systems } from "/page/state.js";
@@ -115,7 +116,8 @@ export class OverviewView {
     const running = systems(app.state);
     const isEmpty = nodes.length === 0 && app.live;
     set(this.element, { "data-empty": isEmpty });
-    setText(this.summary, app.state.at === 0 ? "Waiting for the console…" : summarize(app.state));
+    const summary = missingSystemsNote(app) || summarize(app.state);
+    setText(this.summary, app.state.at === 0 ? "Waiting for the console…" : summary);
     this.overview.update(app, WIDE.matches ? heightOf(this.drawing) : null);
     this.offerRequests(app, running);
     // The other systems fill an empty page, and make way once one is running.

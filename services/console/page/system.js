@@ -21,6 +21,7 @@ import { element, heightOf, loadStyle, screen, set, setText, unit } from "/page/
 import { Feed } from "./feed.js";
 import { truncate, title } from "/page/format.js";
 import { Guarantees } from "./guarantees.js";
+import { missingSystemsNote } from "./missing.js";
 import { Nemesis } from "./nemesis.js";
 import { SizeButtons } from "./size.js";
 import { Starter } from "./starter.js";
@@ -143,7 +144,9 @@ export class SystemView {
       this.loading ??= this.load(definition).catch((error) => {
         setText(this.about, `The drawing cannot be loaded (${error.message}). Reload the page.`);
       });
-    } else if (app.definitions.size > 0 && nodes.length === 0) {
+    } else if (nodes.length > 0) {
+      setText(this.about, missingSystemsNote(app));
+    } else if (app.definitions.size > 0) {
       setText(this.about, "There is no such system. The overview lists all.");
     }
     set(this.element, { "data-empty": nodes.length === 0 && app.live });

@@ -284,8 +284,15 @@ impl ClusterState {
     fn identify(&mut self, at: u64, address: &Arc<str>, identity: Identity) {
         let role = truncate_text(identity.role, NAME_LIMIT);
         let name = truncate_text(identity.name, NAME_LIMIT);
-        let mut systems = catalog::PANELS.iter().map(|panel| panel.system);
-        let system = systems.find(|system| is_of_system(&role, system));
+        let system = catalog::NAMES.iter().copied().find(|system| is_of_system(&role, system));
+        if let Some(system) = system.filter(|system| !self.checkers.contains_key(system))
+            && !self.nodes.values().any(|node| node.system == system)
+        {
+            tracing::warn!(
+                "{system} is running, but this console was built without it; under Docker Compose, \
+                 start again with CONSOLE_SYSTEMS=all, or with a list such as raft-chord"
+            );
+        }
         let system = system.or_else(|| role.split('-').next()).unwrap_or_default().to_owned();
         let key = format!("{system}/{name}");
         if let Some(before) = self.keys.get(address).filter(|before| **before != key).cloned() {

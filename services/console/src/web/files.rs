@@ -21,6 +21,7 @@ const FILES: Files = page::files![
     "login.js",
     "logs.js",
     "main.js",
+    "missing.js",
     "nemesis.js",
     "overview.js",
     "panel.js",

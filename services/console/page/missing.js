@@ -1,0 +1,14 @@
+// A console image contains only the systems that it was built with, but sees the nodes of all.
+
+import { systems } from "/page/state.js";
+
+/** Explains which running systems this console lacks. Empty if it has all of them. */
+export function missingSystemsNote(app) {
+  const running = systems(app.state);
+  const missing = running.filter((system) => !app.definitions.has(system));
+  if (app.definitions.size === 0 || missing.length === 0) return "";
+  return (
+    `This console was built without the commands, drawing and checks of ${missing.join(", ")}. ` +
+    `Under Docker Compose, start again with CONSOLE_SYSTEMS=${[...running].sort().join("-")}.`
+  );
+}
