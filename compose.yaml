@@ -4,7 +4,7 @@
 #   docker compose up --build    in containers
 #   ensemble up overlay          as local processes, from a copy of this file in the binary
 name: ensemble
-include: [docker/console.yaml, docker/shared.yaml]
+include: [docker/shared.yaml]
 
 x-environment: &environment
   # The roles, teams and neighbors are in services/overlay/two_hosts_config.json.
@@ -94,6 +94,11 @@ services:
     <<: *on-host-2
     image: localhost/ensemble/overlay-worker:dev
     environment: { <<: *environment, OVERLAY_ID: F }
+
+  console:
+    extends: { file: docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-overlay}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-overlay}
 
 # All containers share the default network, for which Docker chooses a subnet that is not in use.
 networks:

@@ -1,4 +1,5 @@
-# Builds the image of one role. All images share one compilation.
+# Builds the image of one role. It compiles only what that role needs, into a cache that all images
+# share.
 #
 #   docker build --file docker/Dockerfile --build-arg ROLE=overlay-worker .
 #
@@ -7,6 +8,11 @@
 # shell and the usual tools, for roles that run commands.
 ARG BUILD_BASE=rust:1.95-slim-bookworm
 ARG RUN_BASE=scratch
+ARG ROLE=named-by-build-arg-ROLE
+# The roles to compile together with it. scripts/images names several, which keeps all cores busy.
+ARG ROLES=${ROLE}
+# The systems that the console can show, such as raft-chord.
+ARG SYSTEMS=all
 # The stage or image that has /roles, /libraries and /data. scripts/e2e names an image with the
 # programs of `cargo test`, so that it compiles nothing again.
 ARG PROGRAMS=compile
@@ -15,10 +21,12 @@ FROM ${BUILD_BASE} AS compile
 # Static binaries need no libraries.
 RUN mkdir /data /libraries
 COPY . /source
+ARG ROLES
+ARG SYSTEMS
 # The caches keep compiled crates between builds.
 RUN --mount=type=cache,id=ensemble-registry,target=/usr/local/cargo/registry \
     --mount=type=cache,id=ensemble-build,target=/build,sharing=locked \
-    /source/docker/compile /source /build /roles
+    /source/docker/compile /source /build /roles "$ROLES" "$SYSTEMS"
 
 FROM ${PROGRAMS} AS programs
 

@@ -1,11 +1,16 @@
-# The web console. Every topology includes this file, so systems that run together share a console.
+# The web console. It contains the commands, drawings and simulations of the systems that it shows,
+# so every topology extends this service and builds it with only its own system. Systems that run
+# together share one console, which needs all of them: CONSOLE_SYSTEMS=raft-chord, or `all`.
+#
+# On its own, this file builds the image for Kubernetes.
 name: ensemble
+include: [shared.yaml]
 
 services:
   console:
     extends: { file: base.yaml, service: program-with-build }
     image: localhost/ensemble/console:dev
-    build: { args: { ROLE: console } }
+    build: { args: { ROLE: console, SYSTEMS: "${CONSOLE_SYSTEMS:-all}" } }
     ports:
       - "127.0.0.1:${CONSOLE_PORT:-8080}:${CONSOLE_PORT:-8080}"
       - "127.0.0.1:${CONSOLE_TRACES_PORT:-4317}:${CONSOLE_TRACES_PORT:-4317}"
@@ -82,7 +87,3 @@ services:
         tokenring-4=tokenring-4:${TOKENRING_4_PORT:-50094},
         tokenring-5=tokenring-5:${TOKENRING_5_PORT:-50095},
         transfer=transfer:${TRANSFER_SIDE_PORT:-50131}
-
-volumes:
-  # The API token that the tasks master generates.
-  secrets:

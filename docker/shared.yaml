@@ -1,5 +1,9 @@
-# An OpenTelemetry collector, with Jaeger, Prometheus and Grafana behind it. Every topology includes
-# this file, and `--env-file docker/collector.env` turns it on: see docs/telemetry.md.
+# What every topology includes: the shared volumes, and an OpenTelemetry collector with Jaeger,
+# Prometheus and Grafana behind it. `--env-file docker/collector.env` turns these four on: see
+# docs/telemetry.md.
+#
+# Their configuration is copied into the images. They run as other users, and so could not read
+# mounted files from a checkout that was made with a strict umask.
 
 x-container: &container
   extends: { file: base.yaml, service: container }
@@ -8,10 +12,13 @@ x-container: &container
 services:
   collector:
     <<: *container
-    image: otel/opentelemetry-collector-contrib:0.139.0
+    build:
+      context: .
+      dockerfile_inline: |
+        FROM otel/opentelemetry-collector-contrib:0.139.0
+        COPY --chmod=555 collector.yaml /etc/collector.yaml
     command: [--config=/etc/collector.yaml]
     ports: ["127.0.0.1:${COLLECTOR_PORT:-14317}:4317"]
-    volumes: ["./collector.yaml:/etc/collector.yaml:ro,z"]
 
   jaeger:
     <<: *container
@@ -21,16 +28,23 @@ services:
 
   prometheus:
     <<: *container
-    image: prom/prometheus:v3.7.3
+    build:
+      context: .
+      dockerfile_inline: |
+        FROM prom/prometheus:v3.7.3
+        COPY --chmod=555 prometheus.yaml /etc/prometheus.yaml
     command: [--config.file=/etc/prometheus.yaml, --storage.tsdb.path=/prometheus]
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
-    volumes: ["./prometheus.yaml:/etc/prometheus.yaml:ro,z", "prometheus:/prometheus"]
+    volumes: ["prometheus:/prometheus"]
 
   grafana:
     <<: *container
-    image: grafana/grafana:12.2.1
+    build:
+      context: .
+      dockerfile_inline: |
+        FROM grafana/grafana:12.2.1
+        COPY --chmod=555 grafana /etc/grafana/provisioning
     ports: ["127.0.0.1:${GRAFANA_PORT:-3000}:3000"]
-    volumes: ["./grafana:/etc/grafana/provisioning:ro,z"]
     tmpfs: ["/var/lib/grafana:mode=1777", "/tmp:mode=1777"]
     environment:
       # Visitors read without a login, and the default password opens nothing.
@@ -43,3 +57,5 @@ services:
 
 volumes:
   prometheus:
+  # The API token that the tasks master generates. The console reads it too.
+  secrets:

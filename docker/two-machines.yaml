@@ -6,6 +6,7 @@ x-machines:
   - ${HOST_2:?set it to the address of the second machine}
 
 x-build: &build { context: ., dockerfile: docker/Dockerfile }
+x-args: &args { PROGRAMS: "${IMAGE_PROGRAMS:-compile}" }
 
 # Tests run each machine in the network of a container.
 x-machine: &machine { network_mode: "${MACHINE:-host}", restart: always }
@@ -61,14 +62,14 @@ services:
     profiles: [host-1]
     depends_on: !reset []
     environment: *environment
-    build: { <<: *build, args: { ROLE: overlay-worker } }
+    build: { <<: *build, args: { <<: *args, ROLE: overlay-worker } }
 
   overlay-e:
     <<: *machine
     profiles: [host-2]
     depends_on: !reset []
     environment: *environment
-    build: { <<: *build, args: { ROLE: overlay-team-leader } }
+    build: { <<: *build, args: { <<: *args, ROLE: overlay-team-leader } }
 
   overlay-f:
     <<: *machine

@@ -72,6 +72,8 @@ jobs:
             ENSEMBLE_CREATED=$(git log -1 --format=%cI) \
             ENSEMBLE_SOURCE=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY scripts/images
       - run: docker compose --file services/raft/compose.yaml up --no-build --detach --wait
+        # The tag of the console that scripts/images has built.
+        env: { CONSOLE_SYSTEMS: dev }
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
         env: { TOKEN: "${{ github.token }}" }
       - name: Push the images

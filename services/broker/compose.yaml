@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up broker           as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 # How `ensemble scale` derives other sizes from this file: see docs/containers.md.
 x-sizes:
@@ -75,3 +75,8 @@ services:
       <<: *worker-environment
       BROKER_ID: gcd-2
       BROKER_SIDE_PORT: ${BROKER_GCD_2_SIDE_PORT:-50137}
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-broker}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-broker}

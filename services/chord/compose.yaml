@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up chord            as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 # How `ensemble scale` derives other sizes from this file: see docs/containers.md.
 x-sizes:
@@ -106,6 +106,11 @@ services:
     depends_on: { chord-5: { condition: service_started } }
     ports: ["127.0.0.1:${CHORD_6_PORT:-50086}:${CHORD_6_PORT:-50086}"]
     environment: { <<: *environment, CHORD_ADDRESS: "chord-6:${CHORD_6_PORT:-50086}" }
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-chord}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-chord}
 
 # The data remains until `docker compose down --volumes`.
 volumes:

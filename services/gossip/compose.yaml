@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up gossip           as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 # How `ensemble scale` derives other sizes from this file: see docs/containers.md.
 x-sizes:
@@ -80,3 +80,8 @@ services:
       <<: *environment
       GOSSIP_ID: "6"
       GOSSIP_ADDRESS: gossip-6:${GOSSIP_6_PORT:-50106}
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-gossip}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-gossip}

@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up multicast        as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 # How `ensemble scale` derives other sizes from this file: see docs/containers.md.
 x-sizes:
@@ -55,3 +55,8 @@ services:
     hostname: multicast-5
     ports: ["127.0.0.1:${MULTICAST_5_PORT:-50115}:${MULTICAST_5_PORT:-50115}"]
     environment: { <<: *environment, MULTICAST_ID: "5" }
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-multicast}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-multicast}

@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up pipeline         as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 # How `ensemble scale` derives other sizes from this file: see docs/containers.md.
 x-sizes:
@@ -114,6 +114,11 @@ services:
       PIPELINE_ID: master-2
       PIPELINE_INTERVAL_MS: ${PIPELINE_INTERVAL_MS:-}
       PIPELINE_SIDE_ADDRESS: pipeline-master-2:${PIPELINE_MASTER_2_PORT:-50147}
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-pipeline}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-pipeline}
 
 # The data remains until `docker compose down --volumes`.
 volumes:

@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up primes           as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 services:
   primes:
@@ -17,3 +17,8 @@ services:
       PRIMES_HOST: 0.0.0.0
       PRIMES_PORT: ${PRIMES_PORT:-5550}
       PRIMES_SIDE_PORT: ${PRIMES_SIDE_PORT:-50132}
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-primes}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-primes}

@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up raft             as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 # How `ensemble scale` derives other sizes from this file: see docs/containers.md.
 x-sizes:
@@ -64,6 +64,11 @@ services:
     ports: ["127.0.0.1:${RAFT_5_PORT:-50075}:${RAFT_5_PORT:-50075}"]
     volumes: ["raft-5:/data"]
     environment: { <<: *environment, RAFT_ID: "5" }
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-raft}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-raft}
 
 # The data remains until `docker compose down --volumes`.
 volumes:

@@ -8,7 +8,7 @@
 #   export TASKS_TOKEN=$(docker compose -p ensemble exec -T tasks-worker-1 cat /secrets/token)
 #   curl localhost:9092/tasks -H "Authorization: Bearer $TASKS_TOKEN" --json '{"cmd":"echo hi"}'
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 # How `ensemble scale` derives other sizes from this file: see docs/containers.md.
 x-sizes:
@@ -132,5 +132,10 @@ services:
     volumes: ["postgres:/var/lib/postgresql"]
     environment: { POSTGRES_PASSWORD: "${POSTGRES_PASSWORD:-}" }
 
-# The data remains until `docker compose down --volumes`. The console declares the volume `secrets`.
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-tasks}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-tasks}
+
+# The data remains until `docker compose down --volumes`. The volume `secrets` is in shared.yaml.
 volumes: { tasks: {}, tasks-worker-1: {}, tasks-worker-2: {}, tasks-worker-3: {}, postgres: {} }

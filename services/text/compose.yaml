@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up text             as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 services:
   text:
@@ -12,3 +12,8 @@ services:
     build: { args: { ROLE: text-server } }
     ports: ["127.0.0.1:${TEXT_PORT:-5560}:${TEXT_PORT:-5560}"]
     environment: { TEXT_ADDRESS: "text:${TEXT_PORT:-5560}" }
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-text}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-text}

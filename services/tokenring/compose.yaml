@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up tokenring        as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 # How `ensemble scale` derives other sizes from this file: see docs/containers.md.
 x-sizes:
@@ -59,6 +59,11 @@ services:
     ports: ["127.0.0.1:${TOKENRING_5_PORT:-50095}:${TOKENRING_5_PORT:-50095}"]
     volumes: ["tokenring-5:/data"]
     environment: { <<: *environment, TOKENRING_ID: tokenring-5 }
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-tokenring}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-tokenring}
 
 # The data remains until `docker compose down --volumes`.
 volumes:

@@ -3,7 +3,7 @@
 #   docker compose up --build    in containers, from this directory
 #   ensemble up transfer         as local processes, from a copy of this file in the binary
 name: ensemble
-include: [../../docker/console.yaml, ../../docker/shared.yaml]
+include: [../../docker/shared.yaml]
 
 services:
   transfer:
@@ -20,6 +20,11 @@ services:
       TRANSFER_DIRECTORY: /data
       # Without a key, transfers are not encrypted.
       TRANSFER_KEY: ${TRANSFER_KEY:-}
+
+  console:
+    extends: { file: ../../docker/console.yaml, service: console }
+    build: { args: { SYSTEMS: "${CONSOLE_SYSTEMS:-transfer}" } }
+    image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-transfer}
 
 # The data remains until `docker compose down --volumes`.
 volumes:

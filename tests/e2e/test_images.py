@@ -8,7 +8,8 @@ import tarfile
 
 import pytest
 
-from support import cli, manifests, topology
+from support import cli, console, manifests, topology
+from support.wait import wait_until
 
 # An image above this size contains something by mistake, such as debug information.
 MAX_BYTES = 50_000_000
@@ -42,7 +43,7 @@ def layers(image: str) -> list[bytes]:
 @pytest.mark.timeout(topology.BUILD_TIMEOUT, func_only=True)
 def test_second_build_without_changes_creates_the_same_images():
     before = {image: details["Id"] for image, details in inspect_images().items()}
-    topology.build()
+    topology.build(*topology.SYSTEMS)
     assert {image: details["Id"] for image, details in inspect_images().items()} == before
 
 
@@ -77,3 +78,17 @@ def test_every_image_contains_only_its_binary_and_at_most_a_shell():
         assert files == expected, image
         # A new volume gets the owner of these directories.
         assert owners == {"data": 65532, "secrets": 65532}, image
+
+
+@pytest.mark.timeout(topology.BUILD_TIMEOUT, func_only=True)
+def test_console_warns_about_a_system_that_it_lacks_and_can_be_shared(containers):
+    def start(system: str, **environment: str) -> set[str]:
+        """Starts a system, and returns the systems that the console has afterwards."""
+        topology.compose(*topology.file(system), "up", "--detach", "--wait", **environment)
+        return {each["system"] for each in console.log_in().call("/systems")}
+
+    assert start("text") == {"text"}
+    assert start("primes") == {"primes"}
+    warning = "text is running, but this console was built without it"
+    wait_until("the console warns", lambda: warning in "".join(topology.logs("console")))
+    assert start("primes", CONSOLE_SYSTEMS="primes-text") == {"primes", "text"}

@@ -33,18 +33,20 @@ def test_every_system_has_a_manifest_that_pulls_only_published_images(files, pub
         assert "imagePullPolicy: Never" not in text, system
 
 
-def test_compose_archive_needs_no_build_and_no_other_file(files, published, tmp_path):
+def test_compose_archive_needs_no_compiler_and_no_other_file(files, published, tmp_path):
     topology.run("tar", "-xf", str(files / "ensemble-compose.tar.gz"), "-C", str(tmp_path))
     services = {}
     for file in (tmp_path / "ensemble-compose").rglob("compose.yaml"):
         services |= topology.config("--file", str(file), "--profile", "*")["services"]
-    assert published <= {service["image"] for service in services.values()}
+    assert published <= {service.get("image") for service in services.values()}
     for name, service in services.items():
-        assert not {"build", "pull_policy"} & set(service), name
-        assert not service["image"].startswith("localhost/"), name
+        assert "pull_policy" not in service, name
+        assert not service.get("image", "").startswith("localhost/"), name
         assert "mem_limit" in service, name
-        for volume in service.get("volumes", []):
-            assert volume["type"] != "bind" or pathlib.Path(volume["source"]).exists(), name
+        if build := service.get("build"):
+            # The collectors only add their configuration to a public image.
+            [copied] = re.findall(r"COPY \S+ (\S+)", build["dockerfile_inline"])
+            assert pathlib.Path(build["context"], copied).exists(), name
 
 
 def test_command_line_knows_the_roles_of_the_compose_archive(files, tmp_path):

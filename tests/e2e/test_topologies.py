@@ -12,3 +12,14 @@ def test_system_starts_in_its_directory_and_passes_the_demo(containers, system):
     topology.run("sh", "-c", up, str(directory), TASKS_TOKEN="a token for this test")
     demo = [str(cli.build()), "demo", system, "--running"]
     print(topology.run(*demo, TASKS_TOKEN="a token for this test"))
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("system", topology.SYSTEMS)
+def test_topology_has_its_own_console_image_and_mounts_no_files(system):
+    services = topology.config(*topology.file(system), "--profile", "*")["services"]
+    assert services["console"]["build"]["args"]["SYSTEMS"] == system
+    assert services["console"]["image"] == f"localhost/ensemble/console:{system}"
+    # Containers run as other users, who cannot read a checkout that was made with umask 077.
+    for name, service in services.items():
+        assert all(volume["type"] != "bind" for volume in service.get("volumes", [])), name

@@ -73,7 +73,7 @@ def ensemble_home(tmp_path_factory):
 @pytest.fixture(scope="session")
 def docker():
     """Reserves the default ports, and removes the containers of this run and of earlier ones."""
-    with topology.reserved_ports():
+    with topology.reserved_ports(), topology.reserved_subnet():
         topology.remove()
         yield
         topology.remove()
@@ -135,7 +135,7 @@ def cluster_images(request) -> None:
     if not (loader := kubernetes.loader()):
         pytest.skip("the cluster is not one of kind: set E2E_LOAD_IMAGES, see k8s/README.md")
     systems = request.getfixturevalue("images")
-    topology.run("scripts/images", *systems, "--no-build", "--load", loader)
+    topology.run("scripts/images", *systems, "console", "--no-build", "--load", loader)
 
 
 @pytest.fixture

@@ -62,9 +62,8 @@ def versions() -> list[str]:
 
 @functools.cache
 def images() -> set[str]:
-    """The images that the Compose files build."""
-    configs = [topology.config(*topology.file(system)) for system in topology.SYSTEMS]
-    return {service["image"] for config in configs for service in config["services"].values()}
+    """The images that scripts/images builds from the Compose files."""
+    return set(topology.run("scripts/images", "--no-build").split())
 
 
 def problems(resources: list[dict], releases: list[str]) -> list[str]:
@@ -271,6 +270,8 @@ def container_problems(container: dict) -> list[str]:
         for name in re.findall(r"\$\((\w+)\)", variable.get("value", "")):
             if name not in seen:
                 found.append(f"{variable['name']} refers to {name}, which is not set before it")
+        if "0.0.0.0" in variable.get("value", ""):
+            found.append(f"{variable['name']} leaves out IPv6; use [::]")
         seen.add(variable["name"])
     ports = [it["containerPort"] for it in container["ports"]]
     for kind in ("startupProbe", "livenessProbe", "readinessProbe"):

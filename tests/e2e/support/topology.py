@@ -43,6 +43,19 @@ def reserved_ports():
         reserve(before)
 
 
+@contextlib.contextmanager
+def reserved_subnet():
+    """Keeps Docker from giving a default network the subnet 192.168.0.0/20, which contains the
+    overlay's addresses. Docker 20.10 hands out its 31 subnets in turn, even to the same project."""
+    name, subnet = f"{PROJECT}-reserved", "--subnet=192.168.15.252/30"
+    # This fails if the network exists already, or if another network serves the same purpose.
+    run("docker", "network", "create", "--internal", subnet, name, check=False)
+    try:
+        yield
+    finally:
+        run("docker", "network", "rm", name, check=False)
+
+
 def reserve(ports: str) -> None:
     """Reserves only these ports, unless the settings of the kernel are read-only."""
     with contextlib.suppress(OSError):
@@ -88,8 +101,10 @@ def file(system: str) -> tuple[str, str]:
 
 
 def build(*systems: str) -> None:
-    """Builds the images of these systems, or of all."""
-    run("scripts/images", *systems, timeout=BUILD_TIMEOUT)
+    """Builds the images of these systems, with the consoles for Kubernetes and for Compose."""
+    run("scripts/images", *systems, "console", timeout=BUILD_TIMEOUT)
+    for system in systems:
+        compose(*file(system), "build", "console")
 
 
 def down(selection: Iterable[str], *options: str) -> None:

@@ -8,6 +8,7 @@ use anyhow::Result;
 use serde_json::{Map, Value};
 
 use super::Context;
+use crate::compose::roles;
 use crate::compose::sizes::Sizes;
 
 const HEADER: &str = "\
@@ -40,6 +41,7 @@ pub(crate) fn run(Arguments { systems, nodes }: &Arguments, context: &Context) -
     let (_, selected) = resized.select(systems)?;
     let mut document = topology.document(&sizes)?;
     keep_only(&selected, &mut document);
+    limit_console(&selected, &mut document);
     // A project of its own, because the volumes of another size would contradict this one.
     let size = nodes.map(|nodes| format!("-{nodes}")).unwrap_or_default();
     document["name"] = format!("ensemble-{}{size}", systems.join("-").replace('*', "all")).into();
@@ -71,6 +73,18 @@ fn keep_only(selected: &BTreeSet<&str>, document: &mut Value) {
     retain(document, "networks", |name| networks.contains(name));
     // The file no longer has the nodes from which other sizes are derived.
     document.as_object_mut().and_then(|document| document.shift_remove("x-sizes"));
+}
+
+/// Builds the console with only the systems of the selected services, as their own files do.
+fn limit_console(selected: &BTreeSet<&str>, document: &mut Value) {
+    let systems: BTreeSet<_> = selected.iter().copied().filter_map(roles::system_of).collect();
+    let systems = Vec::from_iter(systems).join("-");
+    let console = document.pointer_mut("/services/console");
+    if let Some(console) = console.filter(|it| it.get("build").is_some() && !systems.is_empty()) {
+        let systems = format!("${{CONSOLE_SYSTEMS:-{systems}}}");
+        console["image"] = format!("localhost/ensemble/console:{systems}").into();
+        console["build"]["args"]["SYSTEMS"] = systems.into();
+    }
 }
 
 /// Filters the entries of a mapping in `parent`, if there is one.

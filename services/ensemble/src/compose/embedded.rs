@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 
 use anyhow::{Context as _, Result};
+use serde_json::Value;
 
 use super::document::{Document, Loader, combine, entries};
 
@@ -11,10 +12,11 @@ use super::document::{Document, Loader, combine, entries};
 pub(crate) const DEFAULT_SYSTEM: &str = "overlay";
 
 const ROOT_FILE: &str = "./compose.yaml";
+const CONSOLE_FILE: &str = "./docker/console.yaml";
 const FILES: [(&str, &str); 4] = [
     (ROOT_FILE, include_str!("../../../../compose.yaml")),
     ("./docker/base.yaml", include_str!("../../../../docker/base.yaml")),
-    ("./docker/console.yaml", include_str!("../../../../docker/console.yaml")),
+    (CONSOLE_FILE, include_str!("../../../../docker/console.yaml")),
     ("./docker/shared.yaml", include_str!("../../../../docker/shared.yaml")),
 ];
 
@@ -28,7 +30,7 @@ pub(super) fn document() -> Result<Document> {
         file.map(|(_, text)| text.to_owned()).ok_or(ErrorKind::NotFound.into())
     };
     let mut loader = Loader::new(&read);
-    let mut all = Document::new();
+    let mut all = loader.load(CONSOLE_FILE).context(CONSOLE_FILE)?;
     let mut profiles = BTreeMap::<String, Vec<&str>>::new();
     let others = catalog::topologies().map(|(system, _)| (system, path(system)));
     for (system, path) in [(DEFAULT_SYSTEM, ROOT_FILE.to_owned())].into_iter().chain(others) {
@@ -37,6 +39,10 @@ pub(super) fn document() -> Result<Document> {
             if service.get("profiles").is_none() {
                 profiles.entry(name.clone()).or_default().push(system);
             }
+        }
+        // Each topology builds its own console image, but this binary has a single console.
+        if let Some(Value::Object(services)) = document.get_mut("services") {
+            services.shift_remove("console");
         }
         combine(&mut all, document).context(path)?;
     }
