@@ -60,7 +60,14 @@ fn every_textbook_version_passes_without_faults() {
     let systems: Vec<_> = catalog::textbooks().map(|it| it.workload.system).collect();
     four_at_once(&systems, |system| {
         let test = ["test", system, "--textbook", "--quick", "--rate", "10", "--without-faults"];
-        let text = Sandbox::new().succeed(&test);
+        let mut sandbox = Sandbox::new();
+        // The paper's Raft has no backoff, so it never elects a leader if a busy machine delays
+        // every vote beyond the election timeout (Raft paper, section 5.6).
+        if *system == "raft" {
+            sandbox.variables.push(("RAFT_ELECTION_MIN_MS".to_owned(), "1000".to_owned()));
+            sandbox.variables.push(("RAFT_ELECTION_MAX_MS".to_owned(), "2000".to_owned()));
+        }
+        let text = sandbox.succeed(&test);
         assert!(text.contains(&format!("{system} passed:")), "{text}");
     });
 }
