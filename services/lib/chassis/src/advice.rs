@@ -51,7 +51,8 @@ pub fn runtime() -> Runtime {
 pub fn start(name: &str) -> String {
     match runtime() {
         Runtime::Local => format!("run `ensemble start {name}`"),
-        Runtime::Compose => "run `docker compose up --detach`".to_owned(),
+        // With another system's file, the command would succeed and start the wrong containers.
+        Runtime::Compose => "run `docker compose up --detach` with this system's file".to_owned(),
         // Kubernetes restarts pods by itself, so something must be preventing that.
         Runtime::Kubernetes => "look for missing pods with `kubectl get pods`".to_owned(),
     }
@@ -61,7 +62,11 @@ pub fn start(name: &str) -> String {
 pub fn restart_together(system: &str) -> String {
     match runtime() {
         Runtime::Local => format!("run `ensemble stop {system}`, and then {}", start(system)),
-        Runtime::Compose => format!("run `docker compose stop`, and then {}", start(system)),
+        Runtime::Compose => {
+            "run `docker compose stop` and then `docker compose up --detach`, both \
+                             with this system's file"
+                .to_owned()
+        }
         Runtime::Kubernetes => {
             format!("run `kubectl delete pods --selector app.kubernetes.io/instance={system}`")
         }
