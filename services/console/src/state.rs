@@ -288,9 +288,12 @@ impl ClusterState {
         if let Some(system) = system.filter(|system| !self.checkers.contains_key(system))
             && !self.nodes.values().any(|node| node.system == system)
         {
+            let mut needed = Vec::from_iter(self.checkers.keys().copied().chain([system]));
+            needed.sort_unstable();
             tracing::warn!(
                 "{system} is running, but this console was built without it; under Docker Compose, \
-                 start again with CONSOLE_SYSTEMS=all, or with a list such as raft-chord"
+                 start again with CONSOLE_SYSTEMS={}",
+                needed.join("-")
             );
         }
         let system = system.or_else(|| role.split('-').next()).unwrap_or_default().to_owned();
