@@ -44,7 +44,7 @@ services:
   host-1:
     <<: *host
     extends: { file: docker/base.yaml, service: program-with-build }
-    build: { args: { ROLE: host } }
+    build: { args: { ROLE: host, SYSTEMS: "${CONSOLE_SYSTEMS:-overlay}" } }
     networks: { default: {}, overlay: { ipv4_address: "${HOST_1:-192.168.1.1}" } }
     ports:
       - "127.0.0.1:${OVERLAY_A_PORT:-50051}:${OVERLAY_A_PORT:-50051}"

@@ -11,8 +11,9 @@ ARG RUN_BASE=scratch
 ARG ROLE=named-by-build-arg-ROLE
 # The roles to compile together with it. scripts/images names several, which keeps all cores busy.
 ARG ROLES=${ROLE}
-# The systems that the console can show, such as raft-chord.
-ARG SYSTEMS=all
+# The systems that the console can show, such as raft-chord; by default, all. If another role gets
+# this argument, the console is compiled in the same pass: see docker/compile.
+ARG SYSTEMS=""
 # The stage or image that has /roles, /libraries and /data. scripts/e2e names an image with the
 # programs of `cargo test`, so that it compiles nothing again.
 ARG PROGRAMS=compile

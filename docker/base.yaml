@@ -44,6 +44,8 @@ x-build: &build
   context: ..
   dockerfile: docker/Dockerfile
   args:
+    # Whichever image of a topology is built first also compiles the console, which saves time.
+    SYSTEMS: ${CONSOLE_SYSTEMS:-own}
     VERSION: ${ENSEMBLE_VERSION:-unreleased}
     REVISION: ${ENSEMBLE_REVISION:-unknown}
     CREATED: ${ENSEMBLE_CREATED:-1970-01-01T00:00:00Z}
