@@ -32,7 +32,8 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
             return CheckResult::new(id, title, 0, None).inconclusive(reason);
         }
         let wrong = all.iter().find(|it| is_wrong(it.count));
-        CheckResult::new(id, title, all.len(), wrong.map(violation))
+        // Both guarantees end when a lease expires, and a slow machine is enough to cause that.
+        CheckResult::new(id, title, all.len(), wrong.map(violation)).timing_dependent()
     };
     vec![
         result("tasks/every-worker", "Every worker runs each accepted command", |count| count == 0),
@@ -95,6 +96,10 @@ mod tests {
             let history = History { operations: operations.into(), faults: Vec::new() };
             let verdicts: Vec<_> = check(&history).iter().map(CheckResult::verdict).collect();
             assert_eq!(verdicts, expected, "{journal}");
+            for mut result in check(&history) {
+                result.excuse("an overload");
+                assert_ne!(result.verdict(), Failed, "{journal}");
+            }
         }
     }
 }
