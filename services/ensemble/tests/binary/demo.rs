@@ -4,7 +4,7 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use crate::sandbox::{Sandbox, send};
+use crate::sandbox::{Sandbox, send, take_turn};
 
 #[test]
 fn first_command_shows_a_request_through_both_hosts_and_keeps_running() {
@@ -46,6 +46,7 @@ fn demo_ignores_the_users_cluster_and_settings_and_leaves_nothing_behind() {
 #[test]
 #[ignore = "takes a minute; CI runs it with --ignored"]
 fn demo_passes_for_every_system() {
+    let _turn = take_turn();
     let output = Sandbox::new().succeed(&["demo"]);
     let summary = format!("The demo passed for all {} systems", catalog::COMMANDS.len());
     assert!(output.contains(&summary), "{output}");

@@ -12,7 +12,7 @@ use fault_test::Workload;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::sandbox::{Sandbox, send};
+use crate::sandbox::{Sandbox, send, take_turn};
 
 /// The system whose fault test the README names.
 const FIRST: &str = "raft";
@@ -39,12 +39,28 @@ fn changes_of_the_size_keep_the_guarantees() {
         ["tokenring", "--nodes=2", "--faults=scale,partition"],
     ];
     four_at_once(&runs, |run| {
-        Sandbox::new().succeed(&[&["test"], &run[..], &["--quick", "--rate=5"]].concat());
+        pass(&Sandbox::new(), &[&["test"], &run[..], &["--quick", "--rate=5"]].concat());
     });
 }
 
-/// The fault tests mostly wait.
+/// Runs a fault test that must pass, and returns its output. A run that a busy machine has made
+/// inconclusive proves nothing either way, so it is repeated.
+fn pass(sandbox: &Sandbox, arguments: &[&str]) -> String {
+    for _ in 0..2 {
+        let output = sandbox.run(arguments);
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        if output.status.code() != Some(4) || !text.contains("the machine was overloaded") {
+            let progress = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success(), "{arguments:?}: {}: {progress}{text}", output.status);
+            return text;
+        }
+    }
+    sandbox.succeed(arguments)
+}
+
+/// Fault tests mostly wait, so two cores are enough for four of them.
 fn four_at_once<T: Sync>(items: &[T], test: impl Fn(&T) + Sync) {
+    let _turn = take_turn();
     let next = AtomicUsize::new(0);
     let test_remaining = || {
         while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -67,7 +83,7 @@ fn every_textbook_version_passes_without_faults() {
             sandbox.variables.push(("RAFT_ELECTION_MIN_MS".to_owned(), "1000".to_owned()));
             sandbox.variables.push(("RAFT_ELECTION_MAX_MS".to_owned(), "2000".to_owned()));
         }
-        let text = sandbox.succeed(&test);
+        let text = pass(&sandbox, &test);
         assert!(text.contains(&format!("{system} passed:")), "{text}");
     });
 }
@@ -94,7 +110,7 @@ fn assert_passes(workload: &Workload) {
     let sandbox = Sandbox::new();
     let system = workload.system;
     // Half the default rate, because this build is not optimised. scripts/soak runs the full one.
-    let text = sandbox.succeed(&["test", system, "--quick", "--rate", "10", "--seed", "1"]);
+    let text = pass(&sandbox, &["test", system, "--quick", "--rate", "10", "--seed", "1"]);
     assert!(text.contains(&format!("{system} passed:")), "{text}");
     let directory = sandbox.path().join(".ensemble/test").join(system);
     let read = |name| fs::read_to_string(directory.join(name)).expect(name);
@@ -162,7 +178,7 @@ fn interrupted_test_is_checked() {
 fn single_node_passes_and_says_what_it_does_not_promise() {
     let sandbox = Sandbox::new();
     let test = |fault| ["test", "raft", "--nodes", "1", "--quick", "--faults", fault];
-    let text = sandbox.succeed(&test("pause"));
+    let text = pass(&sandbox, &test("pause"));
     assert!(text.contains("even the leader\" is not promised at this size"), "{text}");
     let error = sandbox.fail(&test("bridge"), 1);
     assert!(error.contains("bridge needs at least 3 nodes"), "{error}");
@@ -205,7 +221,7 @@ fn test_at_endpoints_leaves_the_store_as_it_was() {
         || sandbox.succeed(&["raft", "list"]) + &sandbox.succeed(&["raft", "lease", "list"]);
     let before = contents();
     let endpoint = format!("http://{}", sandbox.address("RAFT_1"));
-    let text = sandbox.succeed(&["test", "raft", "--endpoints", &endpoint, "--for", "1s"]);
+    let text = pass(&sandbox, &["test", "raft", "--endpoints", &endpoint, "--for", "1s"]);
     assert!(text.contains("injected no fault") && text.contains("Not checked: sessions"), "{text}");
     assert_eq!(contents(), before);
     assert!(sandbox.succeed(&["raft", "get", "mine", "--revision", "2"]).contains("old"));
@@ -231,8 +247,8 @@ fn files_of_the_user_in_the_output_directory_are_kept() {
     sandbox.write("cluster/index.html", "mine");
     let test = ["test", "text", "--for", "1s", "--without-faults", "--output", "."];
     // The second run replaces the results of the first.
-    sandbox.succeed(&test);
-    sandbox.succeed(&test);
+    pass(&sandbox, &test);
+    pass(&sandbox, &test);
     for file in ["history.jsonl", "results.json", "report.html"] {
         sandbox.write(file, "mine");
         assert!(sandbox.fail(&test, 1).contains(&format!("{file} exists")));

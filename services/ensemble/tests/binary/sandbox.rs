@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
@@ -45,6 +46,13 @@ pub(crate) fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>
         // Many conditions run a command, so a long wait backs off to save CPU time.
         std::thread::sleep((started.elapsed() / 4).clamp(MIN_INTERVAL, MAX_INTERVAL));
     }
+}
+
+/// Waits until no other test is running many clusters or a heavy load. Together, such tests starve
+/// each other's nodes until leases expire and elections time out.
+pub(crate) fn take_turn() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Whether a process runs. A zombie does not.

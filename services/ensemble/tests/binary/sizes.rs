@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::sandbox::{Sandbox, eventually};
+use crate::sandbox::{Sandbox, eventually, take_turn};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -156,6 +156,7 @@ fn partitioned_node_leaves_only_after_the_others_have_its_keys() {
 #[test]
 #[ignore = "takes half a minute; CI runs it with --ignored"]
 fn every_other_system_grows_and_shrinks_under_load() {
+    let _turn = take_turn();
     let start = |system: &str| {
         let sandbox = Sandbox::new();
         sandbox.succeed(&["up", system, "--nodes", "3", "--detach", "--timeout", "200"]);
