@@ -101,9 +101,8 @@ impl Service {
             ),
             None => format!(
                 "waits for a majority of the members, or for all nodes if a majority has \
-                 restarted; {}{}",
-                advice::start("multicast"),
-                advice::or_heal()
+                 restarted; {}",
+                advice::start("multicast")
             ),
         })
     }

@@ -115,7 +115,7 @@ impl Service {
         Some(match self.0.peers.rejection() {
             Some(rejection) => format!("waits for {missing}, and {rejection}"),
             None => {
-                format!("waits for {missing}; {}{}", advice::start("tokenring"), advice::or_heal())
+                format!("waits for {missing}; {}", advice::start("tokenring"))
             }
         })
     }

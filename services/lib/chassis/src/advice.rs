@@ -17,33 +17,21 @@ pub enum Runtime {
     Kubernetes,
 }
 
-#[derive(Clone, Copy, Default)]
-struct Surroundings {
-    runtime: Runtime,
-    allows_faults: bool,
-}
-
-static SURROUNDINGS: OnceLock<Surroundings> = OnceLock::new();
+static RUNTIME: OnceLock<Runtime> = OnceLock::new();
 
 /// Records where this process runs. Until then, all advice is for local processes.
 pub(crate) fn init(common: &CommonSettings, environment: &Environment) {
-    let runtime = match common.in_container {
+    RUNTIME.get_or_init(|| match common.in_container {
         Switch::Off => Runtime::Local,
         // The kubelet sets this variable in every container.
         Switch::On if environment.get("KUBERNETES_SERVICE_HOST").is_some() => Runtime::Kubernetes,
         Switch::On => Runtime::Compose,
-    };
-    SURROUNDINGS
-        .get_or_init(|| Surroundings { runtime, allows_faults: common.faults == Switch::On });
-}
-
-fn surroundings() -> Surroundings {
-    SURROUNDINGS.get().copied().unwrap_or_default()
+    });
 }
 
 /// Returns what started this process.
 pub fn runtime() -> Runtime {
-    surroundings().runtime
+    RUNTIME.get().copied().unwrap_or_default()
 }
 
 /// Returns a clause that tells the user how to bring back a stopped service, or the stopped nodes
@@ -62,20 +50,9 @@ pub fn start(name: &str) -> String {
 pub fn restart_together(system: &str) -> String {
     match runtime() {
         Runtime::Local => format!("run `ensemble stop {system}`, and then {}", start(system)),
-        Runtime::Compose => {
-            "run `docker compose stop` and then `docker compose up --detach`, both \
-                             with this system's file"
-                .to_owned()
-        }
+        Runtime::Compose => format!("run `docker compose stop`, and then {}", start(system)),
         Runtime::Kubernetes => {
             format!("run `kubectl delete pods --selector app.kubernetes.io/instance={system}`")
         }
     }
-}
-
-/// Returns a suffix for other advice that suggests ending injected faults. It is empty if this
-/// process does not allow fault injection.
-pub fn or_heal() -> &'static str {
-    let allows_faults = surroundings().allows_faults;
-    if allows_faults { ", or end injected faults with `ensemble fault heal`" } else { "" }
 }

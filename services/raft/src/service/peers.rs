@@ -185,11 +185,8 @@ impl Membership {
                 advice::start("raft")
             )
         } else if unlinked.is_empty() {
-            format!(
-                "waits for a leader; check with `ensemble raft member list` that it is still a \
-                 member{}",
-                advice::or_heal()
-            )
+            "waits for a leader; check with `ensemble raft member list` that it is still a member"
+                .to_owned()
         } else {
             format!(
                 "waits for a majority, and does not reach the nodes {}; {}, or see `ensemble raft \

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use chassis::advice;
 use chord::client::{Error, NodeState};
 use chord_protocol::{Id, IdSpace, Peer};
 use command::{Failure, Table};
@@ -64,7 +65,7 @@ impl Forget {
         let snapshot = RingSnapshot::take(context).await?;
         if snapshot.is_textbook() {
             let reason = "the textbook ring has no groups that could continue without a node";
-            return Err(Failure::new(reason).remedy("start it again with `ensemble start chord`"));
+            return Err(Failure::new(reason).remedy(advice::start("chord")));
         }
         let awaited = snapshot.states().flat_map(|(_, state)| &state.awaited);
         let awaited: BTreeSet<_> = awaited.collect();

@@ -2,6 +2,7 @@
 //! private addresses, and `[::]` falls back to IPv4 where IPv6 cannot be used.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Once;
 
 use anyhow::{Context as _, bail};
 
@@ -51,7 +52,11 @@ fn widest_wildcard(addresses: &[IpAddr], secure: bool) -> IpAddr {
     let has_private_v4 =
         addresses.iter().any(is_routable_v4) && public_address(addresses, true).is_none();
     if let Some(public) = public_address(addresses, false).filter(|_| !secure && has_private_v4) {
-        tracing::warn!("listening only on IPv4, because the public address {public} needs TLS");
+        // Every port of the process comes to the same conclusion.
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!("listening only on IPv4, because the public address {public} needs TLS");
+        });
         return Ipv4Addr::UNSPECIFIED.into();
     }
     Ipv6Addr::UNSPECIFIED.into()

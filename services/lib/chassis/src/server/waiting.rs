@@ -14,12 +14,11 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::metadata::BinaryMetadataValue;
 
-use crate::{Events, InjectedFaults, advice, disk};
+use crate::{Events, InjectedFaults, disk};
 
 /// The metadata key of the text in the response to a health check.
 pub(crate) const WAITING_KEY: &str = "ensemble-waiting-bin";
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
-const HEAL: &str = "`ensemble fault heal`";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// In bytes. A header has a limited size, and the text may quote a peer.
 const TEXT_LIMIT: usize = 1_000;
@@ -62,10 +61,9 @@ impl Waiting {
             sleep(INTERVAL).await;
             let before = std::mem::replace(&mut disk_progress, disk::progress());
             let text = match &explain {
-                _ if before.is_some() && before == disk_progress => Ok(Some(format!(
-                    "waits for its disk, which does not respond; check the disk{}",
-                    advice::or_heal()
-                ))),
+                _ if before.is_some() && before == disk_progress => {
+                    Ok(Some("waits for its disk, which does not respond; check the disk".into()))
+                }
                 Some(explain) => timeout(INTERVAL, explain()).await,
                 None => Ok(None),
             };
@@ -73,8 +71,8 @@ impl Waiting {
             let mut text = text.unwrap_or_default();
             text.truncate(text.floor_char_boundary(TEXT_LIMIT));
             // A role cannot tell an injected fault from a real one, so its remedy may not help.
-            if !text.is_empty() && !text.contains(HEAL) && !faults.injections().is_empty() {
-                text = format!("{text}; but first end its injected faults with {HEAL}");
+            if !text.is_empty() && !faults.injections().is_empty() {
+                text.push_str("; but first end its injected faults with `ensemble fault heal`");
             }
             let is_lasting = text.is_empty() || !previous.is_empty();
             if is_lasting && text != *self.0.borrow() {
