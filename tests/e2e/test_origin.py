@@ -92,7 +92,8 @@ class Terminal:
         termios.tcsetattr(child, termios.TCSANOW, attributes)
         launcher = ["ip", "netns", "exec", namespace, "setsid", "--ctty"]
         self.process = subprocess.Popen(
-            [*launcher, "bash", "-c", f"ulimit -c 0; exec env {command}"],
+            # A test run in the background ignores SIGQUIT, and the command would inherit that.
+            [*launcher, "bash", "-c", f"ulimit -c 0; exec env --default-signal {command}"],
             cwd=directory,
             stdin=child,
             stdout=child,
