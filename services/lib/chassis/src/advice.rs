@@ -50,7 +50,10 @@ pub fn start(name: &str) -> String {
 pub fn restart_together(system: &str) -> String {
     match runtime() {
         Runtime::Local => format!("run `ensemble stop {system}`, and then {}", start(system)),
-        Runtime::Compose => format!("run `docker compose stop`, and then {}", start(system)),
+        Runtime::Compose => {
+            "with this system's file, run `docker compose stop` and then `docker compose up -d`"
+                .to_owned()
+        }
         Runtime::Kubernetes => {
             format!("run `kubectl delete pods --selector app.kubernetes.io/instance={system}`")
         }
