@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Parser, ValueEnum};
-use testing::bench::figures::{Goal, Section};
+use testing::bench::figures::Section;
 use testing::bench::load::Tally;
 use testing::bench::process::{free_addresses, output, until_listening};
 use testing::bench::rounds::Rounds;
@@ -83,9 +83,9 @@ async fn round(
 
 async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
     let (rounds, seconds) = if quick { (3, 0.3) } else { (11, 1.5) };
-    let (clients, window, goal) = match part {
-        Part::LockStep => (8, 1, 0.8),
-        Part::Window => (1, 1000, 0.35),
+    let (clients, window) = match part {
+        Part::LockStep => (8, 1),
+        Part::Window => (1, 1000),
         Part::Up => {
             let load = async |up: &Up, time: Duration| {
                 let broker = up.address("BROKER_SERVICE_PORT");
@@ -117,7 +117,7 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
     let [ours, baseline] = sides.map(|side| side.rounds);
     let title = format!("libzmq clients: {clients}, in flight for each: {window}, workers: 2");
     let mut section = Section::new(title, "the proxy of libzmq");
-    section.add(ours.compare_with(&baseline, "replies").goal(Goal::RatioAtLeast(goal)));
+    section.add(ours.compare_with(&baseline, "replies"));
     section.add(ours.compare_cost(&baseline, "CPU time per reply"));
     Ok(vec![section])
 }

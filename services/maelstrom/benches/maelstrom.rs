@@ -32,7 +32,7 @@ use fault_test::Verdict;
 use maelstrom::Progress;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::spread::Spread;
 use testing::bench::{self, Options, usage};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -139,8 +139,7 @@ async fn start(rounds: usize) -> Result<Vec<Section>> {
         for _ in 0..rounds {
             times.push(measure("echo", &flags).await?.start_ms);
         }
-        let figure = Figure::new(format!("{nodes} nodes"), "ms", Spread::of(times).median);
-        section.add(figure.goal(Goal::AtMost(200.0)));
+        section.add(Figure::new(format!("{nodes} nodes"), "ms", Spread::of(times).median));
     }
     section.note("This includes the start of the nodes, and their responses to init.");
     Ok(vec![section])
@@ -153,12 +152,9 @@ async fn challenges(is_quick: bool) -> Result<Vec<Section>> {
         let seconds = if is_quick { 1 } else { seconds };
         let flags = format!("-w {workload} --time-limit {seconds} {flags}");
         let Measurement { verdict_ms, usage, .. } = measure(workload, &flags).await?;
-        verdicts.add(Figure::new(workload, "ms", verdict_ms).goal(Goal::AtMost(2_000.0)));
-        memory.add(match workload {
-            "broadcast" => Figure::new("broadcast with 25 nodes", "MiB", usage.peak_mib)
-                .goal(Goal::AtMost(100.0)),
-            _ => Figure::new(workload, "MiB", usage.peak_mib),
-        });
+        verdicts.add(Figure::new(workload, "ms", verdict_ms));
+        let what = if workload == "broadcast" { "broadcast with 25 nodes" } else { workload };
+        memory.add(Figure::new(what, "MiB", usage.peak_mib));
     }
     verdicts.note("This includes the final reads, and writing the history and the report.");
     Ok(vec![verdicts, memory])
@@ -169,11 +165,10 @@ async fn routing(seconds: u32) -> Result<Vec<Section>> {
     let Usage { cpu_seconds, peak_mib, messages } = measure("ring", &flags).await?.usage;
     let mut section = Section::new(format!("five nodes pass on {WINDOW} messages each"), "");
     let cost = Figure::new("CPU time of the host per message", "µs", cpu_seconds * 1e6 / messages);
-    section.add(cost.goal(Goal::AtMost(10.0)));
+    section.add(cost);
     section.add(Figure::new("messages", "per second of that time", messages / cpu_seconds));
     section.add(Figure::new("messages", "per second", messages / f64::from(seconds)));
     section.add(Figure::new("peak memory of the host", "MiB", peak_mib));
-    section.note("10 µs are 100,000 messages per second on one core.");
     Ok(vec![section])
 }
 

@@ -10,7 +10,7 @@ use chassis::client::AnyNode;
 use chassis::client::channel::Connector;
 use clap::{Parser, ValueEnum};
 use multicast::client::{Client, Watch};
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::load::{Tally, closed_loop};
 use testing::bench::process::{FAILURES, guarded_command};
 use testing::bench::scale::Scale;
@@ -139,8 +139,7 @@ async fn rate(cli: &Cli, round: Duration, rounds: usize) -> anyhow::Result<Vec<S
         rates.push(Spread::of(delivered).median / round.as_secs_f64());
     }
     let mut section = Section::new("three senders, 64 bytes", BASELINE);
-    let delivered = Figure::of_rounds("delivered by each node", "per second", &rates, &baseline);
-    section.add(delivered.goal(Goal::RatioAtLeast(0.7)));
+    section.add(Figure::of_rounds("delivered by each node", "per second", &rates, &baseline));
     let memory = usage::largest_memory(&group)?.resident;
     section.add(Figure::new("memory of a node", "MiB", memory));
     Ok(vec![section])
@@ -187,8 +186,7 @@ async fn failover(cli: &Cli, rounds: usize) -> anyhow::Result<Vec<Section>> {
             author.send(&["after".to_owned()]).await?;
             times.push(failed.elapsed().as_secs_f64() * 1e3);
         }
-        let figure = Figure::of_rounds(name, "ms", &times, &baseline);
-        section.add(figure.goal(Goal::AtMost(500.0)));
+        section.add(Figure::of_rounds(name, "ms", &times, &baseline));
     }
     section.note("Corosync's node is killed in both rows: over UDP, that is as silent as a pause");
     Ok(vec![section])

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
-use testing::bench::figures::{Goal, Section};
+use testing::bench::figures::Section;
 use testing::bench::load::Tally;
 use testing::bench::process::{free_addresses, until_listening};
 use testing::bench::rounds::Rounds;
@@ -96,7 +96,7 @@ async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
     let [(_, ours), (_, baseline)] = sides;
     let title = format!("{CLIENTS} clients in lock-step");
     let mut section = Section::new(title, "a bare tokio line server");
-    section.add(ours.compare_with(&baseline, "responses").goal(Goal::RatioAtLeast(0.95)));
+    section.add(ours.compare_with(&baseline, "responses"));
     section.add(ours.compare_cost(&baseline, "CPU time per response"));
     section.note(ours.note("the server waits for the clients"));
     Ok(vec![section])

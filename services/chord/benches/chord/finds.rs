@@ -2,7 +2,7 @@
 //! relay request follows the path of a find from the previous round, so both sides visit the same
 //! nodes equally often.
 
-use testing::bench::figures::{Goal, Section};
+use testing::bench::figures::Section;
 use testing::bench::load::Tally;
 use testing::bench::rounds::Rounds;
 
@@ -12,7 +12,6 @@ use super::cluster::{NODES, Ring, start_relay};
 
 /// The numbers of clients, with a section for each.
 pub(super) const CLIENTS: [usize; 3] = [1, 16, 64];
-const GOAL: Goal = Goal::RatioAtLeast(1.2);
 pub(super) const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
 /// What limits the rate when no core is saturated.
 pub(super) const LIMIT: &str = "limited by the network's round trips";
@@ -44,7 +43,7 @@ fn section(clients: usize, native: &Rounds, baseline: &Rounds) -> Section {
     let title =
         format!("find a value of 64 bytes through a random node of six, clients: {clients}");
     let mut section = Section::new(title, "a bare tonic relay with the same paths");
-    section.add(native.compare_with(baseline, "finds").goal(GOAL));
+    section.add(native.compare_with(baseline, "finds"));
     for (name, share) in PERCENTILES {
         section.add(native.compare_latency(baseline, &format!("latency {name}"), share));
     }

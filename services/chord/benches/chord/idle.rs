@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use testing::bench::figures::{Figure, Goal, Section, number};
+use testing::bench::figures::{Figure, Section, number};
 use testing::bench::usage;
 
 use super::Schedule;
 use super::clients::{Clients, keys};
 use super::cluster::{NODES, Ring};
 
-/// The memory of an idle process, in MiB.
-const GOAL: Goal = Goal::AtMost(12.0);
 /// The wait before a measurement, because startup and saves cause background work.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
@@ -37,8 +35,7 @@ async fn measure_usage(
         ("the largest node", usage::largest_memory(&ring.nodes)?),
         ("the registry", usage::largest_memory(&ring.registry)?),
     ] {
-        let resident = Figure::new(format!("{when}, {label}: resident"), "MiB", memory.resident);
-        section.add(resident.goal(GOAL));
+        section.add(Figure::new(format!("{when}, {label}: resident"), "MiB", memory.resident));
         section.add(Figure::new(format!("{when}, {label}: PSS"), "MiB", memory.proportional));
     }
     let what = format!("{when}: all nodes over {} s", schedule.idle.as_secs());

@@ -12,14 +12,13 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::up::{self, Up};
 use testing::bench::{self, Options, baseline::BaselineServer};
 
 /// Measure the hash ring and a baseline in the same run, and compare the results
 ///
-/// All processes listen on loopback and exit with the benchmark. The benchmark fails only when
-/// something cannot be measured, not when a goal is missed.
+/// All processes listen on loopback and exit with the benchmark.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -83,8 +82,7 @@ async fn measure_start(rounds: usize) -> anyhow::Result<Vec<Section>> {
         slowest = slowest.max(started.elapsed());
     }
     let mut section = Section::new("`ensemble up chord --nodes 20`", "");
-    let figure = Figure::new("until all are healthy, at worst", "s", slowest.as_secs_f64());
-    section.add(figure.goal(Goal::AtMost(15.0)));
+    section.add(Figure::new("until all are healthy, at worst", "s", slowest.as_secs_f64()));
     Ok(vec![section])
 }
 

@@ -11,7 +11,7 @@ use protocol::{NodeId, RequestId};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use simulator::Simulator;
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::load::{Tally, closed_loop};
 use testing::bench::scale::Scale;
 
@@ -93,8 +93,7 @@ async fn simulate(sizes: &[usize]) -> anyhow::Result<Vec<Section>> {
         }
         let mean = mean_hops(&mut ring, &ids[..size], &mut random)?;
         let predicted = (size as f64).log2() / 2.0;
-        let figure = Figure::at_size(size, "nodes", "hops", mean).against(predicted);
-        hops.add(figure.goal(Goal::RatioAtMost(1.2)));
+        hops.add(Figure::at_size(size, "nodes", "hops", mean).against(predicted));
         let before = ring.counts().steps;
         ring.run_until(ring.now() + SECOND, |_, _| ());
         let inputs = (ring.counts().steps - before) as f64 / size as f64;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::{Parser, ValueEnum};
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::process::{POLL_INTERVAL, free_addresses, poll, until_serving};
 use testing::bench::spread::quantiles_ms;
 use testing::bench::{self, Options, usage};
@@ -22,10 +22,9 @@ use self::viewer::Viewer;
 
 const NODES: usize = 60;
 
-/// Measure the console, and print each figure beside its goal
+/// Measure the console, the simulator's page and the static site
 ///
-/// All processes listen on loopback and exit with the benchmark. It fails only when something
-/// cannot be measured, not when a goal is missed.
+/// All processes listen on loopback and exit with the benchmark.
 #[derive(Debug, Parser)]
 struct Cli {
     #[command(flatten)]
@@ -100,24 +99,12 @@ async fn observe(part: Part, count: usize, duration: Duration) -> anyhow::Result
     let [median, p99] = quantiles_ms(&ages, [0.5, 0.99]);
     let mut section =
         Section::new(format!("{part:?}: 60 nodes, viewers: {count}, spans: {spans}"), "");
-    for (label, unit, value, [idle, load, crowd]) in [
-        ("peak memory, resident", "MiB", peak, [Some(30.0), Some(30.0), None]),
-        ("memory for each viewer", "KiB", per_viewer, [None, None, Some(64.0)]),
-        ("CPU time", "% of a core", percent, [Some(5.0), None, None]),
-        ("age of a change, p50", "ms", median, [None; 3]),
-        ("age of a change, p99", "ms", p99, [Some(100.0), Some(100.0), Some(1_000.0)]),
-    ] {
-        let goal = match part {
-            Part::Idle => idle,
-            Part::Load => load,
-            Part::Crowd => crowd,
-            Part::Simulator | Part::Site => None,
-        };
-        let figure = Figure::new(label, unit, value);
-        section.add(match goal {
-            Some(max) => figure.goal(Goal::AtMost(max)),
-            None => figure,
-        });
+    section.add(Figure::new("peak memory, resident", "MiB", peak));
+    if part == Part::Crowd {
+        section.add(Figure::new("memory for each viewer", "KiB", per_viewer));
     }
+    section.add(Figure::new("CPU time", "% of a core", percent));
+    section.add(Figure::new("age of a change, p50", "ms", median));
+    section.add(Figure::new("age of a change, p99", "ms", p99));
     Ok(section)
 }

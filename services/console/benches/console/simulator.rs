@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::browser::{Browser, BrowserKind, FileServer};
 use tokio::net::TcpListener;
 use tokio::task::spawn_blocking;
@@ -76,13 +76,12 @@ pub(super) fn measure_site() -> anyhow::Result<Section> {
         let opened = browser.run_async(OPEN_CHAPTER, &[]);
         browser.post("/frame", &json!({ "id": 0 }));
         let step = quantile(&browser.run_async(STEP, &[json!("ArrowRight")]), 0.99);
-        for (what, unit, value, max) in [
-            ("first lesson usable", "ms", opened[0].as_f64(), 2_000.0),
-            ("transferred", "kB", opened[1].as_f64(), 1_500.0),
-            ("step forward, p99", "ms", step, 50.0),
+        for (what, unit, value) in [
+            ("first lesson usable", "ms", opened[0].as_f64()),
+            ("transferred", "kB", opened[1].as_f64()),
+            ("step forward, p99", "ms", step),
         ] {
-            let figure = Figure::new(format!("{system}: {what}"), unit, value);
-            section.add(figure.goal(Goal::AtMost(max)));
+            section.add(Figure::new(format!("{system}: {what}"), unit, value));
         }
     }
     Ok(section)
@@ -107,12 +106,10 @@ pub(super) async fn measure() -> anyhow::Result<Section> {
                 [("step back, p99", "ArrowLeft"), ("step forward, p99", "ArrowRight")]
             {
                 let time = quantile(&browser.run_async(STEP, &[json!(key)]), 0.99);
-                section.add(Figure::new(name(what), "ms", time).goal(Goal::AtMost(50.0)));
+                section.add(Figure::new(name(what), "ms", time));
             }
             let frame = quantile(&browser.run_async(PLAY, &[json!(PLAYING_MS)]), 0.9);
-            section.add(
-                Figure::new(name("frame while playing, p90"), "ms", frame).goal(Goal::AtMost(34.0)),
-            );
+            section.add(Figure::new(name("frame while playing, p90"), "ms", frame));
         }
         section
     });

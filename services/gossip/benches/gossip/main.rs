@@ -17,7 +17,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use simulator::Simulator;
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::load::{Tally, closed_loop};
 use testing::bench::process::{FAILURES, POLL_INTERVAL, guarded_command, poll};
 use testing::bench::rounds::alternate;
@@ -195,10 +195,10 @@ async fn idle(serf: &Path, duration: Duration) -> anyhow::Result<Section> {
     let [ours, baseline] = alternate(groups.each_ref(), 3, run).await?;
     let cpu =
         Figure::of_results("CPU time of all five", "% of a core", [&ours, &baseline], |run| run.0);
-    section.add(cpu.goal(Goal::AtMost(0.5)));
+    section.add(cpu);
     let memory =
         Figure::of_results("memory of the largest", "MiB", [&ours, &baseline], |run| run.1);
-    section.add(memory.goal(Goal::AtMost(10.0)));
+    section.add(memory);
     Ok(section)
 }
 
@@ -213,8 +213,7 @@ async fn events(serf: &Path, count: usize) -> anyhow::Result<Section> {
         times.push(all);
     }
     let what = format!("until all have it, median of {count}");
-    let figure = Figure::of_rounds(what, "ms", &times[0], &times[1]);
-    section.add(figure.goal(Goal::AtMost(20.0)));
+    section.add(Figure::of_rounds(what, "ms", &times[0], &times[1]));
     Ok(section)
 }
 
@@ -228,8 +227,7 @@ async fn crashes(serf: &Path, count: usize) -> anyhow::Result<Section> {
             ours.push(Group::ours(NODES).await?.fail(signal).await? / 1e3);
             baseline.push(Group::serf(serf).await?.fail(signal).await? / 1e3);
         }
-        let figure = Figure::of_rounds(format!("{name}: median of {count}"), "s", &ours, &baseline);
-        section.add(figure.goal(Goal::AtMost(2.0)));
+        section.add(Figure::of_rounds(format!("{name}: median of {count}"), "s", &ours, &baseline));
     }
     section.note("Serf has no setting for its suspicion timeout, which is longer than ours");
     Ok(section)
@@ -335,9 +333,7 @@ async fn rounds(quick: bool) -> anyhow::Result<Vec<Section>> {
         };
         let log2 = (nodes as f64).log2();
         let ln = (nodes as f64).ln();
-        section.add(
-            median("rounds", |run| run.rounds).against(log2 + ln).goal(Goal::RatioAtMost(1.2)),
-        );
+        section.add(median("rounds", |run| run.rounds).against(log2 + ln));
         let missed: usize = all.iter().map(|run| run.missed).sum();
         section.note(format!("{nodes} members: {runs} rumors left {missed} to anti-entropy"));
         // The author stops counting pushes when as many have reported as it knows.

@@ -45,6 +45,15 @@ pub struct Options<Part: ValueEnum + Send + Sync + 'static> {
     /// The baselines' versions and settings, passed in by `scripts/bench`
     #[arg(long, hide = true, default_value = "")]
     baselines: String,
+    /// The commit that is being measured, passed in by `scripts/bench`
+    #[arg(long, hide = true)]
+    commit: Option<String>,
+    /// A description of this machine, passed in by `scripts/bench`
+    #[arg(long, hide = true)]
+    machine: Option<String>,
+    /// Today's date, passed in by `scripts/bench`
+    #[arg(long, hide = true)]
+    date: Option<String>,
     /// `cargo bench` passes this to every benchmark
     #[arg(long = "bench", hide = true)]
     _bench: bool,
@@ -83,8 +92,11 @@ impl<Part: ValueEnum + Copy + Debug + PartialEq + Send + Sync + 'static> Options
         };
         let Some(path) = &self.json else { return Ok(()) };
         let sections: Vec<_> = sections.iter().map(Section::to_json).collect();
-        let Self { baselines, quick, .. } = self;
-        let report = json!({ "baselines": baselines, "quick": quick, "sections": sections });
+        let report = json!({
+            "commit": self.commit, "machine": self.machine, "date": self.date,
+            "baselines": self.baselines, "quick": self.quick, "complete": self.only.is_empty(),
+            "sections": sections,
+        });
         std::fs::write(path, report.to_string()).with_context(|| path.display().to_string())
     }
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::process::until_serving;
 use testing::bench::spread::Spread;
 use testing::bench::{baseline, usage};
@@ -13,12 +13,6 @@ use testing::process::{Process, free_address};
 use super::Schedule;
 use super::cluster::{overlay_node, start};
 
-/// The memory of an idle process, in MiB.
-const MEMORY_GOAL: Goal = Goal::AtMost(8.0);
-/// From start to SERVING, in milliseconds.
-const START_GOAL: Goal = Goal::AtMost(30.0);
-/// The CPU time of six idle processes, in percent of one core.
-const CPU_GOAL: Goal = Goal::AtMost(1.0);
 /// The time that a cluster gets to finish connecting after its first complete response.
 const WARM_UP: Duration = Duration::from_secs(1);
 
@@ -26,7 +20,7 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     let mut section = Section::new("start and idle", "a bare tonic server with health");
     let [overlay, baseline] = starts(schedule).await?;
     let label = format!("leader: start to SERVING, median of {}", schedule.starts);
-    section.add(Figure::of_rounds(label, "ms", &overlay, &baseline).goal(START_GOAL));
+    section.add(Figure::of_rounds(label, "ms", &overlay, &baseline));
     let [overlay, baseline] = [overlay, baseline].map(Spread::of);
     let range = |spread: Spread| format!("{:.1} to {:.1} ms", spread.min, spread.max);
     section.note(format!(
@@ -35,13 +29,12 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
         range(baseline)
     ));
     let [overlay, baseline] = memory(schedule).await?;
-    let memory = Figure::of_rounds("largest process: resident", "MiB", &overlay, &baseline);
-    section.add(memory.goal(MEMORY_GOAL));
+    section.add(Figure::of_rounds("largest process: resident", "MiB", &overlay, &baseline));
     let cluster = start(overlay_node).await?;
     tokio::time::sleep(WARM_UP).await;
     let cpu_percent = usage::cpu_percent(&cluster, schedule.idle).await?;
     let label = format!("six idle processes over {} s", schedule.idle.as_secs());
-    section.add(Figure::new(label, "% of a core", cpu_percent).goal(CPU_GOAL));
+    section.add(Figure::new(label, "% of a core", cpu_percent));
     Ok(vec![section])
 }
 

@@ -19,8 +19,7 @@ const _: () = assert!(PAYLOAD.len() == 64);
 
 /// Measure the overlay and a baseline in the same run, and compare the results
 ///
-/// All processes listen on loopback and exit with the benchmark. It fails only when something
-/// cannot be measured, not when a goal is missed.
+/// All processes listen on loopback and exit with the benchmark.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Cli {

@@ -1,7 +1,7 @@
 //! Sends more requests than the leader's limits allow, and measures how many still complete and how
 //! fast. Rounds alternate between this load and the best one.
 
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 
 use super::Schedule;
 use super::clients::Clients;
@@ -23,8 +23,7 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     }
     let title = "overload: 600 in flight, which wait when they are rejected";
     let mut section = Section::new(title, "ours with 64 in flight");
-    let responses = overloaded.rounds.compare_with(&best.rounds, "complete responses");
-    section.add(responses.goal(Goal::RatioAtLeast(0.9)));
+    section.add(overloaded.rounds.compare_with(&best.rounds, "complete responses"));
     add_latencies(&mut section, &overloaded, &best);
     let sum = overloaded.rounds.sum();
     section.add(Figure::new("rejected", "per second", sum.rejected as f64 / sum.seconds));

@@ -1,7 +1,7 @@
 //! Measures the rate, latency and cost of requests that pass through A to all six processes. Rounds
 //! alternate between the overlay and the relay.
 
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::usage::largest_memory;
 
 use super::Schedule;
@@ -10,8 +10,6 @@ use super::cluster::{overlay_node, relay_node, start};
 
 /// The numbers of clients, with a section for each.
 const IN_FLIGHT: [usize; 4] = [1, 16, 64, 100];
-/// The number of clients that the goal is for.
-const GOAL_IN_FLIGHT: usize = 64;
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let overlay = start(overlay_node).await?;
@@ -43,9 +41,7 @@ fn section(in_flight: usize, sides: &[Clients; 2]) -> Section {
     let title = format!("through A to all six and back, {in_flight} in flight, 64 bytes");
     let mut section = Section::new(title, "a bare tonic relay of unary calls");
     let [overlay, baseline] = sides;
-    let requests = overlay.rounds.compare_with(&baseline.rounds, "requests");
-    let is_goal = in_flight == GOAL_IN_FLIGHT;
-    section.add(if is_goal { requests.goal(Goal::RatioAtLeast(1.0)) } else { requests });
+    section.add(overlay.rounds.compare_with(&baseline.rounds, "requests"));
     add_latencies(&mut section, overlay, baseline);
     section.add(overlay.rounds.compare_cost(&baseline.rounds, "CPU time of all six per request"));
     sides.iter().for_each(|side| section.note(side.note()));

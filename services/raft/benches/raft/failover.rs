@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::process::FAILURES;
 use testing::bench::spread::Spread;
 use testing::process::Signal;
@@ -12,8 +12,6 @@ use super::clients::key;
 use super::cluster::{ALL_NODES, Kind, RaftCluster};
 use super::{Cli, Schedule};
 
-const GOAL: Goal = Goal::RatioAtMost(1.0);
-const STRETCH_GOAL: Goal = Goal::RatioAtMost(0.5);
 /// The number of puts before the fault, which ensure that the client is connected.
 const PUTS_BEFORE: usize = 20;
 
@@ -32,8 +30,7 @@ pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec
             }
         }
         let what = format!("{name}: median of {}", schedule.failovers);
-        let figure = Figure::of_rounds(what, "ms", &samples_ms[0], &samples_ms[1]);
-        section.add(figure.goal(GOAL).stretch_goal(STRETCH_GOAL));
+        section.add(Figure::of_rounds(what, "ms", &samples_ms[0], &samples_ms[1]));
         let spreads = samples_ms.map(Spread::of);
         for (kind, Spread { min, max, .. }) in [ours.kind, baseline.kind].into_iter().zip(spreads) {
             section.note(format!("{name}, {}: {min:.0} to {max:.0} ms", kind.name()));

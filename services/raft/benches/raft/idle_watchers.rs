@@ -2,7 +2,7 @@
 //! watch a single key, and half watch a prefix. Rounds with and without watchers alternate.
 
 use proto::etcdserverpb as pb;
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::rounds::Rounds;
 use tonic::Streaming;
 
@@ -21,7 +21,7 @@ pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec
     let ours = relative_cost(cli, Kind::Ours, schedule).await?;
     let etcd = relative_cost(cli, Kind::Etcd, schedule).await?;
     let figure = Figure::new("CPU time per put, over that without watchers", "times", ours);
-    section.add(figure.against(etcd).goal(Goal::AtMost(1.3)));
+    section.add(figure.against(etcd));
     Ok(vec![section])
 }
 

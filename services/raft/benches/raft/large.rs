@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::RangeRequest;
-use testing::bench::figures::{Figure, Goal, Section, number};
+use testing::bench::figures::{Figure, Section, number};
 use testing::bench::process::poll;
 use testing::bench::rounds::alternate;
 use testing::bench::spread::Spread;
@@ -57,20 +57,17 @@ pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec
         Figure::of_results(what, unit, [&ours, &baseline], read)
     };
     section.add(figure("writing them", "s", &|run| run.fill_seconds));
-    section.add(Figure::of_totals("elections meanwhile", [&ours, &baseline], |run| {
+    section.add(Figure::of_totals("elections while writing", [&ours, &baseline], |run| {
         run.fill_elections
     }));
-    let resident = figure("resident memory", "× the data", &|run| run.resident_mib / data_mib);
-    section.add(resident.goal(Goal::AtMost(2.0)).stretch_goal(Goal::AtMost(1.3)));
+    section.add(figure("resident memory", "× the data", &|run| run.resident_mib / data_mib));
     section.add(figure("peak memory", "× the data", &|run| run.peak_mib / data_mib));
-    let restart = figure("a killed follower is up to date", "s", &|run| run.restart_seconds);
-    section.add(restart.goal(Goal::AtMost(10.0)));
+    section.add(figure("a killed follower is up to date", "s", &|run| run.restart_seconds));
     let joins = || ours.iter().filter_map(|run| run.join.as_ref());
     let seconds = Spread::of(joins().map(|join| join.seconds)).median;
     section.add(Figure::new("a new member is up to date", "s", seconds));
     let elections: f64 = joins().map(|join| join.elections).sum();
-    let elections = Figure::new("elections meanwhile, in all runs", "", elections);
-    section.add(elections.goal(Goal::AtMost(0.0)));
+    section.add(Figure::new("elections while a new member catches up, in all runs", "", elections));
     Ok(vec![section])
 }
 

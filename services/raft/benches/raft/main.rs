@@ -34,7 +34,7 @@ const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 /// Measure the replicated store and etcd in the same run, and compare the results
 ///
 /// It needs etcd 3.5 or later. All nodes listen on loopback and exit with the benchmark, which
-/// removes their data. It fails only if something cannot be measured, not if a goal is missed.
+/// removes their data.
 #[derive(Debug, Parser)]
 struct Cli {
     #[command(flatten)]

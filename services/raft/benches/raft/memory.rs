@@ -1,6 +1,6 @@
 //! Measures the largest node's memory usage, both when idle and when holding keys.
 
-use testing::bench::figures::{Figure, Goal, Section, number};
+use testing::bench::figures::{Figure, Section, number};
 use testing::bench::rounds::alternate;
 use testing::bench::usage::{Memory, largest_memory};
 
@@ -8,27 +8,19 @@ use super::cluster::{ALL_NODES, Kind, RaftCluster};
 use super::connection::VALUE;
 use super::{Cli, Schedule};
 
-/// The goal and the stretch goal for an idle node, in MiB.
-const IDLE_GOALS: [f64; 2] = [12.0, 8.0];
-/// The goal and the stretch goal for a node with all keys, in MiB.
-const FULL_GOALS: [f64; 2] = [60.0, 40.0];
-
 /// Measures one cluster after the other.
 pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut section = Section::new("memory of the node that uses most", "etcd");
     let run = async |kind| idle_and_full(cli, kind, schedule).await;
     let [ours, baseline] = alternate([Kind::Ours, Kind::Etcd], schedule.runs, run).await?;
     let full = format!("with {} keys of 64 bytes", number(schedule.keys as f64));
-    for (index, (when, [goal, stretch_goal])) in
-        [("idle", IDLE_GOALS), (&full, FULL_GOALS)].into_iter().enumerate()
-    {
+    for (index, when) in ["idle", &full].into_iter().enumerate() {
         let figure = |what, read: fn(Memory) -> f64| {
             Figure::of_results(format!("{when}: {what}"), "MiB", [&ours, &baseline], |run| {
                 read(run[index])
             })
         };
-        let resident = figure("resident", |memory| memory.resident);
-        section.add(resident.goal(Goal::AtMost(goal)).stretch_goal(Goal::AtMost(stretch_goal)));
+        section.add(figure("resident", |memory| memory.resident));
         section.add(figure("PSS", |memory| memory.proportional));
     }
     Ok(vec![section])

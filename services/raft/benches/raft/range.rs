@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
-use testing::bench::figures::{Figure, Goal, Section, number};
+use testing::bench::figures::{Figure, Section, number};
 use testing::bench::load::Tally;
 use testing::bench::rounds::alternate;
 use tokio::task::JoinSet;
@@ -42,11 +42,9 @@ pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec
         let figure = |what: &str, unit, read: fn(&Results) -> f64| {
             Figure::of_results(what, unit, [&ours, &baseline], read)
         };
-        let elections = Figure::of_totals("elections", [&ours, &baseline], |run| run.elections);
-        section.add(elections.goal(Goal::AtMost(0.0)));
+        section.add(Figure::of_totals("elections", [&ours, &baseline], |run| run.elections));
         section.add(figure("put: p50", "ms", |run| run.puts.latency_ms([0.5])[0]));
-        let p99 = figure("put: p99", "ms", |run| run.puts.latency_ms([0.99])[0]);
-        section.add(p99.stretch_goal(Goal::AtMost(20.0)));
+        section.add(figure("put: p99", "ms", |run| run.puts.latency_ms([0.99])[0]));
         section.add(figure("put: slowest of a run", "ms", |run| run.puts.latency_ms([1.0])[0]));
         section.add(figure("range: p50", "ms", |run| run.ranges.latency_ms([0.5])[0]));
         for (kind, runs) in [(Kind::Ours, ours), (Kind::Etcd, baseline)] {

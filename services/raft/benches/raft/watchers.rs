@@ -14,7 +14,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use raft::client::txn::{has_revision, operations};
-use testing::bench::figures::{Goal, Section};
+use testing::bench::figures::Section;
 use testing::bench::load::Tally;
 use testing::bench::rounds::Rounds;
 use tokio::sync::Semaphore;
@@ -29,7 +29,6 @@ use super::{Cli, Schedule, throughput};
 const CLIENTS: u8 = 64;
 const WATCHERS: u8 = 100;
 const VALUE_BYTES: usize = 2000;
-const GOALS: [Goal; 2] = [Goal::RatioAtLeast(2.0), Goal::RatioAtLeast(4.0)];
 /// A key is this prefix, a byte for its resource, and a byte for the client that writes it.
 const PREFIX: &[u8] = b"/registry/";
 const RESOURCES: u8 = WATCHERS;
@@ -81,7 +80,7 @@ pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec
                 rounds.run(load.run(schedule.round.max(MIN_ROUND))).await?;
             }
         }
-        throughput::compare(&mut section, name, [&sides[0].1, &sides[1].1], Some(GOALS));
+        throughput::compare(&mut section, name, [&sides[0].1, &sides[1].1]);
         for (_, rounds, cluster) in &sides {
             let note = rounds.note(throughput::OTHER_LIMIT);
             section.note(format!("{}, {name}: {note}", cluster.kind.name()));

@@ -1,4 +1,4 @@
-//! The parts of the benchmark, each with its goals.
+//! Measures the job runner's memory, latency and throughput on SQLite.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use proto::ensemble::tasks::v1 as pb;
 use sqlx::Connection as _;
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::load::closed_loop;
 use testing::bench::rounds::alternate;
 use testing::bench::spread::Spread;
@@ -25,8 +25,7 @@ pub(super) async fn memory() -> anyhow::Result<Section> {
         total += usage::memory(process.pid())?.resident;
     }
     let mut section = Section::new("memory", "");
-    let figure = Figure::new("master and two workers, idle", "MiB", total);
-    section.add(figure.goal(Goal::AtMost(40.0)).stretch_goal(Goal::AtMost(25.0)));
+    section.add(Figure::new("master and two workers, idle", "MiB", total));
     Ok(section)
 }
 
@@ -46,8 +45,7 @@ pub(super) async fn latency(quick: bool) -> anyhow::Result<Section> {
     }
     let Spread { median, min, max } = Spread::of(latencies);
     let mut section = Section::new("latency", "");
-    let figure = Figure::new("from a submission to the first output, median", "ms", median);
-    section.add(figure.goal(Goal::AtMost(10.0)).stretch_goal(Goal::AtMost(5.0)));
+    section.add(Figure::new("from a submission to the first output, median", "ms", median));
     section.note(format!("{min:.2} to {max:.2} ms"));
     Ok(section)
 }
@@ -84,8 +82,7 @@ pub(super) async fn submissions(quick: bool) -> anyhow::Result<Section> {
         ours.push(submit(&cluster, duration).await?);
     }
     let mut section = Section::new("submissions", "one synced append of 256 bytes at a time");
-    let figure = Figure::of_rounds(format!("{CLIENTS} clients"), "per second", &ours, &disk);
-    section.add(figure.goal(Goal::RatioAtLeast(2.0)).stretch_goal(Goal::RatioAtLeast(3.0)));
+    section.add(Figure::of_rounds(format!("{CLIENTS} clients"), "per second", &ours, &disk));
     Ok(section)
 }
 
@@ -126,15 +123,10 @@ pub(super) async fn shell(baselines: &Baselines, quick: bool) -> anyhow::Result<
     let mut section =
         Section::new("`true` in a shell", "Celery with Redis, or Dask, which saves nothing");
     let median = |rates: &[f64]| (!rates.is_empty()).then(|| Spread::of(rates.to_vec()).median);
-    for (name, baseline, has_goals) in [("Celery", &celery, true), ("Dask", &dask, false)] {
+    for (name, baseline) in [("Celery", &celery), ("Dask", &dask)] {
         let ratio = (!baseline.is_empty()).then(|| Spread::of_ratios(&ours, baseline));
         let figure = Figure::new(format!("two workers, and {name}"), "per second", median(&ours));
-        let figure = figure.against(median(baseline)).by_rounds(ratio);
-        section.add(if has_goals {
-            figure.goal(Goal::RatioAtLeast(3.0)).stretch_goal(Goal::RatioAtLeast(4.0))
-        } else {
-            figure
-        });
+        section.add(figure.against(median(baseline)).by_rounds(ratio));
     }
     Ok(section)
 }
@@ -183,13 +175,10 @@ pub(super) async fn large(quick: bool) -> anyhow::Result<Section> {
     let [empty, large] = alternate([false, true], if quick { 1 } else { 3 }, run).await?;
     let mut section =
         Section::new(format!("{tasks} finished tasks"), "the same with an empty database");
-    let figures = [
-        ("list, median", "ms", Goal::RatioAtMost(1.5)),
-        ("submissions", "per second", Goal::RatioAtLeast(0.67)),
-        ("tasks run", "per second", Goal::RatioAtLeast(0.67)),
-    ];
-    for (index, (what, unit, goal)) in figures.into_iter().enumerate() {
-        section.add(Figure::of_results(what, unit, [&large, &empty], |run| run[index]).goal(goal));
+    let figures =
+        [("list, median", "ms"), ("submissions", "per second"), ("tasks run", "per second")];
+    for (index, (what, unit)) in figures.into_iter().enumerate() {
+        section.add(Figure::of_results(what, unit, [&large, &empty], |run| run[index]));
     }
     Ok(section)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use jiff::{SignedDuration, Timestamp};
 use proto::ensemble::tasks::v1 as pb;
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::process::free_address;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -23,14 +23,13 @@ const DEADLINE: Duration = Duration::from_secs(120);
 pub(super) async fn measure(quick: bool) -> anyhow::Result<Section> {
     let count = if quick { 300 } else { 10_000 };
     let mut section = Section::new("schedules", "");
-    let mut add = |name: &str, goal, [all, slowest]: [f64; 2]| {
-        let figure = Figure::new(format!("{count} schedules have their task, {name}"), "s", all);
-        section.add(figure.goal(Goal::AtMost(goal)));
+    let mut add = |name: &str, [all, slowest]: [f64; 2]| {
+        section.add(Figure::new(format!("{count} schedules have their task, {name}"), "s", all));
         section.add(Figure::new(format!("slowest submission meanwhile, {name}"), "s", slowest));
     };
     let directory = tempfile::tempdir_in(DATA)?;
     let file = directory.path().join("tasks.db").display().to_string();
-    add("SQLite", 10.0, burst(count, &file, &file).await?);
+    add("SQLite", burst(count, &file, &file).await?);
     let address = free_address();
     if let Ok(database) = Postgres::start(&address).await {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -38,7 +37,7 @@ pub(super) async fn measure(quick: bool) -> anyhow::Result<Section> {
         let mut proxy = JoinSet::new();
         proxy.spawn(proxy::serve(listener, address, DATABASE_DELAY, |_| false));
         let times = burst(count, &database.url(), &url).await?;
-        add("PostgreSQL 10 ms away", 30.0, times);
+        add("PostgreSQL 10 ms away", times);
     } else {
         section.note("PostgreSQL is not installed, so only SQLite is measured");
     }

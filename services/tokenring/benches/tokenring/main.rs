@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::load::Tally;
 use testing::bench::process::FAILURES;
 use testing::bench::rounds::Rounds;
@@ -26,8 +26,7 @@ use self::servers::{Kind, NODES};
 
 /// Measure the distributed lock and Redis in the same run, and compare the results
 ///
-/// All servers listen on loopback and stop with the benchmark, which removes their data. It fails
-/// only when something cannot be measured, not when a goal is missed.
+/// All servers listen on loopback and stop with the benchmark, which removes their data.
 #[derive(Debug, Parser)]
 struct Cli {
     #[command(flatten)]
@@ -118,8 +117,7 @@ async fn locks(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
             }
         }
         let [(.., ours), (.., baseline)] = &sides;
-        let figure = ours.compare_with(baseline, &format!("clients: {clients}"));
-        section.add(figure.goal(Goal::RatioAtLeast(1.2)));
+        section.add(ours.compare_with(baseline, &format!("clients: {clients}")));
         for (kind, _, rounds) in &sides {
             let note = rounds.note("limited by round trips and the disk");
             section.note(format!("{}, clients: {clients}: {note}", kind.name()));
@@ -177,7 +175,7 @@ async fn failovers(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>
     for (name, signal) in FAILURES {
         let Spread { median, min, max } = fail_holder(cli, schedule, signal).await?;
         let what = format!("{name}: median of {}", schedule.failovers);
-        section.add(Figure::new(what, "ms", median).goal(Goal::AtMost(6000.0)));
+        section.add(Figure::new(what, "ms", median));
         section.note(format!("{name}: {min:.0} to {max:.0} ms"));
     }
     Ok(vec![section])
@@ -216,7 +214,7 @@ async fn idle(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let used = usage::cpu_percent(&ring, schedule.idle).await?;
     let memory = usage::largest_memory(&ring)?;
     let mut section = Section::new("idle", "");
-    section.add(Figure::new("five nodes", "% of a core", used).goal(Goal::AtMost(0.5)));
+    section.add(Figure::new("five nodes", "% of a core", used));
     section.add(Figure::new("the largest node: resident", "MiB", memory.resident));
     Ok(vec![section])
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use clap::{Parser, ValueEnum};
 use serde_json::{Value, json};
-use testing::bench::figures::{Figure, Goal, Section};
+use testing::bench::figures::{Figure, Section};
 use testing::bench::load::Tally;
 use testing::bench::process::output;
 use testing::bench::spread::Spread;
@@ -27,13 +27,12 @@ use transfer::client::Client;
 
 use self::network::{CLIENT, Network, SERVER};
 
-const BASELINE: &str = "quinn 0.11, the better of cubic and BBR";
+const BASELINE: &str = "quinn, the better of cubic and BBR";
 const KEY: &str = "sixteen letters!";
 
 /// Measure file transfers and quinn in the same run, and compare the results
 ///
-/// Most parts need root, because they make two network namespaces, which are deleted afterwards. It
-/// fails only when something cannot be measured, not when a goal is missed.
+/// Most parts need root, because they make two network namespaces, which are deleted afterwards.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -214,8 +213,7 @@ impl Testbed {
         let [native, sealed, baseline] = &rates;
         let figure =
             |label: String, native: &[f64]| Figure::of_rounds(label, "MB/s", native, baseline);
-        let plain = figure(label.to_owned(), native);
-        section.add(plain.goal(Goal::RatioAtLeast(1.2)).stretch_goal(Goal::RatioAtLeast(1.5)));
+        section.add(figure(label.to_owned(), native));
         section.add(figure(format!("{label}, with a key"), sealed));
         Ok(())
     }
@@ -308,8 +306,7 @@ async fn fairness(testbed: &Testbed) -> anyhow::Result<Figure> {
         ratios.push(testbed.size as f64 / done);
         eprintln!("two transfers: {:.2}", testbed.size as f64 / done);
     }
-    let figure = Figure::new("the faster one beside the slower one", "×", Spread::of(ratios).max);
-    Ok(figure.goal(Goal::AtMost(2.0)))
+    Ok(Figure::new("the faster one beside the slower one", "×", Spread::of(ratios).max))
 }
 
 fn main() -> ExitCode {

@@ -1,5 +1,4 @@
-//! The table that a benchmark prints. Each row shows our figure, the baseline's, their ratio, the
-//! goal, and whether we reached it.
+//! The table that a benchmark prints. Each row shows our figure, the baseline's and their ratio.
 
 use std::fmt::{self, Display};
 
@@ -7,17 +6,6 @@ use command::{Table, strip};
 use serde_json::{Value, json};
 
 use super::spread::Spread;
-
-/// A condition on a figure.
-#[derive(Clone, Copy, Debug)]
-pub enum Goal {
-    /// Our figure divided by the baseline's is at least this.
-    RatioAtLeast(f64),
-    /// Our figure divided by the baseline's is at most this.
-    RatioAtMost(f64),
-    /// Our figure is at most this.
-    AtMost(f64),
-}
 
 /// One line of the table.
 #[derive(Clone, Debug)]
@@ -28,10 +16,6 @@ pub struct Figure {
     ours: Option<f64>,
     baseline: Option<f64>,
     ratio: Option<Spread>,
-    /// The required value.
-    goal: Option<Goal>,
-    /// The stretch goal, which is not required.
-    stretch_goal: Option<Goal>,
     /// For a point on a curve, the cluster size and what it counts.
     size: Option<(usize, &'static str)>,
 }
@@ -41,16 +25,7 @@ impl Figure {
     pub fn new(what: impl Into<String>, unit: &'static str, ours: impl Into<Option<f64>>) -> Self {
         let what = what.into();
         let ours = ours.into();
-        Self {
-            what,
-            unit,
-            ours,
-            baseline: None,
-            ratio: None,
-            goal: None,
-            stretch_goal: None,
-            size: None,
-        }
+        Self { what, unit, ours, baseline: None, ratio: None, size: None }
     }
 
     /// Creates a figure from the medians of our rounds and the baseline's.
@@ -105,38 +80,7 @@ impl Figure {
         self
     }
 
-    /// Adds the required value.
-    pub fn goal(mut self, goal: Goal) -> Self {
-        self.goal = Some(goal);
-        self
-    }
-
-    /// Adds a stretch goal, which is not required.
-    pub fn stretch_goal(mut self, stretch_goal: Goal) -> Self {
-        self.stretch_goal = Some(stretch_goal);
-        self
-    }
-
-    fn reaches(&self, goal: Goal) -> Option<bool> {
-        Some(match goal {
-            Goal::RatioAtLeast(min) => self.ratio?.median >= min,
-            Goal::RatioAtMost(max) => self.ratio?.median <= max,
-            Goal::AtMost(max) => self.ours? <= max,
-        })
-    }
-
-    fn result(&self) -> Option<&'static str> {
-        let reached = |goal: Option<Goal>| goal.and_then(|goal| self.reaches(goal));
-        match (reached(self.goal), reached(self.stretch_goal)) {
-            (_, Some(true)) => Some("stretch goal reached"),
-            (None, Some(false)) => Some("stretch goal missed"),
-            (Some(true), _) => Some("reached"),
-            (Some(false), _) => Some("missed"),
-            (None, None) => None,
-        }
-    }
-
-    fn cells(&self) -> [String; 6] {
+    fn cells(&self) -> [String; 4] {
         let ratio = self.ratio.map(|Spread { median, min, max }| {
             if min == max {
                 format!("{median:.2}")
@@ -144,22 +88,11 @@ impl Figure {
                 format!("{median:.2} ({min:.2}–{max:.2})")
             }
         });
-        let describe = |goal: Goal| match goal {
-            Goal::RatioAtLeast(min) => format!("ratio ≥ {min}"),
-            Goal::RatioAtMost(max) => format!("ratio ≤ {max}"),
-            Goal::AtMost(max) => format!("≤ {} {}", number(max), self.unit),
-        };
-        let mut goals: Vec<_> = self.goal.map(describe).into_iter().collect();
-        if let Some(stretch_goal) = self.stretch_goal.map(describe) {
-            goals.push(format!("stretch goal {}", stretch_goal.trim_start_matches("ratio ")));
-        }
         [
             format!("{}, {}", self.what, self.unit).trim_end_matches(", ").into(),
             self.ours.map(number).unwrap_or_default(),
             self.baseline.map(number).unwrap_or_default(),
             ratio.unwrap_or_default(),
-            goals.join(", "),
-            self.result().unwrap_or_default().into(),
         ]
     }
 }
@@ -192,10 +125,10 @@ impl Section {
     /// Returns the JSON that `scripts/bench-report` reads.
     pub(super) fn to_json(&self) -> Value {
         let figure = |figure: &Figure| {
-            let Figure { unit, ours, baseline, ratio, size, .. } = figure;
+            let Figure { what, unit, ours, baseline, ratio, size } = figure;
             let ratio = ratio.map(|ratio| [ratio.min, ratio.median, ratio.max]);
             json!({
-                "cells": figure.cells(), "unit": unit, "ours": ours, "baseline": baseline,
+                "what": what, "unit": unit, "ours": ours, "baseline": baseline,
                 "ratio": ratio, "size": size,
             })
         };
@@ -215,7 +148,7 @@ impl Display for Section {
         let Self { title, baseline, figures, notes } = self;
         let baseline =
             if baseline.is_empty() { String::new() } else { format!(" (baseline: {baseline})") };
-        let mut table = Table::new(["", "ours", "baseline", "ratio", "goal", "result"]);
+        let mut table = Table::new(["", "ours", "baseline", "ratio"]);
         for figure in figures {
             table.row(figure.cells().map(Into::into));
         }
@@ -251,29 +184,5 @@ mod tests {
     fn numbers_have_three_significant_digits_and_separated_thousands() {
         let written = [0.0, 0.126, 9.5, 99.94, 100.4, 1234.0, 1_234_567.8].map(number);
         assert_eq!(written, ["0.00", "0.13", "9.50", "99.9", "100", "1,234", "1,234,568"]);
-    }
-
-    #[test]
-    fn result_compares_the_figure_with_goal_and_stretch_goal() {
-        let figure = Figure::new("requests", "per second", 90.0).against(100.0);
-        for (goal, stretch_goal, expected) in [
-            (None, None, None),
-            (Some(Goal::RatioAtLeast(0.9)), None, Some("reached")),
-            (Some(Goal::RatioAtLeast(1.0)), None, Some("missed")),
-            (Some(Goal::RatioAtMost(0.8)), None, Some("missed")),
-            (Some(Goal::AtMost(90.0)), None, Some("reached")),
-            (
-                Some(Goal::RatioAtLeast(0.8)),
-                Some(Goal::RatioAtLeast(0.9)),
-                Some("stretch goal reached"),
-            ),
-            (Some(Goal::RatioAtLeast(0.8)), Some(Goal::RatioAtLeast(1.0)), Some("reached")),
-            (None, Some(Goal::RatioAtLeast(1.0)), Some("stretch goal missed")),
-        ] {
-            let figure = Figure { goal, stretch_goal, ..figure.clone() };
-            assert_eq!(figure.result(), expected, "{figure:?}");
-        }
-        let unmeasured = Figure::new("puts", "per second", None).against(100.0);
-        assert_eq!(unmeasured.goal(Goal::AtMost(1.0)).result(), None);
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
 
-use super::figures::{Goal, Section};
+use super::figures::Section;
 use super::load::Tally;
 use super::process::{POLL_INTERVAL, guarded_command, output, poll};
 use super::rounds::Rounds;
@@ -104,7 +104,7 @@ pub async fn measure(
     }
     let [(_, traced), (_, untraced)] = &sides;
     let mut section = Section::new("as `ensemble up` starts it", "the same without traces");
-    section.add(traced.compare_with(untraced, what).goal(Goal::RatioAtLeast(0.9)));
+    section.add(traced.compare_with(untraced, what));
     if !traced.sum().latencies.is_empty() {
         section.add(traced.compare_latency(untraced, "p99", 0.99));
     }
