@@ -2,4 +2,4 @@
 unpack serf serf
 set -- --serf "$PWD/target/baselines/serf" "$@"
 version=$(target/baselines/serf version | sed -n 1p)
-set -- --baselines "Serf $version with -profile=local" "$@"
+set -- --baselines "Serf $version with -profile=local, whose suspicion timeout is longer than ours" "$@"

@@ -4,4 +4,5 @@ unpack etcd-server etcd trixie
 command -v strace >/dev/null || echo "scripts/bench: the part slow-disk needs strace; install it" >&2
 set -- --etcd "$PWD/target/baselines/trixie/etcd" "$@"
 version=$(target/baselines/trixie/etcd --version | sed -n 's/^etcd Version: //p')
-set -- --baselines "etcd $version, three nodes with default settings and a quota of 8 GiB" "$@"
+about="etcd $version, three nodes with default settings and a quota of 8 GiB"
+set -- --baselines "$about. To simulate a slow disk, strace delays both stores' syncs" "$@"

@@ -6,5 +6,6 @@ if [ ! -x "$python/bin/celery" ]; then
 fi
 redis=$(redis)
 set -- --python "$python/bin/python" --redis "$redis" "$@"
-version=$("$python/bin/pip" freeze | grep -E '^(celery|dask)==' | paste -sd ' ')
-set -- --baselines "$version, with the settings of services/tasks/benches/tasks/baselines.py" "$@"
+version=$("$python/bin/pip" freeze | sed -nE 's/^(celery|dask)==(.*)/\u\1 \2,/p' | paste -sd ' ')
+version+=" and Redis $("$redis" --version | grep -oP 'v=\K\S+') as Celery's queue"
+set -- --baselines "$version. Dask keeps its queue in memory" "$@"
