@@ -14,14 +14,16 @@
 //! numbers are little-endian. Our backups contain only the latest change to each key, and no member
 //! list.
 
-use std::collections::BTreeMap;
+mod reader;
 
-use anyhow::{Context as _, Result, ensure};
-use bytes::{Buf as _, BufMut as _, Bytes};
+use anyhow::{Result, ensure};
+use bytes::BufMut as _;
 use prost::Message;
 use proto::ensemble::raft::v1::backup_chunk;
 use proto::mvccpb::KeyValue;
 use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
+
+pub use self::reader::BackupReader;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
@@ -30,8 +32,6 @@ const PAGE_BYTES: usize = 4096;
 const FIELD_BYTES: usize = 16;
 /// The size at which a leaf is full. One branch can then list all the leaves of the largest store.
 const LEAF_BYTES: usize = 1 << 20;
-/// Far above the height of any real tree.
-const DEPTH_LIMIT: usize = 32;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
 const META: u16 = 4;
@@ -61,13 +61,13 @@ pub fn check_key(pair: &KeyValue) -> Result<()> {
 }
 
 /// The keys and leases of one revision.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Default)]
 pub struct Backup {
     /// The revision.
     pub revision: i64,
-    /// The leases, in the order of their ids as unsigned numbers.
+    /// The leases.
     pub leases: Vec<backup_chunk::Lease>,
-    /// The keys, in order.
+    /// The keys, which share their values with the store.
     pub keys: Vec<KeyValue>,
 }
 
@@ -122,58 +122,6 @@ impl Backup {
         let buckets =
             buckets.map(|(name, page)| (name.into(), u128::from(page).to_le_bytes().into()));
         Some((writer.node(LEAF, true, &buckets)?, writer.pages))
-    }
-
-    /// Whether a file begins like a bbolt database.
-    pub fn is_format_of(file: &[u8]) -> bool {
-        file.get(FIELD_BYTES..).is_some_and(|rest| rest.starts_with(&MAGIC.to_le_bytes()))
-    }
-
-    /// Verifies and reads a file, which may also be from etcd.
-    ///
-    /// # Errors
-    ///
-    /// The file is truncated or damaged.
-    pub fn read(file: &Bytes) -> Result<Self> {
-        let (database, sum) = file.split_at(file.len().saturating_sub(SHA256_OUTPUT_LEN));
-        ensure!(
-            digest::digest(&SHA256, database).as_ref() == sum,
-            "the file does not end with its SHA-256 checksum, so it is truncated or damaged"
-        );
-        Self::parse(file).context("the file is not a valid snapshot")
-    }
-
-    /// Reads a file without verifying its SHA-256.
-    #[doc(hidden)]
-    pub fn parse(file: &Bytes) -> Option<Self> {
-        let page_bytes = file.get(24..)?.try_get_u32_le().ok()? as usize;
-        let mut reader = Reader { file, page_bytes, entries_left: file.len() / FIELD_BYTES };
-        // A snapshot has the same root in both pages.
-        let buckets = reader.bucket(&file.slice_ref(file.get(32..)?))?;
-        let mut bucket =
-            |name: &str| reader.bucket(&buckets.iter().find(|entry| entry.0 == name)?.1);
-        let mut revision = 1;
-        if let Some((_, value)) = bucket("meta")?.iter_mut().find(|entry| entry.0 == COMPACTED) {
-            revision = value.try_get_i64().ok()?;
-        }
-        let mut keys = BTreeMap::new();
-        for (mut position, value) in bucket("key")? {
-            revision = revision.max(position.try_get_i64().ok()?);
-            // `etcdutl snapshot restore --bump-revision` records its revision as an empty change.
-            if value.is_empty() {
-                continue;
-            }
-            let pair = KeyValue::decode(value).ok()?;
-            let is_deletion = position.get(9) == Some(&b't');
-            keys.insert(pair.key.clone(), (!is_deletion).then_some(pair));
-        }
-        let leases = bucket("lease")?.into_iter().map(|(_, value)| {
-            let Lease { id, ttl_seconds } = Lease::decode(value).ok()?;
-            let ttl_ms = u64::try_from(ttl_seconds).ok()?.checked_mul(1000)?;
-            Some(backup_chunk::Lease { id, ttl_ms })
-        });
-        let leases = leases.collect::<Option<_>>()?;
-        Some(Self { revision, leases, keys: keys.into_values().flatten().collect() })
     }
 }
 
@@ -266,93 +214,90 @@ impl Writer<'_> {
     }
 }
 
-struct Reader<'a> {
-    file: &'a Bytes,
-    page_bytes: usize,
-    /// Limits the work for a file whose branches share their children.
-    entries_left: usize,
-}
-
-impl<'a> Reader<'a> {
-    /// The entries of the bucket that a value describes. A small bucket is stored in the value.
-    fn bucket(&mut self, value: &Bytes) -> Option<Vec<Entry<Bytes>>> {
-        let root = match value.as_ref().try_get_u64_le().ok()? {
-            0 => value.get(FIELD_BYTES..)?,
-            page => self.page(page)?,
-        };
-        let mut entries = Vec::new();
-        self.collect(root, DEPTH_LIMIT, &mut entries)?;
-        Some(entries)
-    }
-
-    fn page(&self, page: u64) -> Option<&'a [u8]> {
-        self.file.get(usize::try_from(page).ok()?.checked_mul(self.page_bytes)?..)
-    }
-
-    fn collect(&mut self, node: &[u8], depth: usize, found: &mut Vec<Entry<Bytes>>) -> Option<()> {
-        let mut header = node.get(8..FIELD_BYTES)?;
-        let kind = header.get_u16_le();
-        let count = usize::from(header.get_u16_le());
-        self.entries_left = self.entries_left.checked_sub(count)?;
-        for number in 1..=count {
-            let element = node.get(number * FIELD_BYTES..)?;
-            let mut fields = element.get(..FIELD_BYTES)?;
-            if kind == BRANCH {
-                let child = self.page((&fields[8..]).get_u64_le())?;
-                self.collect(child, depth.checked_sub(1)?, found)?;
-                continue;
-            }
-            let [_, offset, key, value] = [(); 4].map(|()| fields.get_u32_le() as usize);
-            let (key, rest) = element.get(offset..)?.split_at_checked(key)?;
-            found.push((self.file.slice_ref(key), self.file.slice_ref(rest.get(..value)?)));
-        }
-        Some(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io::{Cursor, Seek as _, Write as _};
+
     use super::*;
+
+    /// Keys in the order of their revisions. Four of them fill a leaf.
+    fn large_keys(count: u8) -> Vec<KeyValue> {
+        let key = |number: u8| KeyValue {
+            key: vec![count - number].into(),
+            value: vec![number; LEAF_BYTES / 4].into(),
+            mod_revision: (2 + number / 2).into(),
+            ..<_>::default()
+        };
+        (0..count).map(key).collect()
+    }
+
+    fn leases() -> Vec<backup_chunk::Lease> {
+        [7, -7].map(|id| backup_chunk::Lease { id, ttl_ms: 5000 }).into()
+    }
+
+    fn write(revision: i64, keys: Vec<KeyValue>) -> Vec<u8> {
+        let mut file = Vec::new();
+        let mut sizes = Vec::new();
+        Backup { revision, leases: leases(), keys }.write(|part, remaining| {
+            file.extend(part);
+            sizes.push(file.len() + remaining as usize);
+            Some(())
+        });
+        assert!(sizes.iter().all(|size| *size == file.len()), "{sizes:?}");
+        file
+    }
+
+    fn read(file: &[u8]) -> Result<Backup> {
+        let mut reader = BackupReader::open(Cursor::new(file))?;
+        let mut keys = Vec::new();
+        reader.for_each_key(|pair| {
+            keys.push(pair);
+            Ok(())
+        })?;
+        Ok(Backup { revision: reader.revision, leases: reader.leases, keys })
+    }
 
     #[test]
     fn empty_change_from_a_revision_bump_is_not_a_key() {
-        let mut file = Vec::new();
-        Backup { revision: 9, leases: Vec::new(), keys: vec![KeyValue::default()] }.write(
-            |part, _| {
-                file.extend(part);
-                Some(())
-            },
-        );
-        assert_eq!(Backup::read(&file.into()).unwrap().keys, []);
+        assert_eq!(read(&write(9, vec![KeyValue::default()])).unwrap().keys, []);
     }
 
     #[test]
     fn backup_is_read_as_written_unless_it_is_damaged() {
         // Without keys, with one leaf, and with a branch.
         for count in [0, 2, 9] {
-            let backup = || {
-                let key = |number: u8| KeyValue {
-                    key: vec![number].into(),
-                    value: vec![number; LEAF_BYTES / 4].into(),
-                    mod_revision: (9 - number / 2).into(),
-                    ..<_>::default()
-                };
-                let leases = [7, -7].map(|id| backup_chunk::Lease { id, ttl_ms: 5000 }).into();
-                Backup { revision: 12, leases, keys: (0..count).map(key).collect() }
-            };
-            let mut file = Vec::new();
-            let mut sizes = Vec::new();
-            backup().write(|part, remaining| {
-                file.extend(part);
-                sizes.push(file.len() + remaining as usize);
-                Some(())
-            });
-            assert!(sizes.iter().all(|size| *size == file.len()), "{sizes:?}");
+            let mut file = write(12, large_keys(count));
             assert_eq!(file.len() % 512, 32, "etcdctl checks this");
-            assert!(Backup::read(&file.clone().into()).unwrap() == backup());
-            assert!(Backup::read(&file[..file.len() - 1].to_vec().into()).is_err());
+            let backup = read(&file).unwrap();
+            assert_eq!(backup.revision, 12);
+            assert_eq!(backup.leases, leases());
+            assert!(backup.keys == large_keys(count));
+            assert!(read(&file[..file.len() - 1]).is_err());
             file[3 * PAGE_BYTES - 1] ^= 1;
-            assert!(Backup::read(&file.into()).is_err());
+            assert!(read(&file).is_err());
         }
+    }
+
+    #[test]
+    fn first_key_arrives_before_the_second_leaf_is_read() {
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(&write(12, large_keys(9))).unwrap();
+        let mut reader = BackupReader::open(&file).unwrap();
+        let mut positions = Vec::new();
+        let note_position = |_| {
+            positions.push((&file).stream_position()? as usize / LEAF_BYTES);
+            Ok(())
+        };
+        reader.for_each_key(note_position).unwrap();
+        assert_eq!(positions[..5], [1, 1, 1, 1, 2]);
+    }
+
+    #[test]
+    fn branch_that_is_its_own_child_is_rejected() {
+        let mut file = write(12, large_keys(5));
+        let is_branch = |page: &[u8]| page[8..10] == BRANCH.to_le_bytes();
+        let branch = file.chunks_mut(PAGE_BYTES).find(|page| is_branch(page)).unwrap();
+        branch.copy_within(..8, FIELD_BYTES + 8);
+        assert!(BackupReader::open_unverified(Cursor::new(file)).is_err());
     }
 }

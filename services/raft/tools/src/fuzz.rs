@@ -1,7 +1,9 @@
 //! The fuzz targets for peer messages, the disk, backups and the JSON gateway.
 
+use std::io::Cursor;
+
 use fuzzing::{FuzzTarget, Scenario, parts};
-use raft::bolt::Backup;
+use raft::bolt::{BackupReader, check_key};
 use raft_model::RaftModel;
 
 static SCENARIO: Scenario = Scenario { setup: &["nodes=3"], tick_ms: 25 };
@@ -15,6 +17,9 @@ pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[
     },
     FuzzTarget::new("raft-log", |input| raft::fuzz::log(&parts(input))),
     FuzzTarget::new("raft-snapshot", |input| raft::fuzz::snapshot(&parts(input))),
-    FuzzTarget::new("raft-backup", |input| Backup::parse(&input.to_vec().into()).map(drop)),
+    FuzzTarget::new("raft-backup", |input| {
+        let mut reader = BackupReader::open_unverified(Cursor::new(input)).ok()?;
+        reader.for_each_key(|pair| check_key(&pair)).ok().map(drop)
+    }),
     FuzzTarget::new("etcd-gateway", |input| raft::fuzz::gateway(&parts(input))),
 ];

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use proto::ensemble::raft::v1::backup_chunk::Lease;
 use proto::mvccpb::KeyValue;
 use protocol::NodeId;
-use raft::bolt::Backup;
+use raft::bolt::BackupReader;
 use raft::storage::{Owner, Storage};
 use raft_protocol::{Config, Configuration, StateMachine as _};
 use raft_store::replicated::{Entry, Raft, Record, Snapshot};
@@ -81,10 +81,17 @@ fn stored_backup_keeps_its_keys_and_leases() {
         version: 3,
         lease,
     };
-    let keys = vec![item("a", 5, 0), item("leased", 4, 12)];
-    let expected = Backup { revision: 7, leases: vec![Lease { id: 12, ttl_ms: 60_000 }], keys };
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/storage/store.backup");
-    assert_eq!(Backup::read(&fs::read(path).unwrap().into()).unwrap(), expected);
+    let mut backup = BackupReader::open(fs::File::open(path).unwrap()).unwrap();
+    assert_eq!(backup.revision, 7);
+    assert_eq!(backup.leases, [Lease { id: 12, ttl_ms: 60_000 }]);
+    let mut keys = Vec::new();
+    let collect = |pair| {
+        keys.push(pair);
+        Ok(())
+    };
+    backup.for_each_key(collect).unwrap();
+    assert_eq!(keys, [item("leased", 4, 12), item("a", 5, 0)]);
 }
 
 #[test]

@@ -8,26 +8,21 @@ use chassis::client::channel::reason;
 use chassis::clock::timeout;
 use clap::Subcommand;
 use command::{Failure, INTERRUPTED, Session};
-use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::restore_request::{Begin, Finish, Step};
 use proto::etcdserverpb::{RangeRequest, SnapshotRequest};
-use raft::bolt::Backup;
 use raft::client::{self, Client, Error};
 use raft::storage::{self, Recovered};
 use serde_json::json;
+use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::backup_file::{self, Writer};
+use super::backup_file::{Reader, Summary, Writer};
 use super::failure;
 
 /// How many times a backup is attempted. Each attempt uses the next node.
 const ATTEMPTS_LIMIT: u32 = 5;
-/// The size limit of a step with several keys. It is large, because each step waits for the disks.
-const STEP_BYTES: usize = 1 << 20;
-/// The most keys and leases in a step, because a node sends no heartbeat while it applies one.
-const STEP_ITEMS: usize = 2048;
 /// The least time for a step of a restore that has begun, so that it outlasts an election.
 const STEP_DEADLINE: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
@@ -137,10 +132,9 @@ async fn backup(
         }
         session.progress(format!("{problem}; restarting the backup on the next node")).await;
     };
-    let backup = spawn_blocking(|| writer.finish()).await?.map_err(file_failure(path))?;
-    let revision = backup.revision;
-    let keys = backup.keys.len();
-    let leases = backup.leases.len();
+    session.status("backup: verifying the file").await;
+    let summary = spawn_blocking(|| writer.finish()).await?;
+    let Summary { revision, keys, leases } = summary.map_err(file_failure(path))?;
     let text =
         format!("{} has revision {revision}; keys: {keys}; leases: {leases}", path.display());
     session.respond(text, json!({ "revision": revision, "keys": keys, "leases": leases })).await;
@@ -190,16 +184,14 @@ async fn restore(
 ) -> Result<(), Failure> {
     let path = session.local_path(path)?;
     let owned = path.to_owned();
-    let backup = spawn_blocking(move || backup_file::read(&owned)).await?;
-    let backup = backup.map_err(file_failure(path))?;
-    let backup_revision = backup.revision;
-    let keys = backup.keys.len();
-    let leases = backup.leases.len();
+    session.status("restore: verifying the file").await;
+    let reader = spawn_blocking(move || Reader::open(&owned)).await?.map_err(file_failure(path))?;
+    let Summary { revision: backup_revision, keys, leases } = reader.summary;
 
     let mut restore =
         Restore { commands: client.session(), id: chassis::seed(), is_committing: false };
     let outcome = tokio::select! {
-        outcome = restore.run(session, backup, replace) => outcome,
+        outcome = restore.run(session, path, reader, replace) => outcome,
         () = session.interrupted() => {
             let failure = Failure::new("the restore was interrupted").code(INTERRUPTED);
             return Err(failure.remedy(describe_data(restore.is_committing)));
@@ -208,14 +200,7 @@ async fn restore(
     restore.commands.set_deadline(session.deadline());
     // A session that cannot be closed expires after an hour.
     let _ = restore.commands.close().await;
-    let revision = outcome.map_err(|error| {
-        if matches!(error, Error::NotEmpty(_)) {
-            return Failure::new("cannot restore, because the store already has keys")
-                .remedy("use --replace to discard them");
-        }
-        let may_be_replaced = restore.is_committing && error.may_have_been_executed();
-        failure("restore")(error).remedy(describe_data(may_be_replaced))
-    })?;
+    let revision = outcome?;
     let text = format!(
         "revision {backup_revision} is restored as revision {revision}; \
          keys: {keys}; leases: {leases}"
@@ -246,41 +231,44 @@ struct Restore {
 
 impl Restore {
     /// Returns the revision of the store after the step.
-    async fn send(&mut self, step: Step) -> Result<i64, Error> {
+    async fn send(&mut self, step: Step) -> Result<i64, Failure> {
         let request = pb::RestoreRequest { restore_id: self.id, step: Some(step) };
-        Ok(self.commands.send(request).await?.revision)
+        match self.commands.send(request).await {
+            Ok(response) => Ok(response.revision),
+            Err(Error::NotEmpty(_)) => {
+                Err(Failure::new("cannot restore, because the store already has keys")
+                    .remedy("use --replace to discard them"))
+            }
+            Err(error) => {
+                let may_be_replaced = self.is_committing && error.may_have_been_executed();
+                Err(failure("restore")(error).remedy(describe_data(may_be_replaced)))
+            }
+        }
     }
 
     /// Uploads the leases and the keys, commits them, and returns the new revision.
     async fn run(
         &mut self,
         session: &Session,
-        backup: Backup,
+        path: &Path,
+        reader: Reader,
         replace: bool,
-    ) -> Result<i64, Error> {
+    ) -> Result<i64, Failure> {
         self.send(Step::Begin(Begin { replace })).await?;
         self.commands.set_deadline(session.deadline().max(STEP_DEADLINE));
-        for leases in backup.leases.chunks(STEP_ITEMS) {
-            self.send(Step::Chunk(pb::BackupChunk { leases: leases.into(), keys: Vec::new() }))
-                .await?;
-        }
+        let Summary { revision: backup_revision, keys: mut keys_left, .. } = reader.summary;
+        let (sender, mut chunks) = mpsc::channel(1);
+        let reading =
+            spawn_blocking(move || reader.stream(|chunk| Ok(sender.blocking_send(chunk)?)));
         let mut progress = Progress::new(session);
-        let mut rest = backup.keys.into_iter().peekable();
-        while rest.len() > 0 {
-            let mut chunk = pb::BackupChunk::default();
-            let mut bytes = 0;
-            while chunk.keys.len() < STEP_ITEMS
-                && let Some(key) =
-                    rest.next_if(|key| bytes == 0 || bytes + key.encoded_len() <= STEP_BYTES)
-            {
-                bytes += key.encoded_len();
-                chunk.keys.push(key);
-            }
+        while let Some(chunk) = chunks.recv().await {
+            keys_left = keys_left.saturating_sub(chunk.keys.len() as u64);
             self.send(Step::Chunk(chunk)).await?;
-            progress.show("restore", rest.len() as u64, "keys").await;
+            progress.show("restore", keys_left, "keys").await;
         }
+        reading.await?.map_err(|error| file_failure(path)(error).remedy(describe_data(false)))?;
         self.is_committing = true;
-        self.send(Step::Finish(Finish { backup_revision: backup.revision })).await
+        self.send(Step::Finish(Finish { backup_revision })).await
     }
 }
 

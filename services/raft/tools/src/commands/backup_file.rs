@@ -1,14 +1,29 @@
 //! Writes and reads backup files. [`raft::bolt`] describes the format.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::Write as _;
+use std::mem;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use bytes::Bytes;
 use chassis::platform::open_directory;
-use raft::bolt::{Backup, check_key};
+use prost::Message as _;
+use proto::ensemble::raft::v1::BackupChunk;
+use raft::bolt::{BackupReader, check_key};
 use tempfile::NamedTempFile;
+
+/// The size limit of a chunk with several keys. It is large, because each one waits for the disks.
+const CHUNK_BYTES: usize = 1 << 20;
+/// The most keys or leases in a chunk, because a node sends no heartbeat while it applies one.
+const CHUNK_ITEMS: usize = 2048;
+
+/// What a backup contains.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Summary {
+    pub(super) revision: i64,
+    pub(super) keys: u64,
+    pub(super) leases: usize,
+}
 
 /// Writes a backup under a temporary name, which only its owner can read. Dropping the writer
 /// deletes that file.
@@ -33,43 +48,88 @@ impl Writer {
     }
 
     /// Verifies the file and makes it durable, and only then gives it its name.
-    pub(super) fn finish(self) -> Result<Backup> {
-        let backup = Backup::read(&fs::read(self.file.path())?.into())?;
+    pub(super) fn finish(self) -> Result<Summary> {
+        let summary = Reader::verify(self.file.reopen()?)?.summary;
         self.file.as_file().sync_all()?;
         self.file.persist(&self.path).map_err(|failure| failure.error)?;
         open_directory(self.path.parent().expect("it was checked"))?.sync_all()?;
-        Ok(backup)
+        Ok(summary)
     }
 }
 
-/// Reads a whole backup into memory, and verifies it.
-pub(super) fn read(path: &Path) -> Result<Backup> {
-    // A named pipe would block, and a device may never end.
-    ensure!(
-        fs::metadata(path)?.is_file(),
-        "the path is not a regular file; copy the backup into one"
-    );
-    let file = Bytes::from(fs::read(path)?);
-    ensure!(!file.is_empty(), "the file is empty; use another backup");
-    ensure!(
-        Backup::is_format_of(&file),
-        "the file is not a backup; use one from `ensemble raft backup` or `etcdctl snapshot save`"
-    );
-    let unusable = |error| anyhow!("{error}; use another backup");
-    let backup = Backup::read(&file).map_err(unusable)?;
-    backup.keys.iter().try_for_each(check_key).map_err(unusable)?;
-    Ok(backup)
+/// A backup file that has been verified.
+pub(super) struct Reader {
+    pub(super) summary: Summary,
+    backup: BackupReader<File>,
+}
+
+impl Reader {
+    pub(super) fn open(path: &Path) -> Result<Self> {
+        // A named pipe would block, and a device may never end.
+        ensure!(
+            fs::metadata(path)?.is_file(),
+            "the path is not a regular file; copy the backup into one"
+        );
+        Self::verify(File::open(path)?).map_err(|error| anyhow!("{error}; use another backup"))
+    }
+
+    fn verify(file: File) -> Result<Self> {
+        let mut backup = BackupReader::open(file)?;
+        let keys = backup.for_each_key(|pair| check_key(&pair))?;
+        let summary = Summary { revision: backup.revision, keys, leases: backup.leases.len() };
+        Ok(Self { summary, backup })
+    }
+
+    /// Passes the leases and then the keys to `emit`. After an error, the chunks so far must be
+    /// discarded, because they may come from a file that was overwritten in the meantime.
+    pub(super) fn stream(mut self, mut emit: impl FnMut(BackupChunk) -> Result<()>) -> Result<()> {
+        for leases in self.backup.leases.chunks(CHUNK_ITEMS) {
+            emit(BackupChunk { leases: leases.into(), keys: Vec::new() })?;
+        }
+        let mut chunk = BackupChunk::default();
+        let mut bytes = 0;
+        self.backup.for_each_key(|pair| {
+            let size = pair.encoded_len();
+            if chunk.keys.len() == CHUNK_ITEMS || (0 < bytes && CHUNK_BYTES < bytes + size) {
+                emit(mem::take(&mut chunk))?;
+                bytes = 0;
+            }
+            bytes += size;
+            chunk.keys.push(pair);
+            Ok(())
+        })?;
+        if !chunk.keys.is_empty() {
+            emit(chunk)?;
+        }
+        self.backup.check_unchanged()
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use raft::bolt::Backup;
+
     use super::*;
+
+    #[test]
+    fn file_that_is_overwritten_after_its_verification_is_rejected() {
+        let path = NamedTempFile::new().unwrap();
+        let write = |revision| {
+            let mut file = File::create(&path).unwrap();
+            Backup { revision, ..Backup::default() }.write(|part, _| file.write_all(&part).ok());
+        };
+        write(5);
+        let reader = Reader::open(path.path()).unwrap();
+        write(6);
+        let error = reader.stream(|_| Ok(())).unwrap_err().to_string();
+        assert_eq!(error, "the file changed while it was being read");
+    }
 
     #[test]
     fn file_in_another_format_is_rejected() {
         let file = NamedTempFile::new().unwrap();
         fs::write(&file, b"ENSEMBLE-BACKUP\n\x01\0\0\0").unwrap();
-        let error = read(file.path()).unwrap_err().to_string();
+        let error = Reader::open(file.path()).err().unwrap().to_string();
         assert!(error.starts_with("the file is not a backup"), "{error}");
     }
 
