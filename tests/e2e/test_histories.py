@@ -19,7 +19,7 @@ from support.wait import TIMEOUT
 @pytest.mark.parametrize(("verdict", "exit_code"), [("valid", 0), ("invalid", 3)])
 def test_recorded_histories_get_their_known_verdict(verdict, exit_code, tmp_path):
     if not (directory := os.environ.get("HISTORIES")):
-        pytest.skip("needs recorded histories: set HISTORIES to their directory")
+        pytest.skip("histories: set HISTORIES to a directory of recorded histories")
     paths = sorted(pathlib.Path(directory).absolute().glob(f"*-{verdict}.jsonl"))
     assert paths, f"{directory} has no {verdict} history"
     for path in paths:

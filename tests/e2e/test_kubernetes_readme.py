@@ -101,7 +101,7 @@ def test_commands_of_a_section_succeed(namespace, title):
 
 def test_raft_starts_with_certificates_from_cert_manager(namespace):
     if "cert-manager.io/v1" not in namespace.kubectl("api-versions").split():
-        pytest.skip("the cluster has no cert-manager")
+        pytest.skip("cert-manager: install it in the cluster")
     run(namespace, commands(TEXT, "cert-manager"))
     namespace.apply("raft", "tls")
     namespace.wait_until_ready()

@@ -99,7 +99,7 @@ def wine() -> Wine:
     """Prepares Wine. Skips the test if Wine is missing."""
     program = next(filter(None, map(shutil.which, ["wine64", "wine", "/usr/lib/wine/wine64"])), "")
     if not program:
-        pytest.skip("Wine is not installed; Debian has it in the package wine64")
+        pytest.skip("wine: the program is not installed; run scripts/tools --platforms")
     prefix = (ROOT / "target/wine").resolve()
     variables = {"WINEPREFIX": str(prefix), "WINEDEBUG": "-all"}
     topology.run(program, "wineboot", "--init", check=False, **variables)

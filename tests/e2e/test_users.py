@@ -52,7 +52,7 @@ class User:
 def new_user(request):
     """A function that creates a user, whose cluster is stopped after the test."""
     if os.geteuid() != 0:
-        pytest.skip("needs root, to act as other users")
+        pytest.skip("root: run the test as root, so that it can act as other users")
     # The directories of pytest are closed to other users.
     directory = pathlib.Path(tempfile.mkdtemp())
     request.addfinalizer(lambda: shutil.rmtree(directory))

@@ -100,7 +100,7 @@ def images(request, docker) -> list[str]:
 def public_images(request) -> None:
     """Skips the test unless it may pull images from Docker Hub."""
     if not request.config.getoption("--pull"):
-        pytest.skip("pulls public images: add --pull")
+        pytest.skip("public-images: add --pull to pull them")
 
 
 @pytest.fixture
@@ -151,9 +151,9 @@ def cluster_images(request) -> None:
     """Loads the images into the Kubernetes cluster. Skips the test if there is none."""
     # Never ~/.kube/config by default, which may be a cluster in production.
     if not os.environ.get("KUBECONFIG"):
-        pytest.skip("needs a Kubernetes cluster: set KUBECONFIG, see k8s/README.md")
+        pytest.skip("kubernetes: set KUBECONFIG to a test cluster; see k8s/README.md")
     if not (loader := kubernetes.loader()):
-        pytest.skip("the cluster is not one of kind: set E2E_LOAD_IMAGES, see k8s/README.md")
+        pytest.skip("kubernetes: use a kind cluster, or set E2E_LOAD_IMAGES; see k8s/README.md")
     systems = request.getfixturevalue("images")
     topology.run("scripts/images", *systems, "console", "--no-build", "--load", loader)
 

@@ -20,7 +20,7 @@ def find(name: str, remedy: str = "run scripts/tools") -> str:
     """The path of a program, in target/tools or on the PATH. Skips the test if there is none."""
     path = shutil.which(name, path=f"{sys.prefix}/bin:{os.environ['PATH']}")
     if not path:
-        pytest.skip(f"{name} is not installed: {remedy}")
+        pytest.skip(f"{name}: the program is not installed; {remedy}")
     return path
 
 
