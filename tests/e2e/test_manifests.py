@@ -30,6 +30,16 @@ def test_address_for_clients_outlives_the_pods(system):
     assert "clusterIP" not in spec, "DNS caches keep the addresses of deleted pods"
 
 
+@pytest.mark.parametrize("system", ["chord", "multicast", "raft", "tokenring"])
+def test_quorum_members_restart_further_apart_than_dns_caches_last(system):
+    (workload,) = manifests.workloads(manifests.render(pathlib.Path("k8s/overlays", system)))
+    container = manifests.pod(workload)["containers"][0]
+    probe = container["readinessProbe"]
+    until_ready = (probe["successThreshold"] - 1) * probe["periodSeconds"]
+    until_stopped = container["lifecycle"]["preStop"]["sleep"]["seconds"]
+    assert until_ready + workload["spec"].get("minReadySeconds", 0) + until_stopped > 30
+
+
 def test_only_raft_and_the_console_have_their_own_certificates():
     secrets = {
         workload["metadata"]["name"]: volume["secret"]["secretName"]

@@ -14,3 +14,8 @@ patches:
   - path: network-policy.yaml
     target:
       kind: NetworkPolicy
+  # The systems that need a quorum of peers, which they find by their pods' DNS names.
+  - path: dns-delay.yaml
+    target:
+      kind: StatefulSet
+      name: chord|multicast|raft|tokenring
