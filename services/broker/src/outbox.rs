@@ -76,7 +76,10 @@ impl Outbox {
         let mut pending = self.pending();
         pending.bytes += message.len() + MESSAGE_OVERHEAD;
         pending.messages.push_back(message);
-        self.0.added.notify_one();
+        // The writer waits only after it has emptied the queue.
+        if pending.messages.len() == 1 {
+            self.0.added.notify_one();
+        }
     }
 
     /// Makes [`Outbox::write_to`] return once everything is written.

@@ -100,9 +100,10 @@ struct Worker {
 }
 
 impl Worker {
+    /// Whether the worker has sent at least as many recent replies as it has requests.
     fn has_room(&self, now: Duration) -> bool {
-        let old_replies = self.replies.partition_point(|&time| time + PREFETCH_PERIOD <= now);
-        self.requests.len() <= self.replies.len() - old_replies
+        let Some(prefetched) = self.requests.len().checked_sub(1) else { return true };
+        self.replies.iter().nth_back(prefetched).is_some_and(|&time| now < time + PREFETCH_PERIOD)
     }
 }
 
@@ -155,7 +156,8 @@ pub struct View {
 #[derive(Debug)]
 pub(crate) struct Queue {
     limits: Limits,
-    requests: BTreeMap<RequestId, Request>,
+    /// Boxed, because removing the oldest entry shifts all the others in its tree node.
+    requests: BTreeMap<RequestId, Box<Request>>,
     /// The memory that all requests need.
     bytes: usize,
     backlogs: BTreeMap<PeerId, Backlog>,
@@ -172,7 +174,7 @@ pub(crate) struct Queue {
 
 /// Returns the service name of a request, which is its first word.
 pub(crate) fn service_name(body: &[Bytes]) -> Bytes {
-    let line = body.first().cloned().unwrap_or_default();
+    let Some(line) = body.first() else { return Bytes::new() };
     let word =
         line.iter().take(MAX_SERVICE_NAME_BYTES).take_while(|byte| !byte.is_ascii_whitespace());
     line.slice(..word.count())
@@ -221,7 +223,7 @@ impl Queue {
             backups: 0,
             next_backup: now,
         };
-        self.requests.insert(id, request);
+        self.requests.insert(id, Box::new(request));
         while self.bytes > self.limits.max_queue_bytes {
             let largest = self.backlogs.values().max_by_key(|backlog| backlog.bytes);
             let newest =
@@ -312,9 +314,8 @@ impl Queue {
 
     /// Sends the reply to a request, unless it already has one.
     pub(crate) fn finish(&mut self, id: RequestId, reply: anyhow::Result<Vec<Bytes>>) {
-        let Some(Request { return_address, service, bytes, .. }) = self.requests.remove(&id) else {
-            return;
-        };
+        let Some(request) = self.requests.remove(&id) else { return };
+        let Request { return_address, service, bytes, .. } = *request;
         if let Some(waiting) = self.waiting.get_mut(&service) {
             waiting.requests.remove(&(return_address.peer, id));
         }

@@ -54,7 +54,8 @@ pub(crate) fn record_publication(parent: &Span, body: &[Bytes]) {
 #[derive(Debug)]
 pub(crate) struct Measurements {
     requests: Requests,
-    queued: BTreeMap<RequestId, ServedRequest>,
+    /// Boxed, because removing the oldest entry shifts all the others in its tree node.
+    queued: BTreeMap<RequestId, Box<ServedRequest>>,
 }
 
 impl Measurements {
@@ -74,12 +75,12 @@ impl Measurements {
 
     /// Keeps a measurement until the queue has a reply to its request.
     pub(crate) fn keep(&mut self, id: RequestId, request: ServedRequest) {
-        self.queued.insert(id, request);
+        self.queued.insert(id, Box::new(request));
     }
 
     /// Returns the span of a queued request, if it is sampled.
     pub(crate) fn span(&self, id: RequestId) -> Option<&Span> {
-        self.queued.get(&id).map(ServedRequest::span).filter(|span| span.is_sampled())
+        self.queued.get(&id).map(|request| request.span()).filter(|span| span.is_sampled())
     }
 
     /// Ends the measurement of a queued request. A `failure` is a status and a reason.

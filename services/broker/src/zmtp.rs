@@ -242,7 +242,9 @@ fn write_frame(output: &mut Vec<u8>, flags: u8, body: &[u8]) {
 pub(crate) fn encode(envelope: &[Bytes], body: &[Bytes]) -> Bytes {
     let frames = envelope.iter().chain(body);
     let count = envelope.len() + body.len();
-    let mut output = Vec::with_capacity(frames.clone().map(|frame| frame.len() + 9).sum());
+    // With any spare capacity, the conversion to `Bytes` would allocate again.
+    let encoded_size = |frame: &Bytes| frame.len() + if frame.len() < 256 { 2 } else { 9 };
+    let mut output = Vec::with_capacity(frames.clone().map(encoded_size).sum());
     for (position, frame) in (1..).zip(frames) {
         write_frame(&mut output, if position < count { MORE } else { 0 }, frame);
     }
