@@ -71,6 +71,7 @@ pub struct Ring {
 
     detector: FailureDetector,
     zave: zave::State,
+    announcement: announcement::State,
     merging: merging::State,
     member_count: member_count::State,
 }
@@ -219,7 +220,7 @@ impl Ring {
 
     /// Runs the procedures that the paper calls periodically.
     fn run_round(&mut self, out: &mut Outbox<Self>) {
-        self.before_round(); // additions.rs
+        self.before_round(out); // additions.rs
         match self.phase {
             Phase::Left => return,
             Phase::Joining(_) => self.create_or_join(out),
@@ -308,6 +309,7 @@ impl Ring {
             lookups: BTreeMap::new(),
             detector: FailureDetector::default(),
             zave: zave::State::default(),
+            announcement: announcement::State::default(),
             merging: merging::State::default(),
             member_count: member_count::State::default(),
         }

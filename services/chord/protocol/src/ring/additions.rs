@@ -8,10 +8,11 @@ use super::Ring;
 use crate::{Body, NodeInfo, Peer};
 
 impl Ring {
-    pub(super) fn before_round(&mut self) {
+    pub(super) fn before_round(&mut self, out: &mut Outbox<Self>) {
         self.detector.expire(self.now);
         self.merging.rounds += 1;
         self.repeat_leave();
+        self.repeat_announcement(out);
     }
 
     pub(super) fn before_message(&mut self, from: &Peer, body: &Body, out: &mut Outbox<Self>) {
@@ -43,6 +44,7 @@ impl Ring {
 
     pub(super) fn after_new_predecessor(&mut self, out: &mut Outbox<Self>) {
         self.zave.next_predecessor = None;
+        self.announcement.expected_predecessor = None;
         if self.config.additions.announcement && self.successors.is_empty() {
             self.stabilize(out);
         }

@@ -12,6 +12,12 @@ use protocol::Outbox;
 use super::{Purpose, Ring};
 use crate::{Peer, PeerRequest};
 
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// The successor's former predecessor, until this node has a predecessor of its own.
+    pub(super) expected_predecessor: Option<Peer>,
+}
+
 impl Ring {
     /// Introduces this node to its neighbors right after it has joined.
     pub(super) fn announce(&mut self, predecessor: Option<&Peer>, out: &mut Outbox<Self>) {
@@ -19,8 +25,18 @@ impl Ring {
             return;
         }
         self.stabilize(out);
-        if let Some(predecessor) = predecessor {
-            self.ping(predecessor, out);
+        self.announcement.expected_predecessor = predecessor.cloned();
+        self.repeat_announcement(out);
+    }
+
+    /// Pings the expected predecessor. `stabilize` can't always make up for a lost ping: if this
+    /// node has restarted with a new IP address, the predecessor can't connect to it until a DNS
+    /// cache expires, and nobody serves this node's ids in the meantime.
+    pub(super) fn repeat_announcement(&mut self, out: &mut Outbox<Self>) {
+        if self.is_member()
+            && let Some(predecessor) = self.announcement.expected_predecessor.clone()
+        {
+            self.ping(&predecessor, out);
         }
     }
 

@@ -233,6 +233,21 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 #[test]
+fn lost_announcement_is_repeated_until_the_node_has_a_predecessor() {
+    let mut test = TestNode::start(Config::new(peer(16), BITS), &[24]);
+    test.respond(24, PeerResponse::NextHop(Some((peer(24), Reason::Responsible))));
+    test.respond(24, PeerResponse::Info(member_info(Some(peer(8)), Vec::new())));
+    test.time_out_all();
+    test.stabilize_at(seconds(1));
+    assert!(test.drain_receivers().contains(&8));
+
+    test.handle(Input::Unreachable(peer(8).node()));
+    test.receive_request(12, 1, PeerRequest::Notify);
+    test.stabilize_at(seconds(2));
+    assert!(!test.drain_receivers().contains(&8));
+}
+
+#[test]
 fn node_starts_a_ring_only_if_all_contacts_are_joining() {
     let config = Config { create_after: Some(seconds(1)), ..Config::new(peer(16), BITS) };
     let mut test = TestNode::start(config, &[24, 32]);
