@@ -80,7 +80,36 @@ struct Lease {
 }
 
 /// A key and a value. In a branch, the value is the page of the child.
-type Entry<B> = (B, B);
+type Entry<'a> = (Vec<u8>, Value<'a>);
+
+enum Value<'a> {
+    Encoded(Vec<u8>),
+    /// Encoded only when it is written, so that counting the pages doesn't copy the whole store.
+    Pair(&'a KeyValue),
+}
+
+impl Value<'_> {
+    fn len(&self) -> usize {
+        match self {
+            Self::Encoded(bytes) => bytes.len(),
+            Self::Pair(pair) => pair.encoded_len(),
+        }
+    }
+
+    fn append_to(&self, output: &mut Vec<u8>) {
+        match self {
+            Self::Encoded(bytes) => output.extend_from_slice(bytes),
+            Self::Pair(pair) => pair.encode(output).expect("a Vec grows as needed"),
+        }
+    }
+}
+
+fn entry_bytes((key, value): &Entry) -> usize {
+    FIELD_BYTES + key.len() + value.len()
+}
+
+/// Receives each part of the file, and returns `None` to stop the writer.
+type Emit<'a> = &'a mut dyn FnMut(Vec<u8>) -> Option<()>;
 
 impl Backup {
     /// Passes each part of the file to `emit`, with the number of bytes after it, until it returns
@@ -89,7 +118,7 @@ impl Backup {
         self.keys.sort_by_key(|pair| pair.mod_revision);
         self.leases.sort_by_key(|lease| lease.id.cast_unsigned());
         // The first pages point to the last ones, so the first pass only counts pages.
-        let (root, pages) = self.write_trees(&mut |_| Some(()))?;
+        let (root, pages) = self.write_trees(None)?;
         let mut remaining = pages * PAGE_BYTES as u64 + SHA256_OUTPUT_LEN as u64;
         let mut digest = digest::Context::new(&SHA256);
         let mut emit_hashed = |part: Vec<u8>| {
@@ -98,29 +127,30 @@ impl Backup {
             emit(part, remaining)
         };
         emit_hashed([0, 1].map(|page| meta_page(page, root, pages)).concat())?;
-        self.write_trees(&mut emit_hashed)?;
+        self.write_trees(Some(&mut emit_hashed))?;
         emit(digest.finish().as_ref().to_vec(), 0)
     }
 
     /// Returns the root's page and the number of pages in the file.
-    fn write_trees(&self, emit: &mut dyn FnMut(Vec<u8>) -> Option<()>) -> Option<(u64, u64)> {
+    fn write_trees(&self, emit: Option<Emit>) -> Option<(u64, u64)> {
         let keys = self.keys.iter().zip(0..);
         let keys =
-            keys.map(|(pair, number)| (position(pair.mod_revision, number), pair.encode_to_vec()));
+            keys.map(|(pair, number)| (position(pair.mod_revision, number), Value::Pair(pair)));
         let leases = self.leases.iter().map(|saved| {
             let lease =
                 Lease { id: saved.id, ttl_seconds: saved.ttl_ms.div_ceil(1000).cast_signed() };
-            (saved.id.to_be_bytes().to_vec(), lease.encode_to_vec())
+            (saved.id.to_be_bytes().to_vec(), Value::Encoded(lease.encode_to_vec()))
         });
-        let meta = [(COMPACTED.to_vec(), position(self.revision, 0))];
+        let meta = [(COMPACTED.to_vec(), Value::Encoded(position(self.revision, 0)))];
         let mut writer = Writer { emit, pages: 2 };
         let buckets = [
             ("key", writer.tree(keys)?),
             ("lease", writer.tree(leases)?),
             ("meta", writer.tree(meta)?),
         ];
-        let buckets =
-            buckets.map(|(name, page)| (name.into(), u128::from(page).to_le_bytes().into()));
+        let buckets = buckets.map(|(name, page)| {
+            (name.into(), Value::Encoded(u128::from(page).to_le_bytes().into()))
+        });
         Some((writer.node(LEAF, true, &buckets)?, writer.pages))
     }
 }
@@ -158,20 +188,21 @@ fn meta_page(page: u64, root: u64, pages: u64) -> Vec<u8> {
 }
 
 struct Writer<'a> {
-    emit: &'a mut dyn FnMut(Vec<u8>) -> Option<()>,
+    /// `None` if the writer only counts pages.
+    emit: Option<Emit<'a>>,
     pages: u64,
 }
 
 impl Writer<'_> {
     /// Writes sorted entries, and returns the page of their root.
-    fn tree(&mut self, entries: impl IntoIterator<Item = Entry<Vec<u8>>>) -> Option<u64> {
+    fn tree<'a>(&mut self, entries: impl IntoIterator<Item = Entry<'a>>) -> Option<u64> {
         let mut entries = entries.into_iter().peekable();
         let mut children = Vec::new();
         loop {
             let mut leaf = Vec::new();
             let mut size = 0;
             while let Some(entry) = entries.next_if(|_| size < LEAF_BYTES) {
-                size += FIELD_BYTES + entry.0.len() + entry.1.len();
+                size += entry_bytes(&entry);
                 leaf.push(entry);
             }
             let page = self.node(LEAF, false, &leaf)?;
@@ -179,7 +210,7 @@ impl Writer<'_> {
             if is_last && children.is_empty() {
                 return Some(page);
             }
-            children.push((leaf.swap_remove(0).0, page.to_le_bytes().to_vec()));
+            children.push((leaf.swap_remove(0).0, Value::Encoded(page.to_le_bytes().to_vec())));
             if is_last {
                 return self.node(BRANCH, false, &children);
             }
@@ -187,9 +218,14 @@ impl Writer<'_> {
     }
 
     /// Writes a node, and returns its first page.
-    fn node(&mut self, kind: u16, has_buckets: bool, entries: &[Entry<Vec<u8>>]) -> Option<u64> {
+    fn node(&mut self, kind: u16, has_buckets: bool, entries: &[Entry]) -> Option<u64> {
+        let page = self.pages;
+        let size = FIELD_BYTES + entries.iter().map(entry_bytes).sum::<usize>();
+        let pages = size.div_ceil(PAGE_BYTES);
+        self.pages += pages as u64;
+        let Some(emit) = &mut self.emit else { return Some(page) };
         let mut elements = Vec::new();
-        let mut data = Vec::new();
+        let mut data = Vec::with_capacity(size);
         for (key, value) in entries {
             // The offset from the element to its key.
             let offset = (entries.len() * FIELD_BYTES - elements.len() + data.len()) as u32;
@@ -198,19 +234,16 @@ impl Writer<'_> {
                 for field in [has_buckets.into(), offset, key.len() as u32, value.len() as u32] {
                     elements.put_u32_le(field);
                 }
-                data.extend_from_slice(value);
+                value.append_to(&mut data);
             } else {
                 elements.put_u32_le(offset);
                 elements.put_u32_le(key.len() as u32);
-                elements.extend_from_slice(value);
+                value.append_to(&mut elements);
             }
         }
-        let page = self.pages;
-        let pages = (FIELD_BYTES + elements.len() + data.len()).div_ceil(PAGE_BYTES);
-        self.pages += pages as u64;
         let mut bytes = [header(page, kind, entries.len(), pages), elements, data].concat();
         bytes.resize(pages * PAGE_BYTES, 0);
-        (self.emit)(bytes).map(|()| page)
+        emit(bytes).map(|()| page)
     }
 }
 

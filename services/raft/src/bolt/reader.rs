@@ -14,11 +14,14 @@ use proto::ensemble::raft::v1::backup_chunk;
 use proto::mvccpb::KeyValue;
 use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
 
-use super::{BRANCH, COMPACTED, Entry, FIELD_BYTES, LEAF_BYTES, Lease, MAGIC};
+use super::{BRANCH, COMPACTED, FIELD_BYTES, LEAF_BYTES, Lease, MAGIC};
 
 const INVALID: &str = "the file is not a valid snapshot";
 /// The part of page 0 that ends with the root bucket's header.
 const META_BYTES: u64 = 48;
+
+/// A key and its value.
+type Entry = (Bytes, Bytes);
 
 /// An open backup file, which may also be from etcd.
 pub struct BackupReader<F> {
@@ -223,11 +226,11 @@ struct Cursor<'a, F> {
 enum Element {
     /// The first page of a branch's child.
     Child(u64),
-    Entry(Entry<Bytes>),
+    Entry(Entry),
 }
 
 impl<F: Read + Seek> Cursor<'_, F> {
-    fn next(&mut self) -> Result<Option<Entry<Bytes>>> {
+    fn next(&mut self) -> Result<Option<Entry>> {
         loop {
             let node = match self.pending.pop() {
                 None => return Ok(None),

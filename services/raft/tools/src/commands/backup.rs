@@ -25,6 +25,8 @@ use super::failure;
 const ATTEMPTS_LIMIT: u32 = 5;
 /// The least time for a step of a restore that has begun, so that it outlasts an election.
 const STEP_DEADLINE: Duration = Duration::from_secs(60);
+/// The least time for the first part of a backup, before which the node sorts all of its keys.
+const FIRST_PART_DEADLINE: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a failed backup looks for a node that would serve a stale one.
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
@@ -161,13 +163,15 @@ async fn receive(
     writer: &mut Writer,
 ) -> anyhow::Result<Transfer> {
     let mut progress = Progress::new(session);
+    let mut deadline = session.deadline().max(FIRST_PART_DEADLINE);
     loop {
-        let response = match timeout(session.deadline(), chunks.message()).await {
+        let response = match timeout(deadline, chunks.message()).await {
             Ok(Ok(Some(response))) => response,
             Ok(Ok(None)) => return Ok(Transfer::Interrupted("the file is incomplete".into())),
             Ok(Err(status)) => return Ok(Transfer::Interrupted(reason(&status))),
             Err(_) => return Ok(Transfer::Interrupted("the node has stopped sending".into())),
         };
+        deadline = session.deadline();
         writer.append(&response.blob)?;
         if response.remaining_bytes == 0 {
             return Ok(Transfer::Complete);
