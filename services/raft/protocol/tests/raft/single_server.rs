@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{Effect, Input, NodeId, Outbox, Protocol as _};
+use protocol::{Effect, Input, NodeId, Outbox, Protocol as _, RequestId};
 use raft_protocol::{
-    Config, EntryId, Index, RequestVote, RequestVoteResponse, RoleView, Term, Time, Timer,
+    AppendEntriesResponse, Config, EntryId, Index, Request, RequestVote, RequestVoteResponse,
+    RoleView, Route, Term, Time, Timer,
 };
+use raft_store::Operation;
 use raft_store::replicated::{AppendEntries, Entry, Message, Payload, Raft};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -171,4 +173,79 @@ fn broken_connection_to_the_leader_shortens_the_timeout_only_with_fast_failover(
         let period = armed(&mut raft, Input::Unreachable(NodeId(2)));
         assert_eq!(period.map(|period| period <= ms(50)), is_early.then_some(true));
     }
+}
+
+#[test]
+fn server_does_not_vote_for_a_candidate_from_an_earlier_term() {
+    for (term, votes) in [(1, false), (2, true)] {
+        let mut raft = start();
+        step(&mut raft, 0, append(2, 2, 0, false));
+        step(&mut raft, 1_000, Input::Timeout(Timer::Election));
+        let last_log = EntryId::default();
+        let request = RequestVote { term: Term(term), last_log, pre_vote: false, transfer: false };
+        let input = Input::Message(NodeId(3), Message::RequestVote(request));
+        let response = step(&mut raft, 1_000, input).into_iter().find_map(|effect| {
+            let Effect::Send(_, Message::RequestVoteResponse(vote)) = effect else { return None };
+            Some((vote.term, vote.vote_granted))
+        });
+        assert_eq!(response, Some((Term(2), votes)), "term {term}");
+    }
+}
+
+#[test]
+fn follower_that_missed_the_reelection_of_its_leader_adopts_the_new_term() {
+    let mut raft = start();
+    for term in [1, 2] {
+        step(&mut raft, 0, append(2, term, 0, false));
+        assert_eq!(raft.stats().term, Term(term));
+    }
+}
+
+/// A follower's response that its log matches the leader's up to `index`.
+fn acknowledge(from: u64, term: u64, index: u64) -> Input<Raft> {
+    let response = AppendEntriesResponse { term: Term(term), round: 1, outcome: Ok(Index(index)) };
+    Input::Message(NodeId(from), Message::AppendEntriesResponse(response))
+}
+
+/// The leader of term 2. It has stored and sent its no-op, which is entry 1.
+fn leader() -> Raft {
+    let mut raft = start_with(Config { background_writes: false, ..Config::new(NodeId(1)) });
+    step(&mut raft, 0, append(2, 1, 0, false));
+    win_election(&mut raft, 0);
+    raft
+}
+
+#[test]
+fn acknowledgment_from_an_earlier_term_commits_nothing() {
+    let mut raft = leader();
+    for (term, applied) in [(1, 0), (2, 1)] {
+        step(&mut raft, 0, acknowledge(2, term, 1));
+        assert_eq!(raft.stats().applied, Index(applied), "term {term}");
+    }
+}
+
+#[test]
+fn acknowledgment_of_an_unsent_entry_is_counted_and_ignored() {
+    let mut raft = leader();
+    step(&mut raft, 0, acknowledge(2, 2, 2));
+    assert_eq!(raft.stats().applied, Index(0));
+    assert_eq!(raft.view().ignored, 1);
+}
+
+/// The leader would ignore the acknowledgment of an entry that it hasn't flushed.
+#[test]
+fn follower_that_catches_up_gets_only_flushed_entries() {
+    let put = |id| {
+        let command = Operation::put("key", "value").into();
+        Input::Request(Request::Propose(RequestId(id), command, Route::Redirect))
+    };
+    let mut raft = leader();
+    for input in [put(1), Input::Timeout(Timer::Flush), put(2)] {
+        step(&mut raft, 0, input);
+    }
+    let last_sent = step(&mut raft, 0, acknowledge(2, 2, 1)).into_iter().find_map(|effect| {
+        let Effect::Send(NodeId(2), Message::AppendEntries(request)) = effect else { return None };
+        request.entries.last().map(|entry| entry.index)
+    });
+    assert_eq!(last_sent, Some(Index(2)));
 }
