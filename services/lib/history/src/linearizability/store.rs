@@ -128,7 +128,6 @@ impl Model for Key {
             (Input::Delete(condition), _) => (None, condition),
         };
         match output {
-            None if seen_version.is_some_and(|version| version <= state.latest) => None,
             None => {
                 let state = state.satisfying(condition)?.change(value, None);
                 seen_version.map_or(Some(state.clone()), |version| state.with_version(version))
