@@ -1,7 +1,7 @@
 //! Compares the search with a brute-force search on register histories.
 
-use history::linearizability::register::{self, Input};
-use history::linearizability::{Operation, Outcome};
+use history::linearizability::register::{self, Input, Register};
+use history::linearizability::{self, Operation, Outcome};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -96,6 +96,35 @@ fn unknown_write_takes_effect_only_once() {
     history.push(operation(4, Input::Read, Some(1)));
     let violated = Outcome::Violated { operations: vec![2, 3, 4], explanation: vec![2] };
     assert_eq!(register::check(&history), violated);
+}
+
+/// So many reads contradict the stale one that none of them is needed.
+#[test]
+fn counterexample_names_the_last_write_that_completed_before_a_stale_read() {
+    let mut history = vec![operation(0, Input::Write(1), None)];
+    history.extend((1..=20).map(|at| operation(at, Input::Read, Some(1))));
+    history.push(operation(30, Input::Write(2), None));
+    history.push(operation(30, Input::Read, Some(0)));
+    let violated = Outcome::Violated { operations: vec![0, 22], explanation: vec![2] };
+    assert_eq!(register::check(&history), violated);
+}
+
+#[test]
+fn counterexample_ends_with_the_first_simultaneous_operation_that_does_not_fit() {
+    let win = |new| operation(0, Input::CompareAndSet { expected: 0, new }, None);
+    let Outcome::Violated { operations, .. } = register::check(&[1, 2, 3, 4].map(win)) else {
+        panic!("only one compare-and-set can succeed");
+    };
+    assert_eq!(operations.last(), Some(&1));
+}
+
+#[test]
+fn explanation_lists_at_most_sixteen_states() {
+    let unknown = |value| Operation { input: Input::Write(value), invoked: 0, response: None };
+    let mut history: History = (1..=20).map(unknown).collect();
+    history.push(operation(1, Input::Read, Some(99)));
+    let outcome = linearizability::check::<Register>(&history).map(|states| states.len());
+    assert_eq!(outcome, Outcome::Violated { operations: vec![20], explanation: 16 });
 }
 
 #[test]

@@ -145,6 +145,66 @@ fn deletion_of_nothing_needs_an_absent_key_and_a_true_condition() {
     recorder.expect_violation();
 }
 
+#[test]
+fn changes_with_equal_times_may_have_their_versions_in_either_order() {
+    let mut recorder = Recorder::default();
+    recorder.complete(put("a"), set(2, 1));
+    recorder.now -= 1;
+    recorder.complete(put("b"), set(1, None));
+    assert_eq!(check(&recorder.history), Ok(0));
+}
+
+#[test]
+fn unknown_put_cannot_have_a_lower_version_than_an_earlier_change() {
+    for (version, is_possible) in [(2, false), (4, true)] {
+        let mut recorder = Recorder::default();
+        recorder.complete(put("a"), set(1, None));
+        recorder.complete(put("b"), set(3, 1));
+        recorder.write(put("c"));
+        recorder.write(Input::Delete(Condition::Version(version)));
+        recorder.read(None);
+        assert_eq!(check(&recorder.history).is_ok(), is_possible, "version {version}");
+    }
+}
+
+#[test]
+fn unknown_update_cannot_have_the_version_that_created_the_key() {
+    for (created, is_possible) in [(4, true), (5, false)] {
+        let mut recorder = Recorder::default();
+        recorder.write(put("a"));
+        recorder.write(Input::Put("b".as_bytes().into(), Condition::Value("a".as_bytes().into())));
+        recorder.read(item("b", 5, created));
+        assert_eq!(check(&recorder.history).is_ok(), is_possible, "created at {created}");
+    }
+}
+
+#[test]
+fn read_of_a_deleted_item_is_explained_by_the_deletion() {
+    let mut recorder = Recorder::default();
+    recorder.complete(put("a"), set(1, None));
+    recorder.complete(Input::Delete(Condition::Always), set(2, 1));
+    for _ in 0..20 {
+        recorder.read(None);
+    }
+    recorder.read(item("a", 1, 1));
+    let (operations, explanation) = recorder.expect_violation();
+    assert_eq!(explanation, "the other operations leave the key k absent after version 2");
+    assert_eq!(operations, [1, 22]);
+}
+
+#[test]
+fn explanation_names_the_version_with_which_an_unknown_put_was_read() {
+    let mut recorder = Recorder::default();
+    recorder.write(put("a"));
+    recorder.read(item("never written", 1, 1));
+    recorder.read(item("a", 2, 2));
+    let (_, explanation) = recorder.expect_violation();
+    assert_eq!(
+        explanation,
+        "the other operations leave the key k absent, or set to a at version 2"
+    );
+}
+
 struct Parameters {
     clients: usize,
     keys: u64,
