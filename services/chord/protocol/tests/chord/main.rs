@@ -3,6 +3,7 @@
 mod leaving;
 mod restarts;
 mod ring_alone;
+mod ring_rules;
 mod single_node;
 mod slow_links;
 

@@ -1,5 +1,7 @@
 //! Tests a single node, with the test playing the role of all the other nodes.
 
+mod lookup_endings;
+
 use std::time::Duration;
 
 use chord_protocol::{
@@ -32,6 +34,8 @@ struct TestNode {
     timeout: Duration,
     /// The ring of the other nodes.
     ring: Option<u64>,
+    /// The incarnation of the other nodes.
+    incarnation: u64,
 }
 
 impl TestNode {
@@ -49,6 +53,7 @@ impl TestNode {
             counts: Vec::new(),
             timeout: ms(0),
             ring: None,
+            incarnation: 1,
         };
         test.handle(Input::Start);
         test
@@ -115,7 +120,7 @@ impl TestNode {
             let response = match request {
                 PeerRequest::Notify | PeerRequest::GetInfo => PeerResponse::Info(info),
                 PeerRequest::Compare { .. } => PeerResponse::Compared(None),
-                PeerRequest::Vote { .. } => granted(info),
+                PeerRequest::Vote { .. } => granted(self.incarnation, info),
                 PeerRequest::NextHop { .. }
                 | PeerRequest::Execute { .. }
                 | PeerRequest::GetAssignments(_)
@@ -216,10 +221,10 @@ fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
     NodeInfo { member: true, leaving: false, predecessor, successors, has_space: true }
 }
 
-fn granted(info: NodeInfo) -> PeerResponse {
+fn granted(incarnation: u64, info: NodeInfo) -> PeerResponse {
     PeerResponse::Voted(Vote {
         is_granted: true,
-        incarnation: 1,
+        incarnation,
         highest_term: 0,
         assignments: Vec::new(),
         lease: ms(0),
@@ -475,7 +480,7 @@ fn comparison_terminates_although_the_stores_keep_changing() {
     let renew_lease = |test: &mut TestNode, at| {
         test.stabilize_at(at);
         test.requests.retain(|(.., request)| matches!(request, PeerRequest::Vote { .. }));
-        test.respond(24, granted(member_info(None, Vec::new())));
+        test.respond(24, granted(1, member_info(None, Vec::new())));
     };
     renew_lease(&mut test, seconds(1));
     let mut rounds = 0;
@@ -718,5 +723,49 @@ fn lookup_never_goes_back() {
             "back to {back}"
         );
         assert_eq!(test.drain_receivers(), [24]);
+    }
+}
+
+#[test]
+fn full_node_tells_the_others_that_it_has_no_space() {
+    let mut test = TestNode::start(Config { bytes_limit: 0, ..Config::new(peer(16), BITS) }, &[]);
+    test.receive_request(8, 1, PeerRequest::GetInfo);
+    assert!(matches!(test.responses[..], [PeerResponse::Info(NodeInfo { has_space: false, .. })]));
+}
+
+#[test]
+fn request_that_carries_a_large_item_gets_a_longer_timeout() {
+    let mut test = TestNode::member(16, 8, 24);
+    test.execute(8, 3, Action::Save(vec![0; 128 << 10].into()));
+    test.respond(24, PeerResponse::Replicated);
+    test.stabilize_at(seconds(1));
+    test.requests.retain(|(.., request)| matches!(request, PeerRequest::Vote { .. }));
+    test.respond(24, granted(1, member_info(None, Vec::new())));
+    test.respond(24, PeerResponse::Compared(Some(Vec::new())));
+    let missing_keys = vec![(Id(12), "key".into())];
+    test.respond(
+        24,
+        PeerResponse::Reconciled { missing_keys, newer_items: Vec::new(), more: false },
+    );
+    assert_eq!(test.timeout, ms(1_500));
+}
+
+/// The others may have elected a later group behind a partition before they crashed.
+#[test]
+fn only_survivor_of_a_group_waits_while_it_suspects_any_node() {
+    for (timeouts, is_ready) in [(0, true), (3, false)] {
+        let mut test = TestNode::with_successors(16, 8, &[24, 30, 40, 50]);
+        for _ in 0..timeouts {
+            test.handle(Input::Unreachable(peer(8).node()));
+        }
+        // All its successors restart, and a new predecessor causes an election.
+        test.incarnation += 1;
+        test.receive_request(12, 1, PeerRequest::Notify);
+        for round in 1..=10 {
+            test.stabilize_at(ms(500 * round));
+            test.requests.retain(|(to, ..)| *to != peer(8));
+            test.agree();
+        }
+        assert_eq!(test.node.ready().is_some(), is_ready, "after {timeouts} timeouts");
     }
 }
