@@ -18,10 +18,15 @@ concurrency:
 
 jobs:
   linux:
-    name: ${{ matrix.name }}
+    name: ${{ matrix.name }} ${{ matrix.shard }}
     strategy:
       fail-fast: false
       matrix:
+        name: [containers, kubernetes]
+        # The full suite is too long for one machine's time limit.
+        shard: >-
+          ${{ fromJSON(contains(inputs.e2e-options, '--all')
+          && '["1/3", "2/3", "3/3"]' || '["1/1"]') }}
         include:
           - { name: test, command: cargo test --workspace --locked }
           - { name: check, command: scripts/check --without-tests }
@@ -32,6 +37,10 @@ jobs:
             command: scripts/e2e ${{ inputs.e2e-options }} -m kubernetes
     runs-on: ubuntu-24.04
     timeout-minutes: 180
+    env:
+      # Any other skip is a failure. The recorded histories are not in this repository.
+      MAY_SKIP: cert-manager histories
+      PYTEST_ADDOPTS: --shard=${{ matrix.shard }} --durations=20
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with: { persist-credentials: false }

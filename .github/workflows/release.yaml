@@ -13,7 +13,7 @@ defaults: { run: { shell: bash } }
 jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
-    with: { e2e-options: --all }
+    with: { e2e-options: --all --pull }
 
   archives:
     runs-on: ubuntu-24.04
