@@ -144,3 +144,11 @@ def test_nobody_talks_to_another_user_who_has_taken_the_port_of_the_master(new_u
         assert f"port {port} is in use" in owner.run("ensemble logs")
     finally:
         other.run("kill $(cat pid)")
+
+
+def test_lock_runs_its_command_in_a_new_pid_namespace(tmp_path):
+    """The caller's process group is outside that namespace, so it has no id there."""
+    lock = [cli.build(), "tokenring", f"--timeout={TIMEOUT}", "lock", "--", "echo", "locked"]
+    command = ["unshare", "--pid", "--fork", "--mount-proc", *lock]
+    with cli.up("tokenring", tmp_path):
+        assert subprocess.check_output(command, text=True, timeout=TIMEOUT) == "locked\n"

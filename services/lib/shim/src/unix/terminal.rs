@@ -21,14 +21,13 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitCode};
 
+use nix::unistd::{getpgid, getppid};
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpgid, getppid, kill_process_group, setpgid, waitid,
-};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, setpgid, waitid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 
@@ -130,7 +129,8 @@ pub(crate) fn run_if_terminal_shim() -> Option<ExitCode> {
 
 fn run_shim() -> io::Result<()> {
     let stdin = receive_stdin()?;
-    let caller = getpgid(getppid())?;
+    // A group outside this PID namespace has the id 0, which rustix's `getpgid` can't represent.
+    let caller = Pid::from_raw(getpgid(Some(getppid()))?.as_raw());
     let (gate, gate_end) = UnixStream::pair()?;
     gate.set_nonblocking(true)?;
     let device = File::open("/dev/tty").ok();
@@ -154,8 +154,8 @@ fn run_gate() -> io::Result<()> {
 /// What the command shares with the caller.
 pub(super) struct Terminal {
     stdin: OwnedFd,
-    /// The process group of the caller.
-    caller: Pid,
+    /// The process group of the caller, unless it is outside this PID namespace.
+    caller: Option<Pid>,
     /// The controlling terminal, if there is one.
     device: Option<File>,
     /// A socket to the gate. It never blocks, because the gate may be paused.
@@ -171,7 +171,7 @@ impl Terminal {
         command.arg(GATE_ARGUMENT).args(env::args_os().skip(2)).envs(&launch.environment);
         let child = command.stdin(self.gate_end.try_clone()?).process_group(0).spawn()?;
         if self.stdin.is_terminal() && io::stdout().is_terminal() {
-            self.hand_over(self.caller, Pid::from_child(&child));
+            self.hand_over(self.caller, Some(Pid::from_child(&child)));
         }
         Ok(child)
     }
@@ -197,7 +197,7 @@ impl Terminal {
         let status = waitid(WaitId::Pid(group), options).ok().flatten();
         let signal = status.and_then(|status| status.stopping_signal());
         if signal.is_some_and(|signal| signal != Signal::STOP.as_raw()) {
-            self.hand_over(self.caller, group);
+            self.hand_over(self.caller, Some(group));
             if self.foreground() == Some(group) {
                 // The command may have just been killed.
                 let _ = kill_process_group(group, Signal::CONT);
@@ -207,7 +207,7 @@ impl Terminal {
 
     /// Gives the terminal back to the caller.
     pub(super) fn release(&self, group: Pid) {
-        self.hand_over(group, self.caller);
+        self.hand_over(Some(group), self.caller);
     }
 
     fn foreground(&self) -> Option<Pid> {
@@ -216,7 +216,8 @@ impl Terminal {
 
     /// Moves the terminal from one process group to another. A process outside the foreground group
     /// would be stopped for that, so the shim joins the group for a moment.
-    fn hand_over(&self, from: Pid, to: Pid) {
+    fn hand_over(&self, from: Option<Pid>, to: Option<Pid>) {
+        let Some((from, to)) = from.zip(to) else { return };
         if let Some(device) = self.device.as_ref().filter(|_| self.foreground() == Some(from))
             && setpgid(None, Some(from)).is_ok()
         {
