@@ -21,7 +21,9 @@ def compiled() -> None:
     topology.run(*COMMAND, "--no-run", timeout=topology.BUILD_TIMEOUT)
 
 
-# The fixture `docker` keeps the default ports free.
+# The fixture `docker` keeps the default ports free. Each selection runs many scenarios,
+# which can exceed the default timeout on a slow machine.
+@pytest.mark.timeout(2400, func_only=True)
 @pytest.mark.browser
 @pytest.mark.parametrize(
     "selection",

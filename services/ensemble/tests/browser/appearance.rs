@@ -152,14 +152,15 @@ fn check_forced_colours(page: &Page) {
     let feature = json!([{ "name": "forced-colors", "value": "active" }]);
     page.chromium("Emulation.setEmulatedMedia", &json!({ "features": feature }));
     page.visit("raft");
-    let differ = page.run(
-        "const of = (css, name) => getComputedStyle(document.querySelector(css))[name];
+    page.wait_until(
+        "the open tab and the kinds of messages have their own colors",
+        "if (!document.querySelector('[data-flight=vote].swatch')) return false;
+         const of = (css, name) => getComputedStyle(document.querySelector(css))[name];
          const [tab, flies] = ['borderBottomColor', 'backgroundColor'];
          return of('#tabs [aria-current]', tab) !== of('#tabs a:not([aria-current])', tab)
            && of('[data-flight=vote].swatch', flies) !== of('[data-flight=entry].swatch', flies);",
         &[],
     );
-    assert_eq!(differ, true, "the open tab, and the kinds of messages");
 }
 
 /// Collects the lasting problems of the current view. A drawing needs some frames to follow a new
