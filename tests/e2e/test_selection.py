@@ -20,6 +20,8 @@ def run_pytest(tmp_path):
         command = [sys.executable, "-m", "pytest", "-p", "support", "-rA", ".", *options]
         plugins = {"PYTHONPATH": str(ROOT / "tests/e2e"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
         variables = {**os.environ, **plugins, **environment}
+        # The workflow uses this variable to choose the shard of the outer run.
+        variables.pop("PYTEST_ADDOPTS", None)
         return subprocess.run(
             command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=TIMEOUT
         )
