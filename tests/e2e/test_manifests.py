@@ -72,9 +72,14 @@ def test_certificates_have_the_names_of_all_services_and_peers(overlay_path):
         assert names - set(certificates[secret]["dnsNames"]) == set()
 
 
-@pytest.mark.parametrize("overlay_path", manifests.overlays(), ids=lambda path: path.name)
+# The console stores its own spans directly, and ignores the variable.
+@pytest.mark.parametrize(
+    "overlay_path",
+    [path for path in manifests.overlays() if path.name != "console"],
+    ids=lambda path: path.name,
+)
 @pytest.mark.parametrize(("components", "scheme"), [((), "http"), (("tls",), "https")])
-def test_every_pod_except_the_console_sends_it_spans(overlay_path, components, scheme):
+def test_every_pod_of_a_system_sends_spans_to_the_console(overlay_path, components, scheme):
     console = manifests.render(pathlib.Path("k8s/overlays/console"))
     (config_map,) = manifests.of_kind(console, "ConfigMap")
     for workload in manifests.workloads(manifests.render(overlay_path, *components)):
@@ -83,7 +88,7 @@ def test_every_pod_except_the_console_sends_it_spans(overlay_path, components, s
             for variable in manifests.pod(workload)["containers"][0]["env"]
             if variable["name"] == "ENSEMBLE_CONSOLE_URL"
         ]
-        assert urls == ([] if overlay_path.name == "console" else [f"{scheme}://console:4317"])
+        assert urls == [f"{scheme}://console:4317"]
 
 
 def test_collector_has_the_same_configuration_as_under_compose():
