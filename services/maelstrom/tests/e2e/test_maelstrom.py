@@ -42,7 +42,7 @@ def block(tag: str) -> str:
 @pytest.mark.parametrize("language", ["python", "go", "javascript", "rust"])
 def test_new_node_passes_echo_with_the_printed_commands(tmp_path, language):
     if toolchain := {"go": "go", "javascript": "node"}.get(language):
-        programs.find(toolchain, remedy="install it to test its template")
+        programs.find(toolchain, remedy="run scripts/tools --all")
     printed = run(f"maelstrom new 'my node' --language {language}", tmp_path)
     commands = [line for line in printed.splitlines() if line.startswith("  ")]
     assert "maelstrom test -w echo" in commands[-1]
