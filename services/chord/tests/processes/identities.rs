@@ -34,9 +34,12 @@ async fn node_that_starts_early_waits_for_its_turn_and_gets_the_same_id() {
     ring.run_registry(&[("CHORD_ORDER", &order)]).await;
     ring.nodes.run(2);
     until_logged(&ring.nodes[2], "waiting for the node before this one").await;
+    // During a long wait, a temporary server has the node's port.
+    until_logged(&ring.nodes[2], "serving health checks").await;
     ring.nodes.run(1);
     assert!(ring.assigned(1).await.contains("node_id=24,"));
     assert!(ring.assigned(2).await.contains("node_id=26,"));
+    ring.wait_until_stable().await;
 }
 
 #[tokio::test]

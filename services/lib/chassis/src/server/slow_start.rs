@@ -2,17 +2,22 @@
 //! the process would look dead to `ensemble ps`.
 
 use std::future::{pending, ready};
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
+use crate::base::settings::CommonSettings;
+use crate::base::shutdown::Shutdown;
 use crate::context::Chassis;
 use crate::context::waiting::Waiting;
 use crate::server::services::Services;
 
 /// How long a start may take before the process opens its port to explain it.
 const USUAL_START: Duration = Duration::from_secs(3);
+/// How long the temporary server's open connections may delay the role.
+const GRACE: Duration = Duration::from_millis(200);
 
 impl Chassis {
     /// Runs `work` that the role needs before it can serve, such as a registration. If that takes
@@ -26,28 +31,34 @@ impl Chassis {
         work: impl Future<Output = anyhow::Result<T>>,
         waiting: impl Fn() -> String + Send + Sync + 'static,
     ) -> anyhow::Result<T> {
-        let explaining = async {
-            sleep(USUAL_START).await;
-            let mut services = Services::default().explained_by(move || ready(Some(waiting())));
-            let never_ready = watch::Sender::new(false);
-            services.ready.push(("the process", never_ready.subscribe()));
-            self.without_port().serve(services, pending()).await?;
-            pending().await
-        };
-        tokio::select! {
-            result = work => result,
-            result = explaining => result,
+        let mut work = pin!(work);
+        if let Ok(result) = timeout(USUAL_START, &mut work).await {
+            return result;
         }
+        let mut services = Services::default().explained_by(move || ready(Some(waiting())));
+        let never_ready = watch::Sender::new(false);
+        services.ready.push(("the process", never_ready.subscribe()));
+        let shutdown = Shutdown::default();
+        let server = self.temporary(shutdown.clone()).serve(services, pending());
+        let work = async {
+            let result = work.await;
+            shutdown.request();
+            result
+        };
+        // The role binds the same ports next, so wait until this server has closed them. If it were
+        // only dropped, its tasks would keep the ports until the runtime got around to them.
+        tokio::try_join!(work, server).map(|(value, ())| value)
     }
 
-    fn without_port(&self) -> Self {
+    /// Returns a chassis for a server that can stop without ending the process.
+    fn temporary(&self, shutdown: Shutdown) -> Self {
         Self {
             listener: None,
             ports: self.ports.clone(),
             waiting: Waiting::default(),
-            common: self.common.clone(),
+            common: CommonSettings { grace: GRACE, ..self.common.clone() },
             environment: self.environment.clone(),
-            shutdown: self.shutdown.clone(),
+            shutdown,
             connector: self.connector.clone(),
             events: self.events.clone(),
             traffic: self.traffic.clone(),
