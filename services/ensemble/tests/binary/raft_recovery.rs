@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rustix::process::Signal;
 use serde_json::Value;
 use testing::process::Process;
 
@@ -91,6 +92,32 @@ fn damaged_backup_changes_nothing_and_failed_backup_keeps_the_file() {
     cluster.nodes.kill(1);
     assert!(!cluster.fail(&["--timeout", "0.2", "backup", "file"], 1).contains("--stale"));
     assert_eq!(fs::read(directory.join("file")).unwrap(), good);
+}
+
+#[test]
+fn terminated_backup_leaves_no_temporary_file() {
+    let cluster = RaftCluster::start(1);
+    cluster.nodes[1].signal(Signal::STOP);
+    let directory = cluster.sandbox.path().join("backups");
+    fs::create_dir(&directory).unwrap();
+    let files = || fs::read_dir(&directory).unwrap().count();
+    let mut backup = Process::spawn(&mut cluster.command(&["backup", "backups/file"]));
+    eventually("the temporary file", || (files() == 1).then_some(()));
+    backup.signal(Signal::TERM);
+    assert_eq!((backup.exit_code(), files()), (Some(130), 0));
+}
+
+#[test]
+fn stale_backup_uses_the_newest_copy() {
+    // Two stores stand in for survivors that can't reach each other.
+    let [behind, ahead] = [1, 1].map(RaftCluster::start);
+    ahead.succeed(&["put", "k", "v"]);
+    let endpoints = [behind.nodes.address(1), ahead.nodes.address(1)].join(",");
+    let backup = ["raft", "--endpoints", &endpoints, "--timeout=120", "backup", "file", "--stale"];
+    // A client starts at a random endpoint.
+    for _ in 0..8 {
+        assert!(ahead.sandbox.succeed(&backup).contains("keys: 1"));
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chassis::client::channel::reason;
 use chassis::clock::timeout;
+use chassis::telemetry::Span;
 use clap::Subcommand;
 use command::{Failure, INTERRUPTED, Session};
 use proto::ensemble::raft::v1 as pb;
@@ -15,13 +16,13 @@ use raft::client::{self, Client, Error};
 use raft::storage::{self, Recovered};
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
 use super::backup_file::{Reader, Summary, Writer};
 use super::failure;
 
-/// How many times a backup is attempted. Each attempt uses the next node.
+/// How many times a backup is attempted. Each attempt chooses a node again.
 const ATTEMPTS_LIMIT: u32 = 5;
 /// The least time for a step of a restore that has begun, so that it outlasts an election.
 const STEP_DEADLINE: Duration = Duration::from_secs(60);
@@ -41,7 +42,7 @@ pub(super) enum Backups {
     Backup {
         /// The file to write
         file: PathBuf,
-        /// Accept any node's local copy; this works without a majority until that node restarts
+        /// Use the newest local copy; this works without a majority until the survivors restart
         #[arg(long)]
         stale: bool,
     },
@@ -54,7 +55,7 @@ pub(super) enum Backups {
     Restore {
         /// A file written by `backup` or `etcdctl snapshot save`, from this store or from etcd
         file: PathBuf,
-        /// Discard the store's existing keys and leases
+        /// Discard the store's existing keys; its leases are discarded in any case
         #[arg(long)]
         replace: bool,
     },
@@ -109,30 +110,11 @@ async fn backup(
     stale: bool,
 ) -> Result<(), Failure> {
     let path = session.local_path(path)?;
-    let request = SnapshotRequest { linearizable: !stale };
-    let mut attempts = 0;
-    let writer = loop {
-        let mut writer = Writer::create(path).map_err(file_failure(path))?;
-        let chunks = match client.send_to_any(request).await {
-            // A node that refuses a stale backup says what to do itself.
-            Err(error @ Error::Unavailable(_)) if !stale => {
-                let remedy = if serves_stale_reads(client).await {
-                    "retry, or use --stale if the majority is lost"
-                } else {
-                    "start a majority of the nodes, or use `ensemble raft recover` if it is lost"
-                };
-                return Err(failure("backup")(error).remedy(remedy));
-            }
-            response => response.map_err(failure("backup"))?,
-        };
-        let received = receive(session, chunks, &mut writer).await.map_err(file_failure(path))?;
-        let Transfer::Interrupted(problem) = received else { break writer };
-        attempts += 1;
-        if attempts == ATTEMPTS_LIMIT {
-            let remedy = format!("{} is unchanged, so you can retry", path.display());
-            return Err(Failure::new(format!("the backup failed: {problem}")).remedy(remedy));
-        }
-        session.progress(format!("{problem}; restarting the backup on the next node")).await;
+    // Without a handler, SIGTERM would leave the temporary file behind.
+    let writer = tokio::select! {
+        biased;
+        () = session.interrupted() => return Err(Failure::silent(INTERRUPTED)),
+        writer = download(session, client, path, stale) => writer?,
     };
     session.status("backup: verifying the file").await;
     let summary = spawn_blocking(|| writer.finish()).await?;
@@ -143,10 +125,63 @@ async fn backup(
     Ok(())
 }
 
-async fn serves_stale_reads(client: &Client) -> bool {
+/// Receives a whole backup into a temporary file next to `path`.
+async fn download(
+    session: &Session,
+    client: &Client,
+    path: &Path,
+    stale: bool,
+) -> Result<Writer, Failure> {
+    let request = SnapshotRequest { linearizable: !stale };
+    let mut attempts = 0;
+    loop {
+        let mut writer = Writer::create(path).map_err(file_failure(path))?;
+        let response = if stale && let Some(address) = newest_copy(session, client).await {
+            let choice = format!("{address} has the newest copy among the nodes that serve one");
+            session.progress(choice).await;
+            client.send_to(&address, request).await
+        } else {
+            client.send_to_any(request).await
+        };
+        let chunks = match response {
+            // A node that refuses a stale backup says what to do itself.
+            Err(error @ Error::Unavailable(_)) if !stale => {
+                let probe = client.with_deadline(PROBE_DEADLINE);
+                let remedy = if newest_copy(session, &probe).await.is_some() {
+                    "retry, or use --stale if the majority is lost"
+                } else {
+                    "start a majority of the nodes, or use `ensemble raft recover` if it is lost"
+                };
+                return Err(failure("backup")(error).remedy(remedy));
+            }
+            response => response.map_err(failure("backup"))?,
+        };
+        let received = receive(session, chunks, &mut writer).await.map_err(file_failure(path))?;
+        let Transfer::Interrupted(problem) = received else { return Ok(writer) };
+        attempts += 1;
+        if attempts == ATTEMPTS_LIMIT {
+            let remedy = format!("{} is unchanged, so you can retry", path.display());
+            return Err(Failure::new(format!("the backup failed: {problem}")).remedy(remedy));
+        }
+        session.progress(format!("{problem}; restarting the backup")).await;
+    }
+}
+
+/// Returns the address of the node whose local copy has the highest revision, or `None` if no node
+/// serves stale reads. Any other survivor may lack acknowledged writes that this one has.
+async fn newest_copy(session: &Session, client: &Client) -> Option<String> {
     let read =
         RangeRequest { key: "any".into(), serializable: true, count_only: true, ..<_>::default() };
-    client.with_deadline(PROBE_DEADLINE).send_to_any(read).await.is_ok()
+    let mut revisions = JoinSet::new();
+    for node in session.nodes("raft") {
+        let client = client.clone();
+        let read = read.clone();
+        revisions.spawn(Span::current().scope(async move {
+            let response = client.send_to(&node.address, read).await.ok()?;
+            Some((response.header?.revision, node.address))
+        }));
+    }
+    revisions.join_all().await.into_iter().flatten().max().map(|(_, address)| address)
 }
 
 /// How the stream of a backup has ended.
