@@ -27,7 +27,7 @@ def optimised_images(request) -> None:
 
 def inspect_images() -> dict[str, dict]:
     """The output of `docker image inspect` for each image."""
-    names = sorted(manifests.images())
+    names = sorted(manifests.own_images())
     details = json.loads(topology.run("docker", "image", "inspect", *names))
     return dict(zip(names, details, strict=True))
 
@@ -65,7 +65,7 @@ def test_every_image_is_small_has_labels_and_runs_without_root():
 
 
 def test_every_image_contains_only_its_binary_and_at_most_a_shell():
-    for image in sorted(manifests.images()):
+    for image in sorted(manifests.own_images()):
         files, owners = set(), {}
         for layer in layers(image):
             with tarfile.open(fileobj=io.BytesIO(layer)) as archive:

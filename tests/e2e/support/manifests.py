@@ -61,11 +61,15 @@ def versions() -> list[str]:
 
 
 @functools.cache
-def images() -> set[str]:
-    """The images that scripts/images builds, and the public ones of the collector profile."""
+def own_images() -> set[str]:
+    """The images that scripts/images builds."""
+    return set(topology.run("scripts/images", "--no-build").split())
+
+
+def public_images() -> set[str]:
+    """The images that the collector profile pulls."""
     profile = (topology.ROOT / "docker/shared.yaml").read_text()
-    public = re.findall(r"(?:FROM|image:) (\S+)", profile)
-    return {*topology.run("scripts/images", "--no-build").split(), *public}
+    return set(re.findall(r"(?:FROM|image:) (\S+)", profile))
 
 
 def problems(resources: list[dict], releases: list[str]) -> list[str]:
@@ -267,7 +271,7 @@ def container_problems(container: dict) -> list[str]:
     found += [
         f"{key} is not {value}" for key, value in HARDENED.items() if security.get(key) != value
     ]
-    if container["image"] not in images():
+    if container["image"] not in own_images() | public_images():
         found.append(f"{container['image']} is not in any Compose file")
     if "memory" not in container.get("resources", {}).get("limits", {}):
         found.append("there is no memory limit")
