@@ -36,6 +36,7 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
     page.visit("raft");
     page.click("#simulate");
     page.expect_text("#sentence", "n1, n2, n3, n4 and n5 start");
+    follow_link_while_the_address_is_due(page);
     let mut problems = String::new();
     for simulation in catalog::simulations() {
         step_through_lesson(page, &address, simulation, &mut problems);
@@ -55,6 +56,22 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
 
 fn open(page: &Page, address: &str, system: &str, fragment: &str) {
     student::open(page, &format!("http://{address}/simulate/{system}"), fragment);
+}
+
+/// After a redraw, a timer saves the position in the address. This fires that timer just after a
+/// link has changed the address, before the page has heard of the change.
+fn follow_link_while_the_address_is_due(page: &Page) {
+    let follow = "const [original, timers] = [setTimeout, []];
+                  window.setTimeout = (timer) => void timers.push(timer);
+                  dispatchEvent(new Event('resize'));
+                  queueMicrotask(() => {
+                    window.setTimeout = original;
+                    location.hash = 'lesson=election';
+                    timers.forEach((timer) => timer());
+                    arguments[0]([timers.length > 0, location.hash]);
+                  });";
+    page.expect("body:not([data-loading])");
+    assert_eq!(page.run_async(follow, &[]), json!([true, "#lesson=election"]));
 }
 
 fn sentence(page: &Page) -> String {

@@ -215,10 +215,11 @@ class Page {
       isFinished && lesson.name && finish(`${this.simulation.system}/${lesson.name}`);
     if (isNewlyFinished || this.runNumber !== runNumber) this.listLessons();
     this.runNumber = runNumber;
-    this.addressTimer = setTimeout(
-      () => history.replaceState(null, "", this.fragment),
-      ADDRESS_DELAY_MS,
-    );
+    const { hash } = location;
+    this.addressTimer = setTimeout(() => {
+      // A link or the Back button changes the address some time before `hashchange` fires.
+      if (location.hash === hash) history.replaceState(null, "", this.fragment);
+    }, ADDRESS_DELAY_MS);
   }
 
   async copyLink() {
