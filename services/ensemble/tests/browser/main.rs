@@ -1,10 +1,10 @@
 //! Tests the console's page in a real browser against real processes.
 //!
-//! All scenarios share one Chromium instance and run one after another. First, each system runs
-//! alone. The remaining scenarios share one cluster, which is healed before each of them starts its
-//! own console. `scripts/e2e` runs them but `cargo test` does not, because they take minutes and
-//! need Chromium and axe-core from `scripts/tools`. To run or skip the scenarios whose names
-//! contain WORD:
+//! All scenarios share one Chromium instance and run one after another. Those of a single system,
+//! the simulator, Maelstrom and the site come first. The others share one cluster, which is healed
+//! before each of them starts its own console. `scripts/e2e` runs them but `cargo test` does not,
+//! because they take minutes and need Chromium and axe-core from `scripts/tools`. To run or
+//! skip the scenarios whose names contain WORD:
 //!
 //!     cargo test --workspace --test browser [-- [--skip] WORD…]
 
@@ -41,7 +41,7 @@ use crate::page::Page;
 
 type Scenario = fn(&mut Topology, &mut Page);
 
-const SCENARIOS: [(&str, Scenario); 11] = [
+const SCENARIOS: [(&str, Scenario); 10] = [
     ("every_view_is_readable_and_accessible_on_every_screen", appearance::test),
     ("overview_shows_all_processes_and_injects_faults_by_keyboard", overview::test),
     ("page_recovers_from_cut_responses_and_a_restart", outage::test),
@@ -49,12 +49,12 @@ const SCENARIOS: [(&str, Scenario); 11] = [
     ("raft_view_runs_commands_and_replays_elections", raft::test),
     ("chord_view_draws_lookups_with_exact_64_bit_ids", chord::test),
     ("tasks_view_filters_tasks_follows_output_and_edits_schedules", tasks::test),
-    ("simulator_steps_through_lessons_and_takes_actions", simulator::test),
     ("stale_views_are_not_drawn_as_violations", stale_views::test),
     ("untrusted_text_never_becomes_markup", untrusted::test),
     ("login_requires_the_token", session::test),
 ];
 
+const SIMULATOR: &str = "simulator_steps_through_lessons_and_takes_actions";
 const MAELSTROM: &str = "maelstrom_page_partitions_nodes_and_its_report_draws_messages";
 /// These need what `scripts/site` writes.
 const SITE_IN_CHROMIUM: &str = "site_runs_the_lessons_in_chromium";
@@ -65,7 +65,7 @@ fn main() -> ExitCode {
     let skips = words.extract_if(.., |word| word == "--skip").count() > 0;
     let of_system = |system| format!("one_screen_starts_uses_and_breaks_{system}");
     let mut names: Vec<_> = catalog::PANELS.iter().map(|panel| of_system(panel.system)).collect();
-    names.extend([MAELSTROM, SITE_IN_CHROMIUM, SITE_IN_FIREFOX].map(str::to_owned));
+    names.extend([SIMULATOR, MAELSTROM, SITE_IN_CHROMIUM, SITE_IN_FIREFOX].map(str::to_owned));
     names.extend(SCENARIOS.map(|(name, _)| name.to_owned()));
     for word in &words {
         assert!(names.iter().any(|name| name.contains(word)), "{word} matches none of {names:?}");
@@ -79,6 +79,9 @@ fn main() -> ExitCode {
         if is_wanted(&name) {
             results.push(run(&name, || systems::test(&mut page, system)));
         }
+    }
+    if is_wanted(SIMULATOR) {
+        results.push(run(SIMULATOR, || simulator::test(&mut page)));
     }
     if is_wanted(MAELSTROM) {
         results.push(run(MAELSTROM, || maelstrom::test(&mut page)));

@@ -6,8 +6,8 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::appearance::{assert_nodes_are_whole, inspect};
-use crate::cluster::Topology;
 use crate::page::{Page, keys};
+use crate::sandbox::Sandbox;
 use crate::student;
 
 /// Returns the picture, the question and the choices that a reader would have to scroll to.
@@ -29,9 +29,12 @@ const IS_IN_SIGHT: &str = "
     const { left, top } = part.getBoundingClientRect();
     return part.contains(document.elementFromPoint(left + 10, top + 5));";
 
-pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.start_console(&[]);
-    let address = cluster.console.address.clone();
+pub(crate) fn test(page: &mut Page) {
+    // One live node is enough for the link to the simulator. The shared cluster would take more
+    // processor time than the browser throughout this long scenario.
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["raft", "--nodes", "1"]);
+    let address = format!("127.0.0.1:{}", sandbox.console[0]);
     page.open(&address);
     page.visit("raft");
     page.click("#simulate");
@@ -48,10 +51,11 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
     draw_the_cut(page, &address);
     page.allowed_errors.push("status of 422");
     student::test(page, &|system| format!("http://{address}/simulate/{system}"));
-    open_failed_test(cluster, page, &address);
+    open_failed_test(&sandbox, page, &address);
     reject_hostile_links(page, &address);
     export(page, &address);
     draw_by_default(page);
+    page.assert_no_errors();
 }
 
 fn open(page: &Page, address: &str, system: &str, fragment: &str) {
@@ -218,8 +222,8 @@ fn take_over(page: &Page, address: &str) {
     page.run("localStorage.clear();", &[]);
 }
 
-fn open_failed_test(cluster: &Topology, page: &Page, address: &str) {
-    let output = cluster.sandbox.run(&["test", "raft", "--bug", "read-locally"]);
+fn open_failed_test(sandbox: &Sandbox, page: &Page, address: &str) {
+    let output = sandbox.run(&["test", "raft", "--bug", "read-locally"]);
     let text = String::from_utf8_lossy(&output.stdout);
     let fragment = text.split_once("/simulate/raft#").and_then(|(_, rest)| rest.lines().next());
     open(page, address, "raft", fragment.expect("the test prints a link"));
