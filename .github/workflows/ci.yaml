@@ -23,7 +23,8 @@ jobs:
       fail-fast: false
       matrix:
         name: [containers, kubernetes]
-        # The full suite is too long for one machine's time limit.
+        # The full suite is too long for one machine's time limit. On two busy cores, the tests of
+        # the longest shard took 65 minutes, after 35 minutes of builds.
         shard: >-
           ${{ fromJSON(contains(inputs.e2e-options, '--all')
           && '["1/3", "2/3", "3/3"]' || '["1/1"]') }}
