@@ -1,3 +1,3 @@
 # shellcheck shell=bash
 # scripts/bench reads this file. The part `site` measures what this command writes.
-scripts/site
+ENSEMBLE=${CARGO_TARGET_DIR:-$PWD/target}/release/ensemble scripts/site
