@@ -49,7 +49,7 @@ static void *client(void *unused) {
   for (int i = 0; i < window; i++) send_request(socket);
   long replies = 0;
   char text[64];
-  for (double end = now() + seconds; replies % 64 || now() < end; replies++) {
+  for (double end = now() + seconds; now() < end; replies++) {
     check(zmq_recv(socket, text, sizeof text, 0) != 0, "an empty frame");
     check(zmq_recv(socket, text, sizeof text, 0) != 10, "a reply");
     send_request(socket);
