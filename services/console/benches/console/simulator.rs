@@ -12,6 +12,8 @@ use tokio::net::TcpListener;
 use tokio::task::spawn_blocking;
 
 const EVENTS: u64 = 10_000;
+/// Some algorithms accept more nodes, but only if other parameters change too.
+const MAX_NODES: u64 = 64;
 const PLAYING_MS: u64 = 5_000;
 
 /// Waits until the run is shown. Returns the milliseconds since the page was requested.
@@ -93,11 +95,12 @@ pub(super) async fn measure() -> anyhow::Result<Section> {
     let server = tokio::spawn(page::serve(listener, simulator_ui::routes(&console::simulations())));
     let section = spawn_blocking(move || {
         let browser = Browser::start(BrowserKind::Chromium);
-        let about = format!("each algorithm with its most nodes, at event {EVENTS} or its last");
+        let about = format!("each algorithm with many nodes, at event {EVENTS} or its last");
         let mut section = Section::new(format!("Simulator: {about}"), "");
         for simulation in catalog::simulations() {
             let nodes = simulation.parameters().into_iter().find(|each| each.name == "nodes");
-            let script = nodes.map_or("setup".into(), |nodes| format!("setup nodes={}", nodes.max));
+            let nodes = nodes.map(|nodes| nodes.max.min(MAX_NODES));
+            let script = nodes.map_or("setup".into(), |nodes| format!("setup nodes={nodes}"));
             let link = simulator_ui::link(address, simulation.system, Some(("run", &script)));
             browser.go_to(&format!("{link}&at={EVENTS}"));
             let name = |what| format!("{} ({script}): {what}", simulation.system);
