@@ -147,12 +147,17 @@ impl RaftCluster {
         poll(&self.nodes, POLL_INTERVAL, attempt).await
     }
 
+    /// Transfers leadership to this node. A leader abandons a transfer after an election timeout,
+    /// which may be too short for a node with a slow disk, so this retries.
     pub(super) async fn make_leader(&self, node: usize) -> anyhow::Result<()> {
-        let leader = self.agreed_leader().await?;
         let target = member_id(&self.connections[&node].status().await?);
-        self.connections[&leader].move_leader(target).await?;
-        ensure!(self.agreed_leader().await? == node, "node {node} did not become the leader");
-        Ok(())
+        let attempt = async || {
+            let leader = self.agreed_leader().await?;
+            self.connections[&leader].move_leader(target).await?;
+            ensure!(self.agreed_leader().await? == node, "node {node} did not become the leader");
+            Ok(())
+        };
+        poll(&self.nodes, POLL_INTERVAL, attempt).await
     }
 
     /// Waits until the nodes agree, and returns their term, which each election increments.
