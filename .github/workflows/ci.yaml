@@ -1,5 +1,5 @@
-# Runs the steps of .ci/run side by side for every change, and fault tests on macOS and Windows for
-# every change to main.
+# Runs the steps of .ci/run and the ignored Rust tests side by side for every change, and fault
+# tests on macOS and Windows for every change to main.
 name: ci
 
 on:
