@@ -16,7 +16,7 @@ use super::cluster::{ALL_NODES, Kind, NODES, RaftCluster};
 use super::connection::Connection;
 use super::{Cli, Schedule};
 
-/// Filling both stores takes several minutes, and the whole benchmark must end within an hour.
+/// Unlike the other parts, this one is not repeated, because filling both stores takes minutes.
 const RUNS: usize = 1;
 const VALUE_BYTES: usize = 1000;
 const READ_DEADLINE: Duration = Duration::from_secs(1);
