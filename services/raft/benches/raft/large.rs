@@ -16,8 +16,6 @@ use super::cluster::{ALL_NODES, Kind, NODES, RaftCluster};
 use super::connection::Connection;
 use super::{Cli, Schedule};
 
-/// Unlike the other parts, this one is not repeated, because filling both stores takes minutes.
-const RUNS: usize = 1;
 const VALUE_BYTES: usize = 1000;
 const READ_DEADLINE: Duration = Duration::from_secs(1);
 const READ_INTERVAL: Duration = Duration::from_millis(10);
@@ -50,7 +48,7 @@ pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec
         }
         Ok(results)
     };
-    let [ours, baseline] = alternate([Kind::Ours, Kind::Etcd], RUNS, run).await?;
+    let [ours, baseline] = alternate([Kind::Ours, Kind::Etcd], schedule.runs, run).await?;
 
     let data_mib = (keys * (key(0).len() + VALUE_BYTES) as u64) as f64 / f64::from(1 << 20);
     let title = format!("{} keys of 1 kB, {} MiB", number(keys as f64), number(data_mib));

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use testing::bench::figures::{Figure, Section};
 use testing::bench::rounds::alternate;
 
@@ -46,9 +46,8 @@ pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> Result<Vec<Section
             section.add(Figure::of_rounds(name, "per second", &rates[0], &rates[1]));
         }
         for cluster in clusters {
-            if cluster.agreed_leader().await? != 1 {
-                section.note(format!("{}: the leader changed meanwhile", cluster.kind.name()));
-            }
+            let is_same = cluster.agreed_leader().await? == 1;
+            ensure!(is_same, "{}: the leader changed during the run", cluster.kind.name());
         }
         sections.push(section);
     }
