@@ -31,6 +31,9 @@ pub fn send_during<A>(
     let waiting = "waits until the registry is up and no live process has its id; see `ensemble \
                    pipeline members`";
     let services = Services::default().ready_while(is_ready.subscribe(), waiting.to_owned());
+    // Every future that wraps `work` reserves room for it again. In an unoptimized build, those
+    // copies would overflow the main thread's stack on Windows.
+    let work = Box::pin(work);
     let work = async move {
         let Some(registry) = registry else { return work.await };
         let mut registration = None;

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit, test_kill_process,
+};
 use serde_json::Value;
 use tempfile::TempDir;
 use testing::process::{Process, free_port, is_free};
@@ -76,8 +78,16 @@ pub(crate) fn assert_success(arguments: &[&str], output: Output) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
+/// Limits the main thread of every child process to the 1 MiB of stack that it has on Windows.
+/// Linux's default of 8 MiB would hide an overflow.
+fn limit_stack_as_on_windows() {
+    let limit = Rlimit { current: Some(1 << 20), ..getrlimit(Resource::Stack) };
+    setrlimit(Resource::Stack, limit).expect("a lower limit");
+}
+
 impl Sandbox {
     pub(crate) fn new() -> Self {
+        limit_stack_as_on_windows();
         let directory = tempfile::tempdir().expect("a directory");
         Self {
             directory,
