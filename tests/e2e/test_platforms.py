@@ -59,7 +59,7 @@ class Host:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
-                timeout=120,
+                timeout=300,
             )
             log.seek(0)
             output = log.read()
@@ -113,8 +113,11 @@ def wine() -> Wine:
 @pytest.fixture(scope="module")
 def windows_program(wine) -> pathlib.Path:
     """Builds `ensemble` for Windows."""
-    build = ["cargo", "build", "--locked", "--package", "ensemble", "--target", WINDOWS]
-    topology.run(*build, timeout=BUILD_TIMEOUT)
+    build = ["cargo", "rustc", "--locked", "--package", "ensemble", "--target", WINDOWS]
+    # Wine copies the whole program into each new process unless its sections are aligned to pages.
+    # That is too slow for the job runner, which starts several processes for each task.
+    aligned = ["--bin", "ensemble", "--", "-C", "link-arg=-Wl,--file-alignment=4096"]
+    topology.run(*build, *aligned, timeout=BUILD_TIMEOUT)
     return (ROOT / "target" / WINDOWS / "debug/ensemble.exe").resolve()
 
 
@@ -156,8 +159,9 @@ def processes_with(argument: str) -> set[str]:
 
 
 @pytest.mark.timeout(BUILD_TIMEOUT, func_only=True)
-def test_release_links_for_macos():
-    topology.run("scripts/release", "macos-arm64", "macos-x86_64", timeout=BUILD_TIMEOUT)
+@pytest.mark.parametrize("platform", ["macos-arm64", "macos-x86_64"])
+def test_release_links_for_macos(platform):
+    topology.run("scripts/release", platform, timeout=BUILD_TIMEOUT)
 
 
 @pytest.mark.timeout(BUILD_TIMEOUT, func_only=True)
@@ -200,9 +204,13 @@ def test_overlay_works_with_one_host_on_windows_and_one_on_linux(windows, linux)
 def test_system_starts_and_passes_its_fault_test_on_windows(windows, system):
     with windows.running(system):
         windows.run("health")
-    # Wine 8 may never free the UDP port of a process that is killed while it sends or receives.
-    faults = ["--without-faults"] if system == "transfer" else []
-    windows.run("test", system, "--quick", *faults)
+    options = {
+        # At the default rate, Wine starts processes so slowly that leases expire without a fault.
+        "tasks": ["--clients=2", "--rate=2"],
+        # Wine 8 may never free the UDP port of a process that is killed while it sends or receives.
+        "transfer": ["--without-faults"],
+    }
+    windows.run("test", system, "--quick", *options.get(system, []))
 
 
 def test_task_ends_with_all_its_child_processes_on_windows(windows):

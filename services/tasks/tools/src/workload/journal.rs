@@ -24,16 +24,18 @@ const COMMAND: &str = r#"
         sleep 0.02
     fi
     log end"#;
-/// The same for `cmd.exe`, which cannot share a file that it writes, and waits by pinging.
+/// The same for `cmd.exe`, which cannot share a file that it writes, and waits by pinging. The
+/// space before `>>` keeps the attempt's number from being read as a file handle. Parentheses would
+/// do that too, but Wine 8 does not redirect their output.
 const CMD_COMMAND: &str = concat!(
-    r#"(echo %NAME% start %TASK_ATTEMPT%)>>"%DIRECTORY%\%NAME%""#,
-    r#" & (echo attempt %TASK_ATTEMPT%)& ping -n %PINGS% 127.0.0.1 >nul"#,
-    r#" & (echo %NAME% end %TASK_ATTEMPT%)>>"%DIRECTORY%\%NAME%""#,
+    r#"echo %NAME% start %TASK_ATTEMPT% >>"%DIRECTORY%\%NAME%""#,
+    r#" & echo attempt %TASK_ATTEMPT%& ping -n %PINGS% 127.0.0.1 >nul"#,
+    r#" & echo %NAME% end %TASK_ATTEMPT% >>"%DIRECTORY%\%NAME%""#,
 );
 /// The command of a task for all workers, whose line has the name of its worker.
 const BROADCAST: &str =
     r#"[ ! -O "$DIRECTORY" ] || echo "$NAME $TASK_WORKER" >> "$DIRECTORY/journal""#;
-const CMD_BROADCAST: &str = r#"(echo %NAME% %TASK_WORKER%)>>"%DIRECTORY%\%NAME%-%TASK_WORKER%""#;
+const CMD_BROADCAST: &str = r#"echo %NAME% %TASK_WORKER% >>"%DIRECTORY%\%NAME%-%TASK_WORKER%""#;
 
 /// The directory with the journal of one run. Workers in containers cannot reach it.
 pub(super) struct Journal(PathBuf);
