@@ -14,6 +14,13 @@ def test_system_starts_in_its_directory_and_passes_the_demo(containers, system):
     print(topology.run(*demo, TASKS_TOKEN="a token for this test"))
 
 
+# The fixture `docker` keeps the default ports free.
+def test_all_systems_run_side_by_side_as_processes(docker, tmp_path):
+    with cli.up("all", tmp_path):
+        for system in topology.SYSTEMS:
+            cli.ensemble(system, "status", "--timeout=60")
+
+
 @pytest.mark.smoke
 @pytest.mark.parametrize("system", topology.SYSTEMS)
 def test_topology_has_its_own_console_image_and_mounts_no_files(system):

@@ -206,10 +206,11 @@ fn up_and_ps_say_that_the_cluster_is_an_older_build() {
 #[test]
 fn every_system_has_a_status_that_fails_without_a_node() {
     let sandbox = Sandbox::new();
-    sandbox.succeed(&["up", "all", "--detach", "--timeout=200"]);
-    let ps = sandbox.ps();
-    let services = ps["services"].as_array().expect("a list");
+    // One system at a time, because all of them beside other tests would overload a single core.
     for system in catalog::PANELS.iter().map(|panel| panel.system) {
+        sandbox.succeed(&["up", system, "--detach", "--timeout=200"]);
+        let ps = sandbox.ps();
+        let services = ps["services"].as_array().expect("a list");
         let is_node = |service: &&serde_json::Value| {
             command::is_of_system(service["role"].as_str().expect("a role"), system)
         };
@@ -221,8 +222,8 @@ fn every_system_has_a_status_that_fails_without_a_node() {
         let last = nodes.last().expect("a node")["service"].as_str().expect("a name");
         sandbox.succeed(&["stop", last]);
         sandbox.fail(&[system, "status"], 1);
+        assert!(sandbox.succeed(&["down", "all"]).starts_with("stopped after"));
     }
-    assert!(sandbox.succeed(&["down", "all"]).starts_with("stopped after"));
 }
 
 #[test]
