@@ -10,9 +10,10 @@ from support import topology
 
 # `--workspace` selects the same features as `cargo test`, so that nothing is compiled again.
 COMMAND = ["cargo", "test", "--locked", "--workspace", "--test", "browser"]
-# The scenarios that open each page once: that of each system, the other views, the simulator and
-# the login.
-EACH_PAGE = ["one_screen", "every_view", "simulator", "login"]
+# The scenarios that open each page once.
+EACH_PAGE = ["each_page", "login"]
+# The scenarios that use and break each system, and check the layout at every screen size.
+EACH_SYSTEM = ["one_screen", "every_view"]
 
 
 @pytest.fixture
@@ -29,7 +30,8 @@ def compiled() -> None:
     "selection",
     [
         pytest.param(EACH_PAGE, id="each-page", marks=pytest.mark.smoke),
-        pytest.param(["--skip", "site", *EACH_PAGE], id="other-scenarios"),
+        pytest.param(EACH_SYSTEM, id="each-system"),
+        pytest.param(["--skip", "site", *EACH_PAGE, *EACH_SYSTEM], id="other-scenarios"),
     ],
 )
 def test_console_works_in_chromium(docker, compiled, selection):

@@ -54,6 +54,7 @@ const SCENARIOS: [(&str, Scenario); 10] = [
     ("login_requires_the_token", session::test),
 ];
 
+const EACH_PAGE: &str = "each_page_opens_without_errors";
 const SIMULATOR: &str = "simulator_steps_through_lessons_and_takes_actions";
 const MAELSTROM: &str = "maelstrom_page_partitions_nodes_and_its_report_draws_messages";
 /// These need what `scripts/site` writes.
@@ -65,7 +66,9 @@ fn main() -> ExitCode {
     let skips = words.extract_if(.., |word| word == "--skip").count() > 0;
     let of_system = |system| format!("one_screen_starts_uses_and_breaks_{system}");
     let mut names: Vec<_> = catalog::PANELS.iter().map(|panel| of_system(panel.system)).collect();
-    names.extend([SIMULATOR, MAELSTROM, SITE_IN_CHROMIUM, SITE_IN_FIREFOX].map(str::to_owned));
+    names.extend(
+        [EACH_PAGE, SIMULATOR, MAELSTROM, SITE_IN_CHROMIUM, SITE_IN_FIREFOX].map(str::to_owned),
+    );
     names.extend(SCENARIOS.map(|(name, _)| name.to_owned()));
     for word in &words {
         assert!(names.iter().any(|name| name.contains(word)), "{word} matches none of {names:?}");
@@ -74,6 +77,12 @@ fn main() -> ExitCode {
     let is_wanted = |name: &str| words.is_empty() || matches(name) != skips;
     let mut page = Page::start(BrowserKind::Chromium);
     let mut results = Vec::new();
+    if is_wanted(EACH_PAGE) {
+        results.push(run(EACH_PAGE, || {
+            systems::smoke_test(&mut page);
+            simulator::smoke_test(&mut page);
+        }));
+    }
     for system in catalog::PANELS.iter().map(|panel| panel.system) {
         let name = of_system(system);
         if is_wanted(&name) {

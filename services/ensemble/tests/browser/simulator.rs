@@ -29,6 +29,20 @@ const IS_IN_SIGHT: &str = "
     const { left, top } = part.getBoundingClientRect();
     return part.contains(document.elementFromPoint(left + 10, top + 5));";
 
+/// Opens the page of each algorithm. Unlike [`test`], this is short enough to run for every change.
+pub(crate) fn smoke_test(page: &mut Page) {
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["console"]);
+    let address = format!("127.0.0.1:{}", sandbox.console[0]);
+    page.open(&address);
+    for simulation in catalog::simulations() {
+        open(page, &address, simulation.system, "run=setup");
+        page.expect("#scene [data-node]");
+        page.expect_gone("#error");
+        page.assert_no_errors();
+    }
+}
+
 pub(crate) fn test(page: &mut Page) {
     // One live node is enough for the link to the simulator. The shared cluster would take more
     // processor time than the browser throughout this long scenario.

@@ -27,7 +27,8 @@ const ALL_SERVE: &str = "
     return document.querySelectorAll('.chip[data-health=serving]:not([data-faulty])').length
       === arguments[0];";
 
-pub(crate) fn test(page: &mut Page, system: &str) {
+/// Starts a system from the console, which then opens the system's page.
+fn start(page: &mut Page, system: &str) -> Sandbox {
     let mut sandbox = Sandbox::new();
     sandbox.up(&["console"]);
     page.open(&format!("127.0.0.1:{}", sandbox.console[0]));
@@ -35,6 +36,26 @@ pub(crate) fn test(page: &mut Page, system: &str) {
     page.click(&format!("[data-start={system}]"));
     page.expect(&format!("main[data-view={system}] .action"));
     wait_until_all_serve(&sandbox, page);
+    sandbox
+}
+
+/// Opens the pages of each system and sends it one request. Unlike [`test`], this is short enough
+/// to run for every change.
+pub(crate) fn smoke_test(page: &mut Page) {
+    for system in catalog::PANELS.iter().map(|panel| panel.system) {
+        let _sandbox = start(page, system);
+        page.expect("#drawing svg [data-node]");
+        succeed(&format!("the first action of {system}"), || run_action(page, 1));
+        page.visit("traces");
+        page.expect("#trace-list a");
+        page.visit("guarantees");
+        page.expect("#guarantees .tag");
+        page.assert_no_errors();
+    }
+}
+
+pub(crate) fn test(page: &mut Page, system: &str) {
+    let sandbox = start(page, system);
     use_overview(page, system);
     run_examples(page);
     let actions = page.count(".action");
