@@ -1,6 +1,6 @@
 //! The multicast invariants. Nothing is stored on disk, so a group that loses a majority's state
 //! can violate Total Order. With `may_forget=1`, such a run continues under a weaker rule: the
-//! running nodes must still agree, unless a node was added.
+//! running nodes must still agree and deliver each text only once, unless a node was added.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
@@ -157,7 +157,8 @@ impl Invariants {
     pub(crate) fn broken_assumption(&self, invariant: Invariant) -> Option<String> {
         let text = "The multicast stores nothing on disk, so it assumes that a majority of the \
                     nodes keeps its state, but too many nodes crashed in this run";
-        (invariant == TOTAL_ORDER && self.has_forgotten).then(|| text.to_owned())
+        ([TOTAL_ORDER, INTEGRITY].contains(&invariant) && self.has_forgotten)
+            .then(|| text.to_owned())
     }
 
     /// Handles a violation that may be explained by lost state.
@@ -301,8 +302,13 @@ impl Invariants {
             let text = || labels::post(post);
             require!(clients.has_sent(post), INTEGRITY, "No client has sent {}", text());
             let before = self.process(node).sequences.insert(post.author, post.sequence);
-            let is_next = before < Some(post.sequence);
-            require!(is_next, INTEGRITY, "{node} delivers {} twice, or after a later text", text());
+            if before >= Some(post.sequence) {
+                let reason = format!("{node} delivers {} twice, or after a later text", text());
+                // Initial members that have all crashed take a retry for a new text, even if a node
+                // that was added has already delivered it.
+                let is_forgotten = self.is_state_lost && self.has_grown;
+                self.report_unless_forgotten(INTEGRITY.violated(reason), is_forgotten)?;
+            }
             let latest = self.sequences.entry(post.author).or_default();
             *latest = post.sequence.max(*latest);
         }

@@ -121,7 +121,7 @@ impl Model for MulticastModel {
         ),
         Parameter::advanced(
             "may_forget",
-            "Total Order ignores texts that were lost with a majority's state, 0 or 1",
+            "The invariants ignore texts that were lost with a majority's state, 0 or 1",
             [0, 0, 1],
         ),
     ];

@@ -1,7 +1,7 @@
 //! The tests that every model has, plus scenarios for a group that has grown.
 
 use multicast_model::{MulticastModel, SIMULATION};
-use multicast_protocol::Phase;
+use multicast_protocol::{Phase, Timestamp};
 use protocol::Protocol as _;
 use simulator::{Run, Stop};
 
@@ -104,4 +104,21 @@ fn initial_members_that_restart_behind_a_partition_are_the_only_group() -> Resul
         group.execute("restart n3")?;
     }
     group.execute("recover")
+}
+
+/// All nodes but n1 deliver the text, so its client gets no confirmation. The new group has never
+/// seen the text, and the other nodes must deliver whatever that group has delivered.
+#[test]
+fn retry_is_delivered_again_after_all_initial_members_restart() -> Result<(), Stop> {
+    let mut group = grown()?;
+    group.execute("partition n4 to n1; request n1 client 99 send hello; run 10ms")?;
+    group.execute("partition n1 n2 n3; restart n1 n2 n3; run 1s")?;
+    group.execute("request n1 client 99 retry; run 100ms; recover")?;
+
+    let deliveries = group.cluster().nodes().map(|(_, node)| {
+        let posts = node.history().after(Timestamp::ZERO).flat_map(|batch| batch.posts.iter());
+        posts.filter(|post| post.author == 99).count()
+    });
+    assert_eq!(deliveries.collect::<Vec<_>>(), [1, 1, 1, 2, 2, 2, 2]);
+    Ok(())
 }

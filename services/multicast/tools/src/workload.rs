@@ -57,7 +57,11 @@ const DEFAULT: Workload = Workload {
             "A node that rejoins receives only the last 1 MiB of messages, and reports a gap to \
              its watches",
         ),
-        ("multicast/fifo-order", "A node detects retries from the last 1,000 authors"),
+        (
+            "multicast/fifo-order",
+            "A node detects retries from the last 1,000 authors, as long as the group keeps its \
+             state",
+        ),
         ("multicast/integrity", "None"),
         ("multicast/availability", "After a pause of at most 10 s"),
         (
