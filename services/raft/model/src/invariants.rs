@@ -33,7 +33,8 @@ const COMPLETENESS: Invariant = Invariant::new(
 );
 pub(crate) const STATE_MACHINE_SAFETY: Invariant = Invariant::new(
     "State Machine Safety",
-    "All nodes commit the same entry at an index, keep it, and report the same changes in order.",
+    "All nodes commit the same entry at an index, keep it from that term on, and report the same \
+     changes in order.",
 );
 
 // The rules of a node.
@@ -404,7 +405,12 @@ impl Invariants {
             self.counts.count("overwritten entries");
             self.overwritten.insert(entry.id());
             require!(!leads, APPEND_ONLY, "leader {node} overwrites {}", describe(&entry));
-            if let Some(committed) = self.committed.get(&index).filter(|seen| seen.fact.0 == entry)
+            // A leader from before the term of the commit may lack the entry (§5.4.3). Only nodes
+            // that the commit did not count can still follow it, and they may lose their copies.
+            if let Some(committed) = self.committed.get(&index)
+                && let (committed_entry, commit_term) = &committed.fact
+                && *committed_entry == entry
+                && *commit_term <= disk.term
             {
                 let by = committed.node;
                 let reason =

@@ -2,7 +2,7 @@
 
 use protocol::NodeId;
 use raft_model::{RaftModel, SIMULATION};
-use raft_protocol::Config;
+use raft_protocol::{Config, Index};
 use simulator::{Lesson, Run, Stop};
 
 simulator::model_tests!(SIMULATION);
@@ -92,6 +92,26 @@ fn run_without_the_preconditions_of_a_guarantee_violates_nothing() {
     assert_eq!(violated("jitter=0 election_max=150; recover"), None);
     let twice = "request n1 put x 1; request n2 put x 1; request n1 add n9; recover";
     assert_eq!(violated(&format!("{ELECTION}; {twice}")), None);
+}
+
+/// n2 wins term 4 without the entry from term 3, which n4 then commits in term 5 with n3 and n5.
+/// n1 hears only from n2, and so gives up its copy of that entry until the partition heals.
+#[test]
+fn deposed_leader_may_overwrite_a_copy_that_the_commit_did_not_count() -> Result<(), Stop> {
+    let setup = "textbook latency=1 jitter=0 election_min=1000 election_max=2000";
+    let mut run = Run::<RaftModel>::start(setup)?;
+    run.execute("log n1 1 3; log n2 1 2; log n3 1; log n4 1 3; log n5 1; term 3")?;
+    run.execute("partition n1; fire n2 Election; run 2ms; partition n2")?;
+    run.execute("fire n4 Election; run 10ms; request n4 put x 1; run 10ms")?;
+    run.execute("heal; partition n1 n2; run 100ms")?;
+
+    let terms_of_entry_2 = |run: &Run<RaftModel>| -> Vec<_> {
+        run.cluster().nodes().map(|(_, raft)| raft.entry(Index(2)).unwrap().term.0).collect()
+    };
+    assert_eq!(terms_of_entry_2(&run), [2, 2, 3, 3, 3]);
+    run.execute("heal; run 500ms")?;
+    assert_eq!(terms_of_entry_2(&run), [3; 5]);
+    Ok(())
 }
 
 /// The leader n1 is isolated, and clients read there after each write of its successor.

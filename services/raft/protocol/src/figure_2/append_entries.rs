@@ -92,7 +92,7 @@ impl<S: StateMachine> Raft<S> {
         // If the log already has an entry at this index, that entry is from a different term.
         let has_conflict = first.index <= self.log.last().index;
         if has_conflict {
-            // The leader has every committed entry (§5.4), so these were never committed.
+            // The leader has every entry that was committed in its term or an earlier one (§5.4).
             assert!(self.last_applied < first.index, "applied entries are never removed");
             self.log.truncate(first.index);
         }
