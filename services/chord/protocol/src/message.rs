@@ -137,6 +137,9 @@ pub struct Vote {
     pub lease: Duration,
     /// For [`Step::Commit`]: the fingerprint of its items in the interval.
     pub fingerprint: Option<Fingerprint>,
+    /// Whether it suspects that any node has failed.
+    #[serde(default)]
+    pub suspects_any_node: bool,
     /// Its state.
     pub info: NodeInfo,
 }

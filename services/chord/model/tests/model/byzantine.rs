@@ -316,6 +316,7 @@ impl ByzantineNode {
                 assignments: self.assignments(),
                 lease: Duration::from_secs(self.number()),
                 fingerprint: Some(self.fingerprint()),
+                suspects_any_node: self.random.random(),
                 info: self.info(),
             }),
             PeerRequest::GetAssignments(_) => PeerResponse::Assignments(self.assignments()),

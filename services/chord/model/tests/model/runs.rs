@@ -44,6 +44,19 @@ fn partition_violates_one_ring_only_if_it_is_checked() {
     assert_eq!(violated("", "partition n32;run 15s"), None);
 }
 
+/// n21 misses the election that replaces its group by n14 and n32. After the restarts, it looks
+/// like the only survivor of the latest group, and the restarted nodes have never heard of n32.
+#[test]
+fn survivor_of_a_replaced_group_waits_for_the_nodes_behind_a_partition() {
+    let commands = "request n14 save 46 x;run 1s;kill n1;run 2s;\
+        remove n8;partition n14 to n21;run 1s;kill n14;run 1s;\
+        heal;partition n32;start n1 n8 n14;run 4s;request n1 find 46;run 2s;recover";
+    for seed in 0..10 {
+        let setup = format!("nodes=5 stabilize=100 latency=1 jitter=400 seed={seed}");
+        assert_eq!(violated(&setup, commands), None, "{setup}");
+    }
+}
+
 /// Unlike the random tests, a user kills and removes any number of nodes.
 #[test]
 fn any_faults_cause_no_false_alarm() {

@@ -140,7 +140,7 @@ impl ReplicatedStore {
         let Some(term) = &mut self.term else { return };
         match term.stage {
             Stage::Prepare => {
-                term.promises.start_round();
+                term.promises.start_round(ring.suspects_any_node());
                 self.prepare(ring);
             }
             Stage::Commit => {
@@ -162,7 +162,6 @@ impl ReplicatedStore {
         let Some(term) = &mut self.term else { return };
         let proposal = term.proposal;
         let copies = self.config.replicas;
-        term.promises.reaches_all = !ring.suspects_any_node();
         if let Some(group) =
             term.promises.elect(&term.replicas, copies, &self.forgotten, ring.now())
         {

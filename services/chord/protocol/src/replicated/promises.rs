@@ -9,6 +9,9 @@ use crate::{Assignment, Group, IdSpace, Interval, NodeInfo, Peer, Vote, Voter};
 
 /// The maximum number of promises that a candidate collects in its search for the old group.
 const SEARCH_LIMIT: usize = 64;
+/// How many rounds in a row must show no sign of a partition before a candidate concludes that
+/// there is no later group. After a partition heals, the two rings need a few rounds to merge.
+const QUIET_ROUNDS: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct Promises {
@@ -28,10 +31,12 @@ pub(super) struct Promises {
     requested: BTreeSet<(Peer, Vec<Voter>)>,
     /// Whether the operator accepts that the keys are lost if no node knows their group.
     pub(super) accepts_loss: bool,
-    /// Whether the candidate suspects no node, so that there is no sign of a partition.
-    pub(super) reaches_all: bool,
+    /// For each node that has promised, whether it suspects any node, which may mean a partition.
+    suspects_any_node: BTreeMap<Peer, bool>,
     /// The number of maintenance rounds since the election began.
     rounds: u32,
+    /// The number of consecutive rounds in which the search has reached all nodes.
+    quiet_rounds: u32,
 }
 
 impl Promises {
@@ -46,8 +51,9 @@ impl Promises {
             lease_end: Duration::ZERO,
             requested: BTreeSet::new(),
             accepts_loss: false,
-            reaches_all: false,
+            suspects_any_node: BTreeMap::new(),
             rounds: 0,
+            quiet_rounds: 0,
         }
     }
 
@@ -60,7 +66,11 @@ impl Promises {
         }
         self.old_voters = self.old_groups().flat_map(|group| &group.voters).cloned().collect();
         self.lease_end = self.lease_end.max(now.saturating_add(vote.lease));
-        self.promised.insert(from.clone(), (vote.incarnation, vote.info));
+        self.suspects_any_node.insert(from.clone(), vote.suspects_any_node);
+        if self.promised.insert(from.clone(), (vote.incarnation, vote.info)).is_none() {
+            // The node may lead to others that the search has not seen.
+            self.quiet_rounds = 0;
+        }
     }
 
     fn old_groups(&self) -> impl Iterator<Item = &Group> {
@@ -94,6 +104,20 @@ impl Promises {
     /// Whether the election has waited for a whole maintenance round.
     fn is_slow(&self) -> bool {
         1 < self.rounds
+    }
+
+    /// Whether the search for a later group has gone around the ring (or reached its limit), and
+    /// nothing suggests that there are more nodes behind a partition.
+    ///
+    /// A candidate that has just started has never heard of those nodes, so the suspicions of the
+    /// old group's survivors count as well as its own.
+    fn has_reached_all(&self) -> bool {
+        let me = &self.candidate.peer;
+        let successor = |peer: &&Peer| self.promised.get(*peer)?.1.successors.first();
+        let mut path = std::iter::successors(successor(&me), successor).take(SEARCH_LIMIT);
+        let is_complete = SEARCH_LIMIT <= self.promised.len() || path.any(|peer| peer == me);
+        let suspects_any_node = |peer: &Peer| self.suspects_any_node.get(peer) == Some(&true);
+        is_complete && !self.sources().iter().chain([me]).any(suspects_any_node)
     }
 
     /// Returns the new group if the candidate may take over the interval.
@@ -133,9 +157,8 @@ impl Promises {
         }
         // After r crashes, waiting won't bring the lost copies back. But the dead voters may have
         // elected a later group, and two groups must never serve the same interval. The candidate
-        // therefore continues on its own only if it can reach all nodes and has had time to search
-        // for that group.
-        let is_latest = others.len() < old.copies || (self.reaches_all && self.is_slow());
+        // therefore continues on its own only after it has asked all nodes about that group.
+        let is_latest = others.len() < old.copies || QUIET_ROUNDS <= self.quiet_rounds;
         let has_survivor = !promised.is_empty() && is_latest;
         (has_survivor || others.iter().any(|voter| forgotten.contains(*voter)))
             && others.iter().all(|voter| self.is_dead(voter) || forgotten.contains(*voter))
@@ -172,9 +195,13 @@ impl Promises {
                 .is_some_and(|voter| self.has_promised(voter) || self.is_dead(voter))
     }
 
-    pub(super) fn start_round(&mut self) {
+    /// Starts a maintenance round, given whether the candidate now suspects any node.
+    pub(super) fn start_round(&mut self, suspects_any_node: bool) {
+        self.suspects_any_node.insert(self.candidate.peer.clone(), suspects_any_node);
         self.requested.clear();
         self.rounds = self.rounds.saturating_add(1);
+        self.quiet_rounds =
+            if self.has_reached_all() { self.quiet_rounds.saturating_add(1) } else { 0 };
     }
 
     /// The nodes to ask now, each with the voters that ran at its address and have not promised.
@@ -246,5 +273,62 @@ impl Promises {
             (part, Assignment { term, is_committed: false, groups })
         };
         self.assignments.parts(self.interval).into_iter().map(joint).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Id;
+
+    const ALL_IDS: Interval = Interval { after: Id(1), to: Id(1) };
+
+    fn peer(id: u64) -> Peer {
+        Peer { id: Id(id), address: format!("node-{id}:7000").into() }
+    }
+
+    /// Adds a promise that reports the group n1, n2 and n3, of which only n3 has not restarted.
+    fn promise(promises: &mut Promises, from: u64, successor: u64) {
+        let voters = [1, 2, 3].map(|id| Voter { peer: peer(id), incarnation: 0 });
+        let groups = vec![Group { voters: voters.to_vec(), copies: 2 }];
+        let vote = Vote {
+            is_granted: true,
+            incarnation: u64::from(from != 3),
+            highest_term: 1,
+            assignments: vec![(ALL_IDS, Assignment { term: 1, is_committed: true, groups })],
+            lease: Duration::ZERO,
+            fingerprint: None,
+            suspects_any_node: false,
+            info: NodeInfo {
+                member: true,
+                leaving: false,
+                predecessor: None,
+                successors: vec![peer(successor)],
+                has_space: true,
+            },
+        };
+        let earlier = Voter { peer: peer(from), incarnation: 0 };
+        promises.add(&peer(from), vote, &[earlier], Duration::ZERO);
+    }
+
+    fn is_elected_after(promises: &mut Promises, rounds: u32) -> bool {
+        (0..rounds).for_each(|_| promises.start_round(false));
+        promises.elect(&[peer(2), peer(3)], 2, &BTreeSet::new(), Duration::ZERO).is_some()
+    }
+
+    #[test]
+    fn lone_survivor_is_enough_only_after_a_search_of_the_whole_ring() {
+        let candidate = Voter { peer: peer(1), incarnation: 1 };
+        let promises = &mut Promises::new(IdSpace::new(3), ALL_IDS, candidate);
+        (1..=3).for_each(|id| promise(promises, id, id + 1));
+        assert!(!is_elected_after(promises, 100), "n4 may know a later group");
+        promise(promises, 4, 1);
+        assert!(!is_elected_after(promises, 2), "two rings may still be merging");
+        assert!(is_elected_after(promises, QUIET_ROUNDS));
+        promises.start_round(true);
+        assert!(!is_elected_after(promises, 0), "the candidate suspects a node");
+        assert!(is_elected_after(promises, QUIET_ROUNDS));
+        promise(promises, 5, 6);
+        assert!(!is_elected_after(promises, 0), "n5 has appeared, and leads to n6");
     }
 }

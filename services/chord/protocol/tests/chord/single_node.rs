@@ -114,9 +114,10 @@ impl TestNode {
     /// Grants all votes, and reports that all replicas are equal.
     fn agree(&mut self) {
         let me = self.node.ring().me().clone();
-        let rest = self.node.ring().successors()[1..].to_vec();
+        let ring = [self.node.ring().successors(), std::slice::from_ref(&me)].concat();
         while let Some((from, request_id, request)) = self.requests.pop() {
-            let info = member_info(Some(me.clone()), rest.clone());
+            let successors = ring.iter().skip_while(|peer| **peer != from).skip(1);
+            let info = member_info(Some(me.clone()), successors.cloned().collect());
             let response = match request {
                 PeerRequest::Notify | PeerRequest::GetInfo => PeerResponse::Info(info),
                 PeerRequest::Compare { .. } => PeerResponse::Compared(None),
@@ -229,6 +230,7 @@ fn granted(incarnation: u64, info: NodeInfo) -> PeerResponse {
         assignments: Vec::new(),
         lease: ms(0),
         fingerprint: None,
+        suspects_any_node: false,
         info,
     })
 }
