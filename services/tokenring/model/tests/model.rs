@@ -57,6 +57,15 @@ fn invariants_hold_with_the_faults_of_the_page() {
     }
 }
 
+/// The token is lost on its way, so each node takes the other for its last holder. The pause makes
+/// both start their next election at the same moment.
+#[test]
+fn candidates_that_disagree_about_the_last_holder_do_not_split_the_vote_forever() {
+    let lines = run("setup nodes=2 heartbeat=100 timeout=900 latency=2 jitter=0;run 526ms;\
+         partition n1;run 5s;pause n1 n2;run 1s;heal;resume n1 n2;run 100ms;recover");
+    assert!(lines.contains("does not vote for") && !lines.contains("Violated"), "{lines}");
+}
+
 #[test]
 fn lock_that_is_expired_early_goes_to_the_next_client() {
     let lines =

@@ -38,8 +38,13 @@ pub(crate) struct Election {
 impl RobustLock {
     /// Arms the timer after which this node starts an election. The delay grows with the distance
     /// from the last holder, so that usually only the holder's successor does.
+    ///
+    /// After a split vote, the candidates retry in the order of their ids instead. They may
+    /// disagree about the last holder, and equal delays would split the vote again and again.
     pub(crate) fn arm_token_timeout(&self, timeout: Duration, out: &mut Outbox<TokenRing>) {
-        let last = self.holder.or(self.ring.keys().next_back().copied());
+        let requested_round = self.election.as_ref().and_then(|election| election.request.round);
+        let holder = self.holder.filter(|_| requested_round.is_none());
+        let last = holder.or(self.ring.keys().next_back().copied());
         let before = self.successors(last.unwrap_or(self.me())).take_while(|id| *id != self.me());
         out.arm(
             Timer::TokenLost,
