@@ -90,18 +90,23 @@ pub(crate) fn set_scheme(page: &Page, scheme: &str) {
 
 /// Waits until the first guarantees are checked, and none is violated.
 fn check_guarantees(cluster: &Topology, page: &Page) {
-    const ALL_PASS: &str = "
-        const all = [...document.querySelectorAll('#guarantees > li')];
-        const of = (system) => all.filter((each) => each.dataset.state === 'passed'
-          && each.querySelector('.tag').textContent === system).length;
-        return of('Overlay') >= 1 && of('Raft') >= 5 && of('Chord') >= 1
-          && all.every((each) => each.dataset.state !== 'failed');";
+    const FAILED: &str = "
+        const rows = document.querySelectorAll('#guarantees > [data-state=failed]');
+        return [...rows].map((row) => row.innerText);";
+    const ENOUGH_PASS: &str = "
+        const [system, count] = arguments;
+        const tags = document.querySelectorAll('#guarantees > [data-state=passed] .tag');
+        return [...tags].filter((tag) => tag.textContent === system).length >= count;";
     page.visit("guarantees");
-    eventually("the checks pass, and none fails", || {
-        // Guarantees are checked on changes, so something must change.
-        cluster.sandbox.succeed(&["raft", "put", "key", "value"]);
-        (page.run(ALL_PASS, &[]) == true).then_some(())
-    });
+    for (system, count) in [("Overlay", 1), ("Raft", 5), ("Chord", 1)] {
+        eventually(&format!("{count} of {system}'s checks pass"), || {
+            // Guarantees are checked on changes, so something must change.
+            cluster.sandbox.succeed(&["raft", "put", "key", "value"]);
+            // A failed check stays failed, so there is no point in waiting.
+            assert_eq!(page.run(FAILED, &[]), json!([]));
+            (page.run(ENOUGH_PASS, &[json!(system), json!(count)]) == true).then_some(())
+        });
+    }
     page.expect_text("#guarantee-summary", "checks passed");
 }
 
