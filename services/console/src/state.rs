@@ -67,6 +67,8 @@ pub(crate) enum Update {
     /// The network faults that the process reports, including those from `ensemble fault`.
     Faults(Vec<Injection>),
     View(String),
+    /// The next update has taken long to arrive.
+    Late,
     /// An event as the node describes it.
     Event(String),
     /// The uptime in microseconds, and the messages sent since the start by peer.
@@ -180,6 +182,10 @@ impl ClusterState {
                     return self.add_event(at, key, "sent a malformed view".to_owned());
                 }
             },
+            Update::Late => {
+                let Some(checker) = self.checkers.get_mut(&*node.system) else { return };
+                return checker.on_late_report(at);
+            }
             Update::Event(text) => return self.add_event(at, key, text),
             Update::Traffic(uptime_us, sent) => {
                 return self.update_traffic(at, key, uptime_us, sent);

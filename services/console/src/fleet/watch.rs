@@ -40,6 +40,8 @@ const VIEW_LIMIT: usize = 64 << 10;
 const MESSAGE_LIMIT: usize = 1 << 20;
 /// The largest response of a health check, in bytes.
 const HEALTH_LIMIT: usize = 4 << 10;
+/// A response that is delayed for longer than this is reported as late.
+const LAG_LIMIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Report {
@@ -73,6 +75,26 @@ impl HealthState {
         let overall = self.overall?;
         let is_not_ready = overall == Health::Serving && self.ready == Some(false);
         Some(if is_not_ready { Health::NotServing } else { overall })
+    }
+}
+
+/// Measures how far the console has fallen behind a stream, without synchronized clocks.
+#[derive(Default)]
+struct Lag {
+    /// When the last response arrived, and the uptime of the process when it was sent.
+    last: Option<(Instant, Duration)>,
+    behind: Duration,
+}
+
+impl Lag {
+    /// Records a response, and returns whether it is late.
+    fn record(&mut self, now: Instant, uptime: Duration) -> bool {
+        if let Some((arrived, sent)) = self.last.replace((now, uptime)) {
+            // Without the discount, clock drift would add up until every response seemed late.
+            let waited = (now - arrived).mul_f64(0.999);
+            self.behind = (self.behind + waited).saturating_sub(uptime.saturating_sub(sent));
+        }
+        LAG_LIMIT < self.behind
     }
 }
 
@@ -191,6 +213,7 @@ impl Watcher {
         let request = WatchRequest { interval_ms, traffic: true, logs: LogLevel::Debug.into() };
         let mut responses = client.watch(request).await?.into_inner();
         let mut is_identified = false;
+        let mut lag = Lag::default();
         while let Some(response) = responses.next().await {
             let response = response?;
             if !is_identified {
@@ -199,6 +222,9 @@ impl Watcher {
                 }
                 is_identified = true;
                 self.identify(&response, channel.clone()).await;
+            }
+            if lag.record(Instant::now(), Duration::from_micros(response.since_start_us)) {
+                self.report(Update::Late).await;
             }
             let update = match response.payload {
                 Some(Payload::View(view)) if view.len() > VIEW_LIMIT => {
@@ -312,6 +338,19 @@ mod tests {
         let seconds = |lost: u64| retry_interval(Some(Duration::from_secs(lost)));
         assert_eq!([retry_interval(None), seconds(0), seconds(29)], [SHORT_RETRY_INTERVAL; 3]);
         assert_eq!([seconds(30), seconds(3_600)], [LONG_RETRY_INTERVAL; 2]);
+    }
+
+    #[test]
+    fn backlog_makes_responses_late_but_silence_and_clock_drift_do_not() {
+        let start = Instant::now();
+        let mut lag = Lag::default();
+        let mut is_late = |sent, arrived| {
+            lag.record(start + Duration::from_secs(arrived), Duration::from_secs(sent))
+        };
+        assert!(!is_late(100, 0) && !is_late(160, 60));
+        assert!(is_late(161, 70) && is_late(165, 70));
+        assert!(!is_late(170, 70));
+        assert!(!is_late(100_100, 100_010), "the clocks differ by 10 s after a day");
     }
 
     #[test]

@@ -27,6 +27,8 @@ pub use self::window::Window;
 /// A gap between two calls counts as this many milliseconds at most, so that a computer that wakes
 /// up does not appear to have observed a quiet cluster all night.
 const MAX_GAP_MS: u64 = 2_000;
+/// For this many milliseconds after a late report, more reports may still be on their way.
+const CATCH_UP_MS: u64 = 15_000;
 const DAY_MS: u64 = 86_400_000;
 
 /// One observation of a node.
@@ -181,6 +183,15 @@ impl Checker {
     pub fn on_response(&mut self, at: u64, response: &Value) {
         self.advance(at);
         self.checks.on_response(self.time, response);
+    }
+
+    /// Records that a node's reports arrive late, for example because the observer is overloaded.
+    /// An old view makes a node look slow, so the guarantees that [depend on
+    /// timing](Guarantee::depends_on_timing) can't fail until the observer has caught up.
+    pub fn on_late_report(&mut self, at: u64) {
+        for verdict in self.checks.verdicts() {
+            verdict.excuse_until(at.saturating_add(CATCH_UP_MS));
+        }
     }
 
     /// Runs the time-based checks. Call it about once per second.

@@ -53,6 +53,8 @@ pub struct Verdict {
     changed: bool,
     /// The count of the last report, and its time.
     reported: (u64, u64),
+    /// Until this time, a violation may be the result of late observations, and is ignored.
+    excused_until: u64,
 }
 
 impl Verdict {
@@ -70,7 +72,7 @@ impl Verdict {
             is_incomplete: false,
             depends_on_timing: false,
         };
-        Self { guarantee, changed: false, reported: (0, 0) }
+        Self { guarantee, changed: false, reported: (0, 0), excused_until: 0 }
     }
 
     /// Marks the guarantee as one that [depends on timing](Guarantee::depends_on_timing).
@@ -92,11 +94,21 @@ impl Verdict {
         }
     }
 
+    /// Ignores violations until this time, if the guarantee depends on timing.
+    pub(super) fn excuse_until(&mut self, at: u64) {
+        if self.guarantee.depends_on_timing {
+            self.excused_until = at;
+        }
+    }
+
     /// Records a checked observation. The guarantee fails if there are any `violations`.
     pub fn check(&mut self, at: u64, violations: impl IntoIterator<Item = String>) {
+        let mut violations = violations.into_iter().peekable();
+        if at < self.excused_until && violations.peek().is_some() {
+            return;
+        }
         let guarantee = &mut self.guarantee;
         guarantee.checked = guarantee.checked.saturating_add(1);
-        let mut violations = violations.into_iter().peekable();
         let passed = violations.peek().is_none() && guarantee.passed != Some(false);
         if guarantee.passed != Some(passed) && !(passed && guarantee.is_incomplete) {
             guarantee.passed = Some(passed);

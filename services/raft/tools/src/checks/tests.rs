@@ -275,6 +275,21 @@ fn delayed_view_of_a_follower_is_allowed() {
 }
 
 #[test]
+fn late_reports_excuse_only_what_depends_on_timing_and_only_for_a_while() {
+    let mut harness = CheckHarness::new(RaftChecks::default());
+    harness.observe(&follower(1, 5, 2, [10, 17]));
+    harness.observe(&with_match_index(leader(2, 5, [20, 20]), 1, 20));
+    harness.advance(6_000);
+    harness.checker.on_late_report(harness.at);
+    harness.observe(&follower(1, 5, 2, [9, 18]));
+    assert_eq!(harness.guarantee("raft/match-index").passed, None);
+    harness.assert_failed("raft/monotonic", &["fell from 10"]);
+    harness.advance(60_000);
+    harness.observe(&follower(1, 5, 2, [10, 19]));
+    harness.assert_failed("raft/match-index", &["ended at index 19"]);
+}
+
+#[test]
 fn log_may_shrink_under_a_new_leader_or_on_a_new_disk() {
     let mut harness = CheckHarness::new(RaftChecks::default());
     harness.observe(&follower(1, 5, 2, [10, 20]));
