@@ -396,6 +396,8 @@ pub(crate) fn check_recovery(run: &mut Run<MulticastModel>) -> Result<(), Stop> 
     let setup = run.setup();
     let time =
         4 * setup.duration("suspect") + 2 * setup.duration("spike_max") + 10 * slowest(setup);
+    // A few late heartbeats in a row look like a crash, and would cause another view change.
+    run.execute("network spikes=0")?;
     start_needed_nodes(run);
     retry_for(run, time / 2)?;
     // A node that was still leaving has exited meanwhile.

@@ -122,3 +122,9 @@ fn retry_is_delivered_again_after_all_initial_members_restart() -> Result<(), St
     assert_eq!(deliveries.collect::<Vec<_>>(), [1, 1, 1, 2, 2, 2, 2]);
     Ok(())
 }
+
+#[test]
+fn recovery_ends_the_latency_spikes_that_keep_changing_the_view() -> Result<(), Stop> {
+    let mut run = Run::<MulticastModel>::start("nodes=5 latency=1")?;
+    run.execute("network spikes=90 spike_max=2000; run 3s; recover")
+}
