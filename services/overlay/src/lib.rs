@@ -12,10 +12,9 @@ mod role;
 mod service;
 pub mod work;
 
-pub use self::role::{LEADER, ROLES, TEAM_LEADER, WORKER};
+pub use overlay_protocol::PAYLOAD_LIMIT;
 
-/// The maximum size of a payload, in bytes.
-pub const PAYLOAD_LIMIT: usize = 8 << 20;
+pub use self::role::{LEADER, ROLES, TEAM_LEADER, WORKER};
 
 /// The two-host configuration from the original spec (`docs/origin.md`).
 pub const TWO_HOSTS: &str = include_str!("../two_hosts_config.json");

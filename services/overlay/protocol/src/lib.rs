@@ -38,8 +38,8 @@ pub use self::message::Message;
 pub use self::topology::{Plan, ProcessInfo, Role, Target, Topology};
 pub use self::view::{Totals, View};
 pub use self::work::{
-    Detour, Missing, Operation, Part, Range, Reason, Report, SubtreeHash, Task, Team, Teams, Visit,
-    WordCount, WorkResult,
+    Detour, Missing, Operation, PAYLOAD_LIMIT, Part, Range, Reason, Report, SubtreeHash, Task,
+    Team, Teams, Visit, WordCount, WorkResult,
 };
 use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 
@@ -367,6 +367,7 @@ impl Overlay {
             }
             Message::Leaving => (),
             Message::Heartbeat { two_way: false } => self.mark_down(from, out),
+            Message::Request { task, .. } if !task.part.is_in_bounds() => self.totals.ignored += 1,
             Message::Request { request_id, task, hops } => {
                 self.admit(Caller::Peer(from, request_id), task, hops, out);
             }

@@ -7,6 +7,9 @@ use bytes::Bytes;
 use protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
+/// The maximum size of a payload, in bytes.
+pub const PAYLOAD_LIMIT: usize = 8 << 20;
+
 /// How to process a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
@@ -130,6 +133,13 @@ impl Part {
     /// Returns its range in the client's payload.
     pub fn range(&self) -> Range {
         Range { offset: self.offset, length: self.bytes.len() as u64 }
+    }
+
+    /// Whether this part lies within a payload of at most [`PAYLOAD_LIMIT`] bytes. Splitting or
+    /// hashing any other part could overflow its offsets.
+    pub fn is_in_bounds(&self) -> bool {
+        let end = self.offset.saturating_add(self.bytes.len() as u64);
+        end <= self.total && self.total <= PAYLOAD_LIMIT as u64
     }
 
     /// Splits this part into consecutive parts in proportion to the weights. Some may be empty. For
@@ -373,9 +383,10 @@ impl Report {
     pub fn add_result(&mut self, result: WorkResult) {
         match result {
             WorkResult::Count(count) => {
-                self.count.lines += count.lines;
-                self.count.words += count.words;
-                self.count.bytes += count.bytes;
+                // A neighbor can report any numbers.
+                self.count.lines = self.count.lines.saturating_add(count.lines);
+                self.count.words = self.count.words.saturating_add(count.words);
+                self.count.bytes = self.count.bytes.saturating_add(count.bytes);
             }
             WorkResult::Subtrees(subtrees) => self.subtrees.extend(subtrees),
         }

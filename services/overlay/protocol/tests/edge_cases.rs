@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use overlay_protocol::{
     Config, Event, Message, Notification, Operation, Overlay, Part, ProcessInfo, Report, Request,
-    Role, Task, Team, Teams, Timer, Topology,
+    Role, Task, Team, Teams, Timer, Topology, WordCount,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use rand::SeedableRng;
@@ -94,6 +94,24 @@ fn messages_from_unknown_processes_are_ignored() {
     }
     assert!(step(&mut leader, Input::Unreachable(NodeId(9))).is_empty());
     assert_eq!((leader.view().active, leader.view().totals.ignored), (0, 3));
+}
+
+#[test]
+fn request_for_the_end_of_an_oversized_payload_is_ignored() {
+    let mut leader = process(A, Topology::two_hosts());
+    let part = Part { offset: u64::MAX - 1023, total: u64::MAX, bytes: vec![0; 1023].into() };
+    let task = Task { part, ..task(Operation::Digest) };
+    let request = Message::Request { request_id: RequestId(1), task, hops: Vec::new() };
+    assert!(step(&mut leader, Input::Message(B, request)).is_empty());
+    assert_eq!(leader.view().totals.ignored, 1);
+}
+
+#[test]
+fn forged_word_counts_do_not_overflow() {
+    let count = WordCount { lines: u64::MAX, words: u64::MAX, bytes: u64::MAX };
+    let mut report = Report { count, ..Report::default() };
+    report.merge(report.clone());
+    assert_eq!(report.count, count);
 }
 
 #[test]

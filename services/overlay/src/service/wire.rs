@@ -98,14 +98,15 @@ fn check_processes<'a>(
     Ok(())
 }
 
-fn check_part(
-    operation: Operation,
-    Part { offset, total, bytes }: &Part,
-) -> Result<(), &'static str> {
-    let end = offset.checked_add(bytes.len() as u64).filter(|end| end <= total);
-    let end = end.ok_or("its part is outside the payload")?;
+fn check_part(operation: Operation, part: &Part) -> Result<(), &'static str> {
+    if !part.is_in_bounds() {
+        return Err("its part is out of bounds");
+    }
+    let Range { offset, length } = part.range();
+    let end = offset + length;
     let chunk = blake3::CHUNK_LEN as u64;
-    let is_subtree = offset.is_multiple_of(chunk) && (end.is_multiple_of(chunk) || end == *total);
+    let is_subtree =
+        offset.is_multiple_of(chunk) && (end.is_multiple_of(chunk) || end == part.total);
     if operation == Operation::Digest && !is_subtree {
         Err("its part does not match a subtree of the hash")
     } else {
@@ -205,8 +206,8 @@ mod tests {
         };
         assert_eq!(request(Operation::Digest, 1024, 1027, 6), Ok(()));
         for (operation, offset, total, hop, problem) in [
-            (Operation::WordCount, u64::MAX, u64::MAX, 1, "its part is outside the payload"),
-            (Operation::WordCount, 8, 10, 1, "its part is outside the payload"),
+            (Operation::WordCount, u64::MAX, u64::MAX, 1, "its part is out of bounds"),
+            (Operation::WordCount, 8, 10, 1, "its part is out of bounds"),
             (Operation::Digest, 1, 10, 1, "its part does not match a subtree of the hash"),
             (Operation::Process, 0, 3, 7, "it names an unknown process"),
         ] {

@@ -125,7 +125,7 @@ fn problems(response: &Response) -> Vec<String> {
 fn bytes(part: Option<Part>) -> String {
     match part {
         Some(Part { offset, length }) if length > 0 => {
-            format!(", bytes {offset} to {}", offset + length)
+            format!(", bytes {offset} to {}", offset.saturating_add(length))
         }
         _ => String::new(),
     }
