@@ -106,15 +106,14 @@ fn traces(page: &Page) {
     page.expect_gone("#trace-list a");
     page.fill("#trace-text", "Forward");
     page.choose("#trace-service", "overlay-worker");
-    page.wait_until(
+    let id = page.wait_until(
         "a trace of the console and all six processes",
         "const row = [...document.querySelectorAll('#trace-list a')]
            .find((each) => each.textContent.includes('13 spans'));
-         row?.setAttribute('id', 'whole-trace');
-         return row;",
+         return row?.dataset.trace;",
         &[],
     );
-    page.click("#whole-trace");
+    page.click(&format!("#trace-list [data-trace={id}]"));
     page.wait_until(
         "a waterfall of the console and all six processes",
         "const names = [...document.querySelectorAll('#waterfall .span-name b')]
