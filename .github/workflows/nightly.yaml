@@ -1,4 +1,4 @@
-# Runs all end-to-end tests with the optimised images, and scripts/soak from a new seed.
+# Runs all end-to-end tests with the optimized images, and scripts/soak from a new seed.
 # `--pull` adds the tests with the public images of the collector, Jaeger, Prometheus and Grafana.
 name: nightly
 

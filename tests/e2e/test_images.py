@@ -19,7 +19,7 @@ WITH_SHELL = {"localhost/ensemble/task-worker:dev"}
 
 
 @pytest.fixture(autouse=True)
-def optimised_images(request) -> None:
+def optimized_images(request) -> None:
     if not request.config.getoption("--all"):
         pytest.skip("optimized-images: add --all to build the images that users get")
     request.getfixturevalue("images")

@@ -24,7 +24,7 @@ spec:
       port: 50051
       appProtocol: kubernetes.io/h2c
 ---
-# A fixed address for each process. Its neighbours would find a new pod only after their DNS caches
+# A fixed address for each process. Its neighbors would find a new pod only after their DNS caches
 # have expired.
 apiVersion: v1
 kind: Service

@@ -223,7 +223,7 @@ impl NodeTable {
 
     /// The predecessor of a node, and the distinct successors of `id + 2^i` for i from 0 to m − 1.
     /// Returns `None` for an unknown node.
-    pub(crate) fn neighbours(&self, id: Id) -> Option<(Peer, Vec<Peer>)> {
+    pub(crate) fn neighbors(&self, id: Id) -> Option<(Peer, Vec<Peer>)> {
         let mut nodes = self.entries.keys().copied();
         let first = nodes.next()?;
         let last = nodes.next_back();

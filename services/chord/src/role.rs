@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use chassis::telemetry::view_metrics;
 use chassis::{Chassis, Inbox, Role, Settings as _, Shutdown, drive};
-use chord_protocol::{Additions, Chord, Config, IdSpace, Neighbours, Peer};
+use chord_protocol::{Additions, Chord, Config, IdSpace, Neighbors, Peer};
 use protocol::NodeId;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -142,9 +142,9 @@ fn ensure_port_is_free(address: SocketAddr) -> anyhow::Result<()> {
 }
 
 /// Returns a node's neighbors according to the registry's list.
-fn neighbours_among(others: &[Peer], me: &Peer) -> Neighbours {
+fn neighbors_among(others: &[Peer], me: &Peer) -> Neighbors {
     let clockwise = |peer: &&Peer| (peer.id < me.id, peer.id);
-    Neighbours {
+    Neighbors {
         predecessor: others.iter().max_by_key(clockwise).unwrap_or(me).clone(),
         successor: others.iter().min_by_key(clockwise).unwrap_or(me).clone(),
     }
@@ -178,7 +178,7 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     }
     let protocol = Chord::new(config, contacts, StdRng::seed_from_u64(chassis::seed()));
     let id = me.node();
-    let assigned = (is_textbook && registry.is_some()).then(|| neighbours_among(&seeds, &me));
+    let assigned = (is_textbook && registry.is_some()).then(|| neighbors_among(&seeds, &me));
     let node = LocalNode { me, ring, successors, mode, registry, is_textbook, assigned };
     let service = Service::new(&chassis, inbox.clone(), node, &seeds);
     let services = service.services();

@@ -24,7 +24,7 @@ use chassis::{
     Chassis, EffectHandler, Events, HopSpans, Inbox, PendingRequests, Services, Shutdown, advice,
 };
 use chord_protocol::{
-    Chord, Event, Interval, Message, Mode, Neighbours, Notification, OperationError,
+    Chord, Event, Interval, Message, Mode, Neighbors, Notification, OperationError,
     OperationResult, Peer, Record, Request, View,
 };
 use proto::ensemble::chord::v1::node_service_server::NodeServiceServer;
@@ -59,7 +59,7 @@ pub(crate) struct LocalNode {
     pub(crate) is_textbook: bool,
     /// The neighbors to print when the registry assigns them, as it does in Lab 5. The paper's
     /// `join` doesn't find the predecessor.
-    pub(crate) assigned: Option<Neighbours>,
+    pub(crate) assigned: Option<Neighbors>,
 }
 
 /// The gRPC service of a node. Clones share the state.
@@ -225,7 +225,7 @@ impl Service {
         self.0.inbox.view().await.ok_or_else(stopping)
     }
 
-    fn on_joined(&self, joined: &Neighbours) {
+    fn on_joined(&self, joined: &Neighbors) {
         let joined = self.0.node.assigned.as_ref().unwrap_or(joined);
         let line = format!(
             "assigned node_id={}, successor_id={}, predecessor_id={}",

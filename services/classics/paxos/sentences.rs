@@ -247,7 +247,7 @@ fn describe_acceptor(stable: &Stable) -> String {
 }
 
 pub(super) fn label(message: &Message) -> Label {
-    let (kind, colour, content) = match message {
+    let (kind, color, content) = match message {
         Message::Prepare(number) => ("Prepare", 0, format!("({number})")),
         Message::Promise(number, None) => ("Promise", 0, format!("({number})")),
         Message::Promise(number, Some(report)) => ("Promise", 0, format!("({number}, {report})")),
@@ -256,7 +256,7 @@ pub(super) fn label(message: &Message) -> Label {
         Message::Reject { number, promised } => ("Reject", 3, format!("({number} < {promised})")),
         Message::Chosen(value) => ("Chosen", 2, format!("({value})")),
     };
-    let label = Label::new(kind, format!("{kind}{content}"), colour).with_field("content", content);
+    let label = Label::new(kind, format!("{kind}{content}"), color).with_field("content", content);
     Label { is_response: matches!(kind, "Promise" | "Accepted" | "Reject"), ..label }
 }
 

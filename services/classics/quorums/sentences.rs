@@ -169,14 +169,14 @@ pub(super) fn describe_node(node: &Node) -> String {
 }
 
 pub(super) fn label(message: &Message) -> Label {
-    let (kind, colour, id, version) = match *message {
+    let (kind, color, id, version) = match *message {
         Message::Query(id) => ("Query", 0, id, None),
         Message::Reply(id, version) => ("Reply", 0, id, Some(version)),
         Message::Update(id, version) => ("Update", 1, id, Some(version)),
         Message::Ack(id) => ("Ack", 1, id, None),
     };
     let value = version.map(|version| version.value.to_string()).unwrap_or_default();
-    let mut label = Label::new(kind, value, colour).with_field("operation", id);
+    let mut label = Label::new(kind, value, color).with_field("operation", id);
     label.fields.extend(version.map(|version| ("version", version.to_string())));
     Label { is_response: matches!(message, Message::Reply(..) | Message::Ack(_)), ..label }
 }

@@ -194,11 +194,11 @@ pub(super) fn request(request: &Request) -> String {
 }
 
 pub(super) fn label(message: &Message) -> Label {
-    let (kind, text, colour) = match message {
+    let (kind, text, color) = match message {
         Message::Transfer(transfer) => ("Transfer", transfer.to_string(), 0),
         Message::Marker => ("Marker", "marker".to_owned(), 3),
     };
-    Label::new(kind, &text, colour).with_field("content", text)
+    Label::new(kind, &text, color).with_field("content", text)
 }
 
 impl Display for Transfer {

@@ -9,20 +9,20 @@ import { extent, nodeOf, path, tree } from "/page/spans.js";
 import { sleep } from "./stream.js";
 import { list, record, text } from "/page/values.js";
 
-const COLOURS = 8;
+const COLORS = 8;
 const ROWS = 400;
 const FRESH_MS = 10_000;
 
 /** A service's color. The console appears in most traces, so it has a color to itself. */
-function colour(service) {
+function color(service) {
   if (service === "console") return "var(--s0)";
   let sum = 0;
   for (const letter of text(service)) sum = (sum * 31 + letter.codePointAt(0)) % 9973;
-  return `var(--s${1 + (sum % (COLOURS - 1))})`;
+  return `var(--s${1 + (sum % (COLORS - 1))})`;
 }
 
 export const serviceDot = (service) =>
-  element("i.service", { style: { background: colour(service) }, title: service });
+  element("i.service", { style: { background: color(service) }, title: service });
 
 /**
  * The sender's and receiver's spans have the same name, so this marks the sender's with an arrow.
@@ -172,7 +172,7 @@ export class Waterfall {
   }
 
   row(each, range) {
-    const bar = element("i.bar", { style: { background: colour(each.service) } });
+    const bar = element("i.bar", { style: { background: color(each.service) } });
     const begin = ((each.start - range.from) * 1000) / range.took;
     const part = each.took / range.took;
     bar.style.left = `${begin * 100}%`;

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use chassis::platform::{self, Signal, StopSignal, StopSignals, local_socket};
-use command::Colour;
+use command::Color;
 use command::watch::now;
 use console::CONSOLE;
 use serde_json::json;
@@ -44,7 +44,7 @@ use self::summary::summary;
 use crate::compose::plan::{Plan, Port, PortChoice, Ports, Unit};
 use crate::compose::sizes::Scaling;
 use crate::compose::{roles, security};
-use crate::terminal::palette::{Palette, service_colour};
+use crate::terminal::palette::{Palette, service_color};
 use crate::terminal::time::{rfc3339, short};
 
 /// The supervisor's own name in the logs.
@@ -194,7 +194,7 @@ impl Services {
         let Supervisor { plan, directory, claims, .. } = supervisor;
         let width = width(&plan.units);
         let log = LogFile::open(directory.log(SUPERVISOR_NAME))?;
-        let sink = Sink::new(log, screen.clone(), SUPERVISOR_NAME, width, Colour::BrightBlack);
+        let sink = Sink::new(log, screen.clone(), SUPERVISOR_NAME, width, Color::BrightBlack);
         Ok(Self {
             directory: directory.clone(),
             state: State {
@@ -242,8 +242,8 @@ impl Services {
             let name = unit.service.clone();
             let Some(known) = self.by_name.get_mut(&name) else {
                 let log = LogFile::open(self.directory.log(&name))?;
-                let colour = service_colour(self.by_name.len());
-                self.add_new(unit, Sink::new(log, screen.clone(), &name, width, colour));
+                let color = service_color(self.by_name.len());
+                self.add_new(unit, Sink::new(log, screen.clone(), &name, width, color));
                 continue;
             };
             if let Some(runner) = &mut known.ended {

@@ -107,7 +107,7 @@ function describe({ from, to, label, dropped_by: cause }) {
     to: placeOf(to),
     kind: label,
     text: short(label, 16),
-    colour: cause !== null ? "bad" : hasClient ? "soft" : "accent",
+    color: cause !== null ? "bad" : hasClient ? "soft" : "accent",
     is_response: /_ok$|^error$/.test(label),
     is_routine: false,
   };

@@ -55,9 +55,9 @@ function drawHeader({ workload, view, verdict }) {
   const phase = view.phase || "starting";
   set(setText(byId("phase"), phase), { "data-state": phase === "running" ? "live" : "past" });
   setText(byId("clock"), `${(view.now_us / 1e6).toFixed(1)} s`);
-  const pills = OUTCOMES.map(([name, colour], index) => {
+  const pills = OUTCOMES.map(([name, color], index) => {
     const total = view.outcomes[index];
-    const attributes = { "data-state": total > 0 && colour };
+    const attributes = { "data-state": total > 0 && color };
     return element("span.pill.numbers", attributes, `${count(total)} ${name}`);
   });
   patch(byId("outcomes"), pills);

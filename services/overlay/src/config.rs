@@ -44,7 +44,7 @@ pub struct Process {
     pub host_number: u32,
     /// The port of its gRPC server.
     pub port: u16,
-    /// The ids of its neighbours, in the order of their results.
+    /// The ids of its neighbors, in the order of their results.
     pub neighbors: Vec<String>,
 }
 
@@ -124,19 +124,19 @@ impl Config {
             if *key != process.id {
                 bail!("processes.{key}.id must be {key}, but is {}", process.id);
             }
-            let mut neighbours = Vec::new();
+            let mut neighbors = Vec::new();
             for name in &process.neighbors {
                 let number = numbers.get(name.as_str()).filter(|_| name != key);
-                let neighbour = *number.with_context(|| {
+                let neighbor = *number.with_context(|| {
                     format!("processes.{key}.neighbors lists {name}, which is not another process")
                 })?;
-                if neighbours.contains(&neighbour) {
+                if neighbors.contains(&neighbor) {
                     bail!("processes.{key}.neighbors lists {name} twice");
                 }
-                neighbours.push(neighbour);
+                neighbors.push(neighbor);
             }
             let Process { role, team, host_number: host, .. } = *process;
-            let info = ProcessInfo { name: key.clone(), role, team, host, neighbours };
+            let info = ProcessInfo { name: key.clone(), role, team, host, neighbors };
             topology.processes.insert(numbers[key.as_str()], info);
         }
         Ok(topology)

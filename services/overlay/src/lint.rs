@@ -19,11 +19,11 @@ pub fn lint(config: &Config) -> Vec<String> {
         if let Some(other) = address_owners.insert(address.clone(), key) {
             problems.push(format!("{key}: its address {address} is already used by {other}"));
         }
-        for neighbour in &process.neighbors {
-            if !config.processes[neighbour].neighbors.contains(key) {
+        for neighbor in &process.neighbors {
+            if !config.processes[neighbor].neighbors.contains(key) {
                 problems.push(format!(
-                    "{key}: the edge to {neighbour} is one-sided; add {key} to the neighbors of \
-                     {neighbour}"
+                    "{key}: the edge to {neighbor} is one-sided; add {key} to the neighbors of \
+                     {neighbor}"
                 ));
             }
         }

@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 
 use crate::config::Config;
 use crate::lint::lint;
-use crate::service::{Calls, Metrics, Neighbours, Service};
+use crate::service::{Calls, Metrics, Neighbors, Service};
 
 /// The version of the messages. Increase it with every incompatible change.
 const VERSION: u32 = 2;
@@ -156,7 +156,7 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
     chassis.serve_protocol(&settings.id, services, inbox, node_by_name, on_view, driver).await
 }
 
-/// The links to the neighbours.
+/// The links to the neighbors.
 fn peers(
     chassis: &Chassis,
     config: &Config,
@@ -172,10 +172,10 @@ fn peers(
     let cluster = topology.processes.values().map(|info| &*info.name).collect::<Vec<_>>().join(",");
     let seeds = Some(topology.processes.keys().copied().map(peer).collect::<Result<_, _>>()?);
     let identity = Identity { system: "overlay", version: VERSION, cluster, me: peer(me)?, seeds };
-    let neighbours = topology.process(me).neighbours.clone();
-    let peers = Peers::with_hooks(chassis, identity, inbox, Neighbours(neighbours.clone()));
-    for neighbour in neighbours {
-        peers.add(peer(neighbour)?);
+    let neighbors = topology.process(me).neighbors.clone();
+    let peers = Peers::with_hooks(chassis, identity, inbox, Neighbors(neighbors.clone()));
+    for neighbor in neighbors {
+        peers.add(peer(neighbor)?);
     }
     Ok(peers)
 }

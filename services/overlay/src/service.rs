@@ -146,7 +146,7 @@ impl Service {
     pub(crate) async fn report_missing_neighbors(self) {
         tokio::time::sleep(START_PERIOD).await;
         let Ok(view) = self.view().await else { return };
-        for (name, _) in view.neighbours.iter().filter(|(_, is_alive)| !is_alive) {
+        for (name, _) in view.neighbors.iter().filter(|(_, is_alive)| !is_alive) {
             self.publish(&format!("has no connection to {name}, and keeps trying"));
         }
     }
@@ -248,17 +248,17 @@ impl Service {
 }
 
 /// Accepts links only from neighbors.
-pub(crate) struct Neighbours(pub(crate) Vec<NodeId>);
+pub(crate) struct Neighbors(pub(crate) Vec<NodeId>);
 
 #[tonic::async_trait]
-impl Hooks for Neighbours {
+impl Hooks for Neighbors {
     async fn verify(&self, peer: &Peer) -> Result<(), Status> {
         if self.0.contains(&peer.id) {
             return Ok(());
         }
         let message = format!("{} is not a neighbor of this process", peer.name);
         let code = Code::FailedPrecondition;
-        Err(status_with_reason("ensemble.overlay", code, "NOT_A_NEIGHBOUR", message, []))
+        Err(status_with_reason("ensemble.overlay", code, "NOT_A_NEIGHBOR", message, []))
     }
 }
 

@@ -20,12 +20,12 @@ async fn main() -> anyhow::Result<()> {
 
     // A session executes the put only once, even if the client has to retry it.
     let mut session = client.session();
-    let put = PutRequest { key: "example/colour".into(), value: "blue".into(), ..<_>::default() };
+    let put = PutRequest { key: "example/color".into(), value: "blue".into(), ..<_>::default() };
     println!("put at revision {}", session.send(put).await?.header.unwrap_or_default().revision);
     session.close().await?;
 
     // The read is linearizable, so it sees the put on whichever node serves it.
-    let get = RangeRequest { key: "example/colour".into(), ..<_>::default() };
+    let get = RangeRequest { key: "example/color".into(), ..<_>::default() };
     for item in client.send_to_any(get).await?.kvs {
         println!("read {}", String::from_utf8_lossy(&item.value));
     }

@@ -299,7 +299,7 @@ mod tests {
             (&[("RAFT_ID", "1"), members, ("RAFT_STORE_MIB", "0")], "RAFT_STORE_MIB must be at"),
             (&[("RAFT_ID", "1"), members, textbook, ("RAFT_LEASE_READS", "on")], "an addition"),
             (&[("RAFT_ID", "1"), members, ("RAFT_LAB_SERVICE", "/Raft")], "a gRPC service name"),
-            (&[("RAFT_ID", "1"), members, ("RAFT_COLOUR", "red")], "RAFT_COLOUR"),
+            (&[("RAFT_ID", "1"), members, ("RAFT_COLOR", "red")], "RAFT_COLOR"),
         ] {
             let error = format!("{:#}", check(variables).unwrap_err());
             assert!(error.contains(expected), "{variables:?}: {error}");

@@ -19,7 +19,7 @@ SMOKE_SYSTEMS = ["overlay", "raft", "chord"]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--all", action="store_true", help="run all tests, with optimised images")
+    parser.addoption("--all", action="store_true", help="run all tests, with optimized images")
     parser.addoption("--pull", action="store_true", help="also run tests that pull public images")
 
 

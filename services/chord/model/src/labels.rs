@@ -121,8 +121,8 @@ pub(crate) fn path(id: Id, path: &[Hop]) -> Fields {
     [("id", id.to_string())].into_iter().chain(path.iter().enumerate().map(hop)).collect()
 }
 
-fn routine((kind, colour): Kind, fields: Fields) -> Label {
-    Label { kind: kind.to_owned(), colour, fields, is_routine: true, ..Label::default() }
+fn routine((kind, color): Kind, fields: Fields) -> Label {
+    Label { kind: kind.to_owned(), color, fields, is_routine: true, ..Label::default() }
 }
 
 fn lookup(text: String, fields: Fields) -> Label {

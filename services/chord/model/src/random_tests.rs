@@ -240,7 +240,7 @@ fn single_copy_setup(random: &mut StdRng) -> String {
 fn one_change_at_a_time(test: &mut Test) -> Result<(), Stop> {
     let mut operations = 0;
     for _ in 0..6 {
-        wait_for_neighbours(test)?;
+        wait_for_neighbors(test)?;
         let ids = test.model().ids.clone();
         let node = *ids.choose(test.random()).expect("the pool is not empty");
         if !test.cluster().is_up(node) {
@@ -254,13 +254,13 @@ fn one_change_at_a_time(test: &mut Test) -> Result<(), Stop> {
             test.run_for(8 * TICK)?;
         }
     }
-    wait_for_neighbours(test)?;
+    wait_for_neighbors(test)?;
     test.recover()
 }
 
 /// Any sequence of joins ends in the correct ring, with each key on its successor.
 fn concurrent_joins(test: &mut Test) -> Result<(), Stop> {
-    wait_for_neighbours(test)?;
+    wait_for_neighbors(test)?;
     for number in 0..20 {
         request(test, number)?;
     }
@@ -274,7 +274,7 @@ fn concurrent_joins(test: &mut Test) -> Result<(), Stop> {
     test.recover()
 }
 
-fn wait_for_neighbours(test: &mut Test) -> Result<(), Stop> {
+fn wait_for_neighbors(test: &mut Test) -> Result<(), Stop> {
     let round = Duration::from_millis(100);
     for _ in 0..invariants::RECOVERY_ROUNDS {
         let running = test.cluster().nodes().count();

@@ -121,7 +121,7 @@ pub(crate) const NEW_SUCCESSOR: Rule = rule!(
     on_new_successor,
     "if info.member"
 );
-pub(crate) const NEIGHBOURS: Rule =
+pub(crate) const NEIGHBORS: Rule =
     rule!(STABILIZE_TEXT, "protocol/src/ring.rs", node_info, "predecessor:");
 pub(crate) const NOTIFY: Rule = rule!(
     "The notifying node becomes the predecessor if it is closer than the current one, or if the \
@@ -203,7 +203,7 @@ pub(crate) const TAKE_OVER: Rule =
     rule!(LEAVE_TEXT, "protocol/src/single_copy.rs", on_hand_over, "if accepts");
 pub(crate) const HANDED_OVER: Rule =
     rule!(LEAVE_TEXT, "protocol/src/single_copy.rs", on_response, "PeerResponse::HandedOver");
-pub(crate) const NEIGHBOUR_LEAVES: Rule =
+pub(crate) const NEIGHBOR_LEAVES: Rule =
     rule!(LEAVE_TEXT, "protocol/src/ring/leave.rs", on_leave, "if was_predecessor");
 pub(crate) const LEAVE: Rule =
     rule!(LEAVE_TEXT, "protocol/src/single_copy.rs", continue_leaving, "if ring.leaving_since()");

@@ -210,10 +210,10 @@ fn received_keys(step: &Step<'_>, from: NodeId, items: &[Item], rule: Rule) -> S
 
 fn received_request(step: &Step<'_>, from: NodeId, request: &PeerRequest) -> Sentence {
     let (text, rule) = match request {
-        PeerRequest::GetInfo => (format!("tells {from} about its neighbors"), rules::NEIGHBOURS),
+        PeerRequest::GetInfo => (format!("tells {from} about its neighbors"), rules::NEIGHBORS),
         PeerRequest::Notify => (format!("is notified by {from}"), rules::NOTIFY),
         PeerRequest::Leave { .. } => {
-            (format!("hears that {from} is leaving"), rules::NEIGHBOUR_LEAVES)
+            (format!("hears that {from} is leaving"), rules::NEIGHBOR_LEAVES)
         }
         PeerRequest::NextHop { id, .. } => {
             (format!("is asked for the successor of {id}"), routing_rule(step, Reason::Entry))
@@ -255,7 +255,7 @@ fn received_response(step: &Step<'_>, from: NodeId, response: &PeerResponse) -> 
             }
             None => (format!("hears that {from} has no predecessor"), rules::FINISH_STABILIZE),
         },
-        PeerResponse::Info(_) => (format!("learns {from}'s neighbors"), rules::NEIGHBOURS),
+        PeerResponse::Info(_) => (format!("learns {from}'s neighbors"), rules::NEIGHBORS),
         PeerResponse::NextHop(_) | PeerResponse::Executed(_) => {
             (format!("hears from {from}"), rules::ITERATE)
         }
@@ -394,7 +394,7 @@ fn serving_rule(step: &Step<'_>) -> Rule {
 
 fn predecessor_rule(step: &Step<'_>) -> Rule {
     if hears_of_departure(step) {
-        return rules::NEIGHBOUR_LEAVES;
+        return rules::NEIGHBOR_LEAVES;
     }
     let is_notified = matches!(received_body(step), Some(Body::Request { .. }));
     if is_notified { rules::NOTIFY } else { rules::FORGET_PREDECESSOR }
@@ -402,7 +402,7 @@ fn predecessor_rule(step: &Step<'_>) -> Rule {
 
 fn successor_rule(step: &Step<'_>, successor: &Peer) -> Rule {
     if hears_of_departure(step) {
-        return rules::NEIGHBOUR_LEAVES;
+        return rules::NEIGHBOR_LEAVES;
     }
     let Trigger::Message(from, Message { body: Body::Response { response, .. }, .. }) =
         step.trigger

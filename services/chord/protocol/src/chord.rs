@@ -113,7 +113,7 @@ impl Chord {
     fn on_upcall(&mut self, upcall: Upcall, out: &mut Outbox<Self>) {
         let ring = &mut self.ring;
         match upcall {
-            Upcall::Joined(neighbours) => out.notify(Notification::Joined(neighbours)),
+            Upcall::Joined(neighbors) => out.notify(Notification::Joined(neighbors)),
             Upcall::Left => {
                 // Local callers may still be waiting for the node to join.
                 self.operations.fail_all(ring, out);
@@ -174,7 +174,7 @@ impl Protocol for Chord {
             Input::Request(request) => self.on_request(request, out),
         }
         self.flush(out);
-        self.storage.follow_neighbours(&mut self.ring);
+        self.storage.follow_neighbors(&mut self.ring);
         self.flush(out);
         if !self.was_ready && self.storage.has_all_keys(&self.ring) {
             self.was_ready = true;

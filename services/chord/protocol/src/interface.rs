@@ -31,7 +31,7 @@ pub enum Notification {
     /// The result of [`Request::Execute`].
     Completed(RequestId, Result<OperationResult, OperationError>),
     /// The node has become a member.
-    Joined(Neighbours),
+    Joined(Neighbors),
     /// The node has received the keys of all its groups for the first time. From now on, its own
     /// last crash no longer counts toward the limit on simultaneous crashes.
     Ready,
@@ -43,7 +43,7 @@ pub enum Notification {
 
 /// The neighbors of a node that has just joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Neighbours {
+pub struct Neighbors {
     /// The predecessor, or the node itself if it doesn't know one.
     pub predecessor: Peer,
     /// The successor, or the node itself if it is alone.

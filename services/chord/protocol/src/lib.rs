@@ -45,7 +45,7 @@ pub use self::config::{Additions, Config};
 pub use self::group::{Assignment, Group, Proposal, Voter};
 pub use self::id_space::{Id, IdSpace, Interval};
 pub use self::interface::{
-    Event, Neighbours, Notification, OperationError, OperationResult, Record, Request, Timer,
+    Event, Neighbors, Notification, OperationError, OperationResult, Record, Request, Timer,
 };
 pub use self::invariants::{Invariants, Member};
 pub use self::message::{

@@ -277,7 +277,7 @@ impl Storage for ReplicatedStore {
         self.release_intervals(ring);
     }
 
-    fn follow_neighbours(&mut self, ring: &mut RingHandle) {
+    fn follow_neighbors(&mut self, ring: &mut RingHandle) {
         self.full.retain(|id| ring.successors().iter().any(|peer| peer.id == *id));
         self.maintain_term(ring);
     }

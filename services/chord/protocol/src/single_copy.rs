@@ -15,7 +15,7 @@ use crate::ring::{Caller, RingHandle};
 use crate::storage::{Copies, Storage, check_responsible};
 use crate::store::Store;
 use crate::{
-    Action, Attempt, Content, Id, Interval, Item, Key, Neighbours, Operation, Outcome, Peer,
+    Action, Attempt, Content, Id, Interval, Item, Key, Neighbors, Operation, Outcome, Peer,
     PeerRequest, PeerResponse, Rejection, Timestamp, Version, Voter,
 };
 
@@ -38,7 +38,7 @@ pub(crate) struct SingleCopyStore {
     is_calling: bool,
     /// The node's neighbors when it last called its successor in this round. If they change, it
     /// calls again immediately.
-    called: Option<Neighbours>,
+    called: Option<Neighbors>,
 }
 
 impl SingleCopyStore {
@@ -89,7 +89,7 @@ impl SingleCopyStore {
     fn call_successor(&mut self, ring: &mut RingHandle) {
         let Some(successor) = ring.successors().first().cloned() else { return };
         self.is_calling = true;
-        self.called = Some(neighbours(ring));
+        self.called = Some(neighbors(ring));
         if self.is_leaving {
             let items = self.store.first_items(Interval::new(successor.id, successor.id));
             self.page = keys_of(&items);
@@ -141,9 +141,9 @@ impl SingleCopyStore {
     }
 }
 
-fn neighbours(ring: &RingHandle) -> Neighbours {
+fn neighbors(ring: &RingHandle) -> Neighbors {
     let predecessor = ring.predecessor().unwrap_or(ring.me()).clone();
-    Neighbours { predecessor, successor: ring.successor().clone() }
+    Neighbors { predecessor, successor: ring.successor().clone() }
 }
 
 fn keys_of(items: &[Item]) -> Vec<(Id, Key)> {
@@ -238,10 +238,10 @@ impl Storage for SingleCopyStore {
         self.called = None;
     }
 
-    fn follow_neighbours(&mut self, ring: &mut RingHandle) {
+    fn follow_neighbors(&mut self, ring: &mut RingHandle) {
         // A node that has lost all its peers has nobody to pull from.
         self.has_keys |= ring.is_member() && ring.successors().is_empty();
-        let is_due = !self.is_calling && self.called != Some(neighbours(ring));
+        let is_due = !self.is_calling && self.called != Some(neighbors(ring));
         self.leaving_predecessor.take_if(|id| ring.predecessor().is_none_or(|peer| peer.id != *id));
         if is_due && ring.is_member() && self.leaving_predecessor.is_none() {
             self.call_successor(ring);

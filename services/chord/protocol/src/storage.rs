@@ -57,7 +57,7 @@ pub(crate) trait Storage: Debug + Send {
     fn on_round(&mut self, ring: &mut RingHandle);
 
     /// Called after every step, since any step may change the neighbors.
-    fn follow_neighbours(&mut self, ring: &mut RingHandle);
+    fn follow_neighbors(&mut self, ring: &mut RingHandle);
 
     fn leave(&mut self, ring: &mut RingHandle);
 

@@ -38,23 +38,23 @@ fn ids_and_order_match_lab_5() {
 #[test]
 fn fingers_are_distinct_successors_of_powers_of_two() {
     let table = filled(5, 6);
-    let neighbours = |id| {
-        let (predecessor, fingers) = table.neighbours(Id(id)).unwrap();
+    let neighbors = |id| {
+        let (predecessor, fingers) = table.neighbors(Id(id)).unwrap();
         (predecessor.id.0, ids(fingers))
     };
     // 24 + 1, 2, 4, 8, 16 are 25, 26, 28, 0 and 8.
-    assert_eq!(neighbours(24), (16, vec![25, 26, 31, 2, 16]));
+    assert_eq!(neighbors(24), (16, vec![25, 26, 31, 2, 16]));
     // 2 + 1, 2, 4, 8, 16 are 3, 4, 6, 10 and 18.
-    assert_eq!(neighbours(2), (31, vec![16, 24]));
+    assert_eq!(neighbors(2), (31, vec![16, 24]));
     // 31 + 1, 2, 4, 8, 16 are 0, 1, 3, 7 and 15.
-    assert_eq!(neighbours(31), (26, vec![2, 16]));
-    assert_eq!(table.neighbours(Id(3)), None);
+    assert_eq!(neighbors(31), (26, vec![2, 16]));
+    assert_eq!(table.neighbors(Id(3)), None);
     let alone = filled(5, 1);
-    let (predecessor, fingers) = alone.neighbours(Id(24)).unwrap();
+    let (predecessor, fingers) = alone.neighbors(Id(24)).unwrap();
     assert_eq!((predecessor.id, ids(fingers)), (Id(24), vec![24]));
-    assert_eq!(self::table(5).neighbours(Id(24)), None);
+    assert_eq!(self::table(5).neighbors(Id(24)), None);
     let two = filled(5, 2);
-    let (predecessor, fingers) = two.neighbours(Id(24)).unwrap();
+    let (predecessor, fingers) = two.neighbors(Id(24)).unwrap();
     assert_eq!((predecessor.id, ids(fingers)), (Id(26), vec![26, 24]));
 }
 

@@ -219,8 +219,8 @@ impl RegistryService for Registry {
     ) -> Result<Response<pb::PopulateFingerTableResponse>, Status> {
         let id = self.receive(request).await.id;
         self.expire();
-        let neighbours = locked(&self.0.table).neighbours(Id(id));
-        let response = neighbours.map(|(predecessor, fingers)| pb::PopulateFingerTableResponse {
+        let neighbors = locked(&self.0.table).neighbors(Id(id));
+        let response = neighbors.map(|(predecessor, fingers)| pb::PopulateFingerTableResponse {
             predecessor: Some(wire::encode_peer(&predecessor)),
             fingers: wire::encode_peers(&fingers),
         });

@@ -13,34 +13,34 @@ export function angle(at, bits) {
 }
 
 /** The point at an angle and a radius around a center. */
-export const point = (centre, radius, theta) => ({
-  x: centre + Math.sin(theta) * radius,
-  y: centre - Math.cos(theta) * radius,
+export const point = (center, radius, theta) => ({
+  x: center + Math.sin(theta) * radius,
+  y: center - Math.cos(theta) * radius,
 });
 
 /** An SVG arc, clockwise from one angle to another; a full circle when they are equal. */
-export function arc(centre, radius, from, to) {
+export function arc(center, radius, from, to) {
   let sweep = to - from;
   while (sweep <= 1e-9) sweep += 2 * Math.PI;
-  const start = point(centre, radius, from);
+  const start = point(center, radius, from);
   if (sweep > 2 * Math.PI - 1e-6) {
-    const far = point(centre, radius, from + Math.PI);
+    const far = point(center, radius, from + Math.PI);
     return (
       `M${start.x} ${start.y}A${radius} ${radius} 0 0 1 ${far.x} ${far.y}` +
       `A${radius} ${radius} 0 0 1 ${start.x} ${start.y}`
     );
   }
-  const end = point(centre, radius, to);
+  const end = point(center, radius, to);
   const isLarge = Number(sweep > Math.PI);
   return `M${start.x} ${start.y}A${radius} ${radius} 0 ${isLarge} 1 ${end.x} ${end.y}`;
 }
 
 /** A chord between two angles, bent towards the middle. */
-export function bent(centre, radius, from, to) {
-  const [a, b] = [point(centre, radius, from), point(centre, radius, to)];
+export function bent(center, radius, from, to) {
+  const [a, b] = [point(center, radius, from), point(center, radius, to)];
   const [x, y] = [(a.x + b.x) / 2, (a.y + b.y) / 2];
   const pull = 0.45;
-  return `M${a.x} ${a.y}Q${x + (centre - x) * pull} ${y + (centre - y) * pull} ${b.x} ${b.y}`;
+  return `M${a.x} ${a.y}Q${x + (center - x) * pull} ${y + (center - y) * pull} ${b.x} ${b.y}`;
 }
 
 /** Moves angles apart to a distance of at least `minGap`, and keeps their order. */

@@ -15,8 +15,8 @@ const nameOf = (id) => `n${id}`;
 export function describe({ state }) {
   const copies = state.replica_keys > 0 ? "copy" : "";
   const keys = state.keys > 0 ? some(state.keys, "key") : copies;
-  if (state.phase !== "member") return { role: state.phase, colour: 2 };
-  return state.ready ? { role: keys, colour: 0 } : { role: "waiting", colour: 3 };
+  if (state.phase !== "member") return { role: state.phase, color: 2 };
+  return state.ready ? { role: keys, color: 0 } : { role: "waiting", color: 3 };
 }
 
 export function place(nodes, area) {

@@ -266,11 +266,11 @@ fn is_complete(members: &[&View]) -> bool {
     let addresses: BTreeSet<_> = nodes.iter().map(|node| &node.address).collect();
     addresses.len() == members.len()
         && members.iter().all(|view| {
-            let mut neighbours = view.successors.iter().chain(&view.predecessor);
+            let mut neighbors = view.successors.iter().chain(&view.predecessor);
             // A node that restarted at its address may have another id.
             let mut suspected = view.suspected.iter();
             view.bits == first.bits
-                && neighbours.all(|peer| nodes.contains(peer))
+                && neighbors.all(|peer| nodes.contains(peer))
                 && !suspected
                     .any(|peer| ids.contains(&peer.id) || addresses.contains(&peer.address))
         })

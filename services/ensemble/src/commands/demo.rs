@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use chassis::clock::Stopwatch;
 use chassis::platform::StopSignals;
 use clap::builder::PossibleValuesParser;
-use command::{Colour, Commands, Crash, Example, INTERRUPTED, Output, paint, strip};
+use command::{Color, Commands, Crash, Example, INTERRUPTED, Output, paint, strip};
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt as _;
 
@@ -67,7 +67,7 @@ async fn show_all(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     for system in &chosen {
         let commands = system::find(system).context("the system has no commands")?;
         let title = format!("━━ {system}: {}", commands.examples.origin);
-        print(&paint(Colour::Cyan, title), context)?;
+        print(&paint(Color::Cyan, title), context)?;
         let result = if arguments.running {
             until_signal(show(system, commands, None, context), &mut signals).await
         } else {
@@ -77,7 +77,7 @@ async fn show_all(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
             Ok(Ending::Finished) => (),
             Ok(Ending::Interrupted) => return Ok(ExitCode::from(INTERRUPTED)),
             Err(error) => {
-                print(&paint(Colour::Red, format!("FAILED: {error:#}")), context)?;
+                print(&paint(Color::Red, format!("FAILED: {error:#}")), context)?;
                 failed.push(*system);
             }
         }
@@ -89,7 +89,7 @@ async fn show_all(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
         _ => format!("all {} systems", chosen.len()),
     };
     let elapsed = short(started.elapsed());
-    print(&paint(Colour::Green, format!("The demo passed for {tested} in {elapsed}.")), context)?;
+    print(&paint(Color::Green, format!("The demo passed for {tested} in {elapsed}.")), context)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -144,7 +144,7 @@ async fn show(
     let run_all = async |examples: &[Example]| {
         for example in examples {
             runner.run(example).await?;
-            print(&paint(Colour::Green, format!("ok: {}", example.claim)), context)?;
+            print(&paint(Color::Green, format!("ok: {}", example.claim)), context)?;
         }
         anyhow::Ok(())
     };
@@ -220,7 +220,7 @@ impl<'a> Runner<'a> {
 }
 
 fn print_command(line: &str, context: &Context) -> io::Result<()> {
-    print(&format!("{} {line}", paint(Colour::BrightBlack, "$")), context)
+    print(&format!("{} {line}", paint(Color::BrightBlack, "$")), context)
 }
 
 /// Prints a line, with its colors if the terminal has them.

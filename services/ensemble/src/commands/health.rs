@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::client::channel::{connect_one, is_address};
 use chassis::client::health::{READINESS, Report, Status, report};
-use command::{Cell, Colour, Table};
+use command::{Cell, Color, Table};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -59,12 +59,12 @@ impl Health {
     }
 
     pub(crate) fn cell(&self) -> Cell {
-        let colour = match self {
-            Self::Responds(_) if self.is_serving() => Colour::Green,
-            Self::Responds(_) => Colour::Yellow,
-            Self::Unreachable(_) => Colour::Red,
+        let color = match self {
+            Self::Responds(_) if self.is_serving() => Color::Green,
+            Self::Responds(_) => Color::Yellow,
+            Self::Unreachable(_) => Color::Red,
         };
-        Cell::painted(self.name(), colour)
+        Cell::painted(self.name(), color)
     }
 
     /// What the process is waiting for, and how the user can fix it.

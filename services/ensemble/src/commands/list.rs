@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use anyhow::Result;
-use command::{Cell, Colour, Panel, Table, is_of_system};
+use command::{Cell, Color, Panel, Table, is_of_system};
 use serde_json::json;
 
 use super::{Context, containers};
@@ -32,12 +32,12 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         let count = members.clone().count();
         let healthy = members.filter(|service| service.state == Phase::Healthy).count();
         let (state, cell) = if count > 0 {
-            let colour = if healthy == count { Colour::Green } else { Colour::Yellow };
-            ("running", Cell::painted(format!("{healthy} of {count} healthy"), colour))
+            let color = if healthy == count { Color::Green } else { Color::Yellow };
+            ("running", Cell::painted(format!("{healthy} of {count} healthy"), color))
         } else if projects.values().any(|project| project.systems.contains(system)) {
             ("compose", "under Docker Compose".into())
         } else {
-            ("down", Cell::painted("not running", Colour::BrightBlack))
+            ("down", Cell::painted("not running", Color::BrightBlack))
         };
         if arguments.json {
             writeln!(out, "{}", json!({ "system": system, "state": state, "about": about }))?;

@@ -16,7 +16,7 @@ use super::{Context, containers};
 use crate::supervisor::SUPERVISOR_NAME;
 use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::log_line::{render, timestamp};
-use crate::terminal::palette::{Palette, service_colour};
+use crate::terminal::palette::{Palette, service_color};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -112,7 +112,7 @@ pub(super) fn open_at_end(directory: &StateDirectory, names: &[String]) -> Resul
 fn open(directory: &StateDirectory, names: &[String]) -> Result<Vec<Log>> {
     let width = names.iter().map(String::len).max().unwrap_or(0);
     let open = |(position, name): (usize, &String)| {
-        let label = paint(service_colour(position), format!("{name:width$} |"));
+        let label = paint(service_color(position), format!("{name:width$} |"));
         Ok(Log { label, ..Log::open(directory.log(name))? })
     };
     names.iter().enumerate().map(open).collect()

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use command::{Cell, Colour, Table, paint, watch};
+use command::{Cell, Color, Table, paint, watch};
 use serde_json::json;
 
 use super::health::{Health, check_all};
@@ -102,14 +102,14 @@ fn as_table(state: &State, results: &[Health]) -> String {
             role.into(),
             address.into(),
             or_dash(*pid).into(),
-            Cell::painted(state.name(), colour(*state)),
+            Cell::painted(state.name(), color(*state)),
             if state.runs() { health.cell() } else { "-".into() },
             restarts.into(),
             or_dash(age.map(|ms| short(Duration::from_millis(ms)))).into(),
         ]);
     }
     let waits = state.services.iter().zip(results).filter_map(|(service, health)| {
-        Some(format!("\n{} {}", paint(Colour::Yellow, &service.service), health.waiting()?))
+        Some(format!("\n{} {}", paint(Color::Yellow, &service.service), health.waiting()?))
     });
     table.to_string() + &waits.collect::<String>()
 }
@@ -118,11 +118,11 @@ fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-fn colour(state: Phase) -> Colour {
+fn color(state: Phase) -> Color {
     match state {
-        Phase::Healthy | Phase::Finished => Colour::Green,
-        Phase::Waiting | Phase::Starting | Phase::Restarting => Colour::Yellow,
-        Phase::Unhealthy | Phase::Failed => Colour::Red,
-        Phase::Stopped => Colour::BrightBlack,
+        Phase::Healthy | Phase::Finished => Color::Green,
+        Phase::Waiting | Phase::Starting | Phase::Restarting => Color::Yellow,
+        Phase::Unhealthy | Phase::Failed => Color::Red,
+        Phase::Stopped => Color::BrightBlack,
     }
 }

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use command::{Colour, paint};
+use command::{Color, paint};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt as _, BufReader};
 
 use crate::terminal::log_line::{error_text, render};
@@ -145,9 +145,9 @@ impl Sink {
         screen: Option<ScreenHandle>,
         name: &str,
         width: usize,
-        colour: Colour,
+        color: Color,
     ) -> Self {
-        let label = paint(colour, format!("{name:width$} |"));
+        let label = paint(color, format!("{name:width$} |"));
         Self { log: Mutex::new(log), screen, label, errors: Mutex::new(Vec::new()) }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use command::{Colour, Commands, Examples, Table, paint};
+use command::{Color, Commands, Examples, Table, paint};
 
 use crate::supervisor::state::{ServiceState, State, StateDirectory};
 use crate::terminal::time::short;
@@ -34,7 +34,7 @@ pub(crate) fn headline(state: &State, elapsed: Duration) -> String {
     };
     let profiles = state.profiles.join(", ");
     let prefix = if profiles.is_empty() { profiles } else { format!("{profiles}: ") };
-    paint(Colour::Green, format!("{prefix}{services} healthy after {}", short(elapsed)))
+    paint(Color::Green, format!("{prefix}{services} healthy after {}", short(elapsed)))
 }
 
 /// Formats the console's address, warnings and `details`, and then suggests the first two of the
@@ -46,9 +46,9 @@ pub(crate) fn next_steps(
     commands: &[&str],
 ) -> String {
     let page = console_url(state)
-        .map_or_else(String::new, |page| format!("Console: {}\n", paint(Colour::Green, page)));
+        .map_or_else(String::new, |page| format!("Console: {}\n", paint(Color::Green, page)));
     let warnings = state.services.iter().flat_map(|service| &service.warnings);
-    let warnings: String = warnings.map(|warning| paint(Colour::Yellow, warning) + "\n").collect();
+    let warnings: String = warnings.map(|warning| paint(Color::Yellow, warning) + "\n").collect();
     let warnings = directory.address_commands(&warnings);
     let speed = if cfg!(debug_assertions) { UNOPTIMIZED } else { "" };
     let mut program = std::env::args().next().unwrap_or_else(|| "ensemble".to_owned());

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use command::{Colour, paint, strip};
+use command::{Color, paint, strip};
 
 /// Formats a line. JSON with a level becomes `12:34:56.789 INFO message key=value`; other lines
 /// remain unchanged. Control characters are escaped, so that remote data cannot control the
@@ -34,10 +34,10 @@ fn pretty(event: &Map<String, Value>) -> String {
     if let Some(timestamp) = event.get("timestamp").and_then(Value::as_str) {
         // Only the time of day.
         let time = timestamp.get(11..23).unwrap_or(timestamp);
-        parts.push(paint(Colour::BrightBlack, printable(time)));
+        parts.push(paint(Color::BrightBlack, printable(time)));
     }
     let level = event.get("level").and_then(Value::as_str).unwrap_or_default();
-    parts.push(paint(colour(level), format!("{:5}", printable(level))));
+    parts.push(paint(color(level), format!("{:5}", printable(level))));
     parts.extend(message_and_fields(event));
     parts.join(" ")
 }
@@ -66,19 +66,19 @@ fn message_and_fields(event: &Map<String, Value>) -> Vec<String> {
     for (name, value) in fields {
         if !HIDDEN_FIELDS.contains(&name.as_str()) {
             parts.push(
-                paint(Colour::BrightBlack, format!("{}=", printable(name))) + &unquoted(value),
+                paint(Color::BrightBlack, format!("{}=", printable(name))) + &unquoted(value),
             );
         }
     }
     parts
 }
 
-fn colour(level: &str) -> Colour {
+fn color(level: &str) -> Color {
     match level {
-        "ERROR" => Colour::Red,
-        "WARN" => Colour::Yellow,
-        "INFO" => Colour::Green,
-        _ => Colour::BrightBlack,
+        "ERROR" => Color::Red,
+        "WARN" => Color::Yellow,
+        "INFO" => Color::Green,
+        _ => Color::BrightBlack,
     }
 }
 

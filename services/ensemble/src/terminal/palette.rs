@@ -4,19 +4,19 @@ use std::io::IsTerminal as _;
 
 use anstyle_query::windows::enable_ansi_colors;
 use chassis::Environment;
-use command::{Colour, strip};
+use command::{Color, strip};
 
-const SERVICE_COLOURS: [Colour; 5] =
-    [Colour::Cyan, Colour::Magenta, Colour::Green, Colour::Yellow, Colour::Blue];
+const SERVICE_COLORS: [Color; 5] =
+    [Color::Cyan, Color::Magenta, Color::Green, Color::Yellow, Color::Blue];
 
-pub(crate) fn service_colour(position: usize) -> Colour {
-    SERVICE_COLOURS[position % SERVICE_COLOURS.len()]
+pub(crate) fn service_color(position: usize) -> Color {
+    SERVICE_COLORS[position % SERVICE_COLORS.len()]
 }
 
 /// Whether standard output shows colors.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Palette {
-    has_colours: bool,
+    has_colors: bool,
 }
 
 impl Palette {
@@ -25,11 +25,11 @@ impl Palette {
         let is_disabled = environment.get("NO_COLOR").is_some_and(|value| !value.is_empty());
         // Only Windows needs this.
         let _ = enable_ansi_colors();
-        Self { has_colours: std::io::stdout().is_terminal() && !is_disabled }
+        Self { has_colors: std::io::stdout().is_terminal() && !is_disabled }
     }
 
     /// Removes the colors from a text if they are disabled.
     pub(crate) fn apply(self, text: String) -> String {
-        if self.has_colours { text } else { strip(&text) }
+        if self.has_colors { text } else { strip(&text) }
     }
 }

@@ -251,8 +251,8 @@ fn console_observes_runs_commands_and_injects_faults() {
     let partition = json!({ "node": "overlay/A", "fault": "partition", "peers": ["B"] });
     assert_eq!(console.post("/faults", &partition), (200, json!({ "ok": true })));
     console.wait_for_node("overlay/A", |node| {
-        let neighbours = node["view"]["neighbours"].as_array();
-        let lost = neighbours.is_some_and(|all| all.contains(&json!(["B", false])));
+        let neighbors = node["view"]["neighbors"].as_array();
+        let lost = neighbors.is_some_and(|all| all.contains(&json!(["B", false])));
         lost && node["faults"]["partitions"][0]["peers"] == json!(["B"])
     });
     assert_has_log(&console);

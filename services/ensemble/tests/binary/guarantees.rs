@@ -108,7 +108,7 @@ fn system_without_a_textbook_version_names_those_that_have_one() {
 fn assert_passes(workload: &Workload) {
     let sandbox = Sandbox::new();
     let system = workload.system;
-    // Half the default rate, because this build is not optimised. scripts/soak runs the full one.
+    // Half the default rate, because this build is not optimized. scripts/soak runs the full one.
     let text = pass(&sandbox, &["test", system, "--quick", "--rate", "10", "--seed", "1"]);
     assert!(text.contains(&format!("{system} passed:")), "{text}");
     let directory = sandbox.path().join(".ensemble/test").join(system);

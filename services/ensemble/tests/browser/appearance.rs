@@ -11,7 +11,7 @@ use crate::page::Page;
 use crate::sandbox::eventually;
 
 /// Returns the texts whose contrast is too low. The background of a text in an SVG is the first
-/// shape under its centre.
+/// shape under its center.
 const LOW_CONTRAST: &str = include_str!("contrast.js");
 /// The script of axe-core, which `scripts/tools` installs.
 const AXE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/axe.min.js");
@@ -44,7 +44,7 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
     let mut problems = String::new();
     for (width, height) in SCREENS {
         page.resize(width, height);
-        // All screens have the same colours.
+        // All screens have the same colors.
         let schemes: &[&str] = if width != 1400 { &["light"] } else { &["light", "dark"] };
         for scheme in schemes {
             set_scheme(page, scheme);
@@ -63,7 +63,7 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
             }
         }
     }
-    check_forced_colours(page);
+    check_forced_colors(page);
     page.chromium("Emulation.setEmulatedMedia", &json!({ "features": [] }));
     assert!(problems.is_empty(), "{problems}");
 }
@@ -81,7 +81,7 @@ pub(crate) fn assert_nodes_are_whole(page: &Page, name: &str) {
     }
 }
 
-/// Chooses `light` or `dark`, and ends the animations, which change colours.
+/// Chooses `light` or `dark`, and ends the animations, which change colors.
 pub(crate) fn set_scheme(page: &Page, scheme: &str) {
     let features = json!([{ "name": "prefers-color-scheme", "value": scheme },
         { "name": "prefers-reduced-motion", "value": "reduce" }]);
@@ -152,8 +152,8 @@ fn visit(page: &Page, view: &str) {
     page.run_frames(3);
 }
 
-/// In forced-colours mode, elements that differ only by colour must still differ.
-fn check_forced_colours(page: &Page) {
+/// In forced-colors mode, elements that differ only by color must still differ.
+fn check_forced_colors(page: &Page) {
     let feature = json!([{ "name": "forced-colors", "value": "active" }]);
     page.chromium("Emulation.setEmulatedMedia", &json!({ "features": feature }));
     page.visit("raft");

@@ -1,15 +1,15 @@
 // A function body that runs in the page: returns the texts whose contrast is too low.
 const MIN_CONTRAST = 4.5;
-const rgba = (colour) => {
-  const [a, b, c, alpha = 1] = (colour.match(/-?[\d.]+(e-?\d+)?/g) ?? []).map(Number);
-  return colour.startsWith("color(") ? [a * 255, b * 255, c * 255, alpha] : [a, b, c, alpha];
+const rgba = (color) => {
+  const [a, b, c, alpha = 1] = (color.match(/-?[\d.]+(e-?\d+)?/g) ?? []).map(Number);
+  return color.startsWith("color(") ? [a * 255, b * 255, c * 255, alpha] : [a, b, c, alpha];
 };
 const over = (above, below) => {
   const [a, b] = [above[3], below];
   return [0, 1, 2].map((at) => above[at] * a + b[at] * (1 - a)).concat(1);
 };
-const luminance = (colour) => {
-  const [r, g, b] = colour.slice(0, 3).map((part) => {
+const luminance = (color) => {
+  const [r, g, b] = color.slice(0, 3).map((part) => {
     const value = part / 255;
     return value <= 0.04045 ? value / 12.92 : ((value + 0.055) / 1.055) ** 2.4;
   });
@@ -32,9 +32,9 @@ const background = (element, text) => {
   }
   const layers = [];
   for (const at of stack) {
-    const colour = rgba(getComputedStyle(at).backgroundColor);
-    if (colour[3] > 0) layers.push(colour);
-    if (colour[3] === 1) break;
+    const color = rgba(getComputedStyle(at).backgroundColor);
+    if (color[3] > 0) layers.push(color);
+    if (color[3] === 1) break;
   }
   return layers.reverse().reduce((below, above) => over(above, below), [255, 255, 255, 1]);
 };

@@ -36,25 +36,25 @@ fn run_commands(cluster: &Topology, page: &Page) {
         "/([0-9]+) keys? in the store/.exec(document.getElementById('raft-facts').textContent)";
     let one_more =
         page.wait_until("the page counts the keys", &format!("return Number({keys}[1]) + 1;"), &[]);
-    page.command("raft put colour ultramarine", "revision");
+    page.command("raft put color ultramarine", "revision");
     page.wait_until(
         "the log shows the put, and no text for its session",
         "const texts = [...document.querySelectorAll('#raft-log text')].map((it) => it.textContent);
-         return texts.some((it) => it.startsWith('colour=')) && !texts.includes('session');",
+         return texts.some((it) => it.startsWith('color=')) && !texts.includes('session');",
         &[],
     );
-    let got = raft(&["get", "colour"]);
+    let got = raft(&["get", "color"]);
     assert!(String::from_utf8_lossy(&got.stdout).contains("ultramarine"), "{got:?}");
-    assert!(raft(&["put", "colour", "sepia"]).status.success());
-    page.command("raft get colour", "sepia");
+    assert!(raft(&["put", "color", "sepia"]).status.success());
+    page.command("raft get color", "sepia");
     page.wait_until(
         "one more key",
         &format!("return Number({keys}[1]) === arguments[0];"),
         &[one_more],
     );
-    page.command("raft delete colour", "");
-    assert!(!raft(&["get", "colour"]).status.success(), "the key is deleted");
-    page.command("raft get colour", "no such key");
+    page.command("raft delete color", "");
+    assert!(!raft(&["get", "color"]).status.success(), "the key is deleted");
+    page.command("raft get color", "no such key");
     let text = untrusted::quoted();
     page.command(&format!("raft put {text} {text}"), "revision");
     page.command(&format!("raft get {text}"), untrusted::TEXT);
@@ -128,7 +128,7 @@ fn replay(page: &Page, new_leader: &str) {
     page.press(keys::HOME);
     find_earlier_leader(page, new_leader);
     page.expect_text("#moment", "ago");
-    page.command("raft get colour", "You are viewing the past");
+    page.command("raft get color", "You are viewing the past");
     page.choose("#speed", "16");
     page.click("#play");
     page.wait_until(

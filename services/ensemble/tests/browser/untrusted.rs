@@ -47,7 +47,7 @@ fn hostile_history() -> Value {
             "overlay/x",
             "overlay-leader",
             json!({ "role": TEXT, "team": long, "queued": -1,
-            "queue_limit": 1e308, "neighbours": [[TEXT, false], TEXT, null, 7] })
+            "queue_limit": 1e308, "neighbors": [[TEXT, false], TEXT, null, 7] })
         ),
         node(
             "raft/x",

@@ -48,9 +48,9 @@ fn versions(versions: &[Version]) -> String {
 }
 
 pub(crate) fn label(message: &Message) -> Label {
-    let label = |kind: &str, colour, text: &str, fields| Label {
+    let label = |kind: &str, color, text: &str, fields| Label {
         kind: kind.to_owned(),
-        colour,
+        color,
         text: text.to_owned(),
         fields,
         ..Label::default()
@@ -103,7 +103,7 @@ pub(crate) fn label(message: &Message) -> Label {
 }
 
 fn swim(SwimPacket { header, updates }: SwimPacket) -> Label {
-    let (kind, colour, is_response, about) = match &header.message {
+    let (kind, color, is_response, about) = match &header.message {
         SwimMessage::Ping(_) => ("Ping", 6, false, None),
         SwimMessage::Ack(_) => ("Ack", 6, true, None),
         SwimMessage::PingReq { target, .. } => ("Ping-req", 2, false, Some(("target", target))),
@@ -128,5 +128,5 @@ fn swim(SwimPacket { header, updates }: SwimPacket) -> Label {
     fields
         .extend([("incarnation", header.src_incarnation.to_string()), ("updates", list(updates))]);
     let text = kind.to_lowercase();
-    Label { kind: kind.to_owned(), text, colour, is_response, is_routine, fields }
+    Label { kind: kind.to_owned(), text, color, is_response, is_routine, fields }
 }

@@ -7,7 +7,7 @@ import { placeOnCircle } from "/page/stage.js";
 import { isSameList } from "/page/values.js";
 
 const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
-const COLOURS = { hot: 3, informed: 0, repaired: 1 };
+const COLORS = { hot: 3, informed: 0, repaired: 1 };
 
 const cache = { nodes: [], summary: summarize([]) };
 
@@ -29,13 +29,13 @@ export function describe({ name, state }, scene) {
   const detail = truncate(store, 18);
   if (state.is_demers && arrival?.round !== null) {
     if (!arrival) return { role: "susceptible", detail };
-    if (arrival.is_hot) return { role: "infective", detail, colour: COLOURS.hot };
-    return { role: "removed", detail, colour: COLOURS.informed };
+    if (arrival.is_hot) return { role: "infective", detail, color: COLORS.hot };
+    return { role: "removed", detail, color: COLORS.informed };
   }
   if (!arrival) return { detail };
   const role = describeArrival(arrival);
-  if (arrival.is_hot) return { role: `${role}, hot`, detail, colour: COLOURS.hot };
-  return { role, detail, colour: arrival.round === null ? COLOURS.repaired : COLOURS.informed };
+  if (arrival.is_hot) return { role: `${role}, hot`, detail, color: COLORS.hot };
+  return { role, detail, color: arrival.round === null ? COLORS.repaired : COLORS.informed };
 }
 
 /** A small group forms a circle. A large one fills the area like the seeds of a sunflower. */

@@ -6,7 +6,7 @@ use chassis::client::AnyNode;
 use chassis::client::channel::reason;
 use clap::{Parser, Subcommand};
 use command::bytes::escape;
-use command::{Cell, Check, Colour, Commands, Failure, File, Run, Session, Table, Usage, paint};
+use command::{Cell, Check, Color, Commands, Failure, File, Run, Session, Table, Usage, paint};
 use gossip::client::{Client, MemberState, Rumor, Spread};
 use serde_json::{Value, json};
 
@@ -179,14 +179,14 @@ async fn members(client: &Client, session: &Session) -> Result<(), Failure> {
     let mut table = Table::new(["NODE", "ADDRESS", "STATE"]);
     let mut all = Vec::new();
     for member in members {
-        let (state, colour) = match member.state() {
-            MemberState::Alive => ("alive", Colour::Green),
-            MemberState::Suspect => ("suspect", Colour::Yellow),
-            MemberState::Down | MemberState::Unspecified => ("down", Colour::Red),
+        let (state, color) = match member.state() {
+            MemberState::Alive => ("alive", Color::Green),
+            MemberState::Suspect => ("suspect", Color::Yellow),
+            MemberState::Down | MemberState::Unspecified => ("down", Color::Red),
         };
         let id = member.id;
         let address = &member.address;
-        table.row([id.into(), address.into(), Cell::painted(state, colour)]);
+        table.row([id.into(), address.into(), Cell::painted(state, color)]);
         all.push(json!({ "id": id, "address": address, "state": state }));
     }
     session.respond(table, all).await;
@@ -214,7 +214,7 @@ async fn watch(client: &Client, prefix: Option<&str>, session: &Session) -> Resu
             session.progress(missed).await;
         }
         if let Some(rumor) = response.rumor {
-            let author = paint(Colour::BrightBlack, format!("{}:", rumor.author));
+            let author = paint(Color::BrightBlack, format!("{}:", rumor.author));
             let text = match &rumor.key {
                 Some(key) if rumor.deleted => format!("{key} is deleted"),
                 Some(key) => format!("{key} = {}", rumor.text),

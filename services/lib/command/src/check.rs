@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::checks::{Checker, Guarantee, Observation, Verdict};
 use crate::watch::{Report, Update, now, watch};
-use crate::{Cell, Colour, Failure, Node, Panel, Session, Table, paint};
+use crate::{Cell, Color, Failure, Node, Panel, Session, Table, paint};
 
 /// The exit code when a guarantee is violated.
 pub const VIOLATED: u8 = 3;
@@ -236,14 +236,14 @@ fn table(guarantees: &[Guarantee]) -> String {
     let mut table = Table::new(["RESULT", "CHECKED", "GUARANTEE"]);
     for guarantee in guarantees {
         let verdict = match guarantee.passed {
-            Some(true) => Cell::painted("passed", Colour::Green),
-            Some(false) => Cell::painted("failed", Colour::Red),
-            None if guarantee.is_incomplete => Cell::painted("inconclusive", Colour::Yellow),
-            None => Cell::painted("no events", Colour::BrightBlack),
+            Some(true) => Cell::painted("passed", Color::Green),
+            Some(false) => Cell::painted("failed", Color::Red),
+            None if guarantee.is_incomplete => Cell::painted("inconclusive", Color::Yellow),
+            None => Cell::painted("no events", Color::BrightBlack),
         };
         table.row([verdict, guarantee.checked.into(), (&guarantee.title).into()]);
     }
     let evidence = guarantees.iter().flat_map(|guarantee| &guarantee.evidence);
-    let evidence = evidence.map(|line| format!("\n{}", paint(Colour::Red, line)));
+    let evidence = evidence.map(|line| format!("\n{}", paint(Color::Red, line)));
     format!("{table}{}", evidence.collect::<String>())
 }

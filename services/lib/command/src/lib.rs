@@ -37,7 +37,7 @@ pub use self::panel::Panel;
 pub use self::program::{Program, exit_result};
 pub use self::session::{Cache, File, Frontend, Node, Secret, Session, has_role, is_of_system};
 pub use self::status::require_responses;
-pub use self::table::{Cell, Colour, Table, paint, strip};
+pub use self::table::{Cell, Color, Table, paint, strip};
 pub use self::usage::{Certs, Usage};
 
 /// A parsed command that can be run.

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio_stream::StreamExt as _;
 
 use crate::watch::view;
-use crate::{Cell, Colour, Execution, Failure, Frontend, Node, Output, Session, Table, paint};
+use crate::{Cell, Color, Execution, Failure, Frontend, Node, Output, Session, Table, paint};
 
 pub(crate) const NAME: &str = "status";
 
@@ -99,10 +99,10 @@ fn table(rows: &[Row]) -> Table {
     let mut table = Table::new(["SERVICE", "ADDRESS", "STATE"]);
     for Row { service, address, is_ready, waiting, error, .. } in rows {
         let state = match (error, waiting) {
-            (Some(error), _) => Cell::painted(format!("no response: {error}"), Colour::Red),
-            (None, Some(waiting)) => Cell::painted(waiting, Colour::Yellow),
-            (None, None) if *is_ready => Cell::painted("ready", Colour::Green),
-            (None, None) => Cell::painted("not ready", Colour::Yellow),
+            (Some(error), _) => Cell::painted(format!("no response: {error}"), Color::Red),
+            (None, Some(waiting)) => Cell::painted(waiting, Color::Yellow),
+            (None, None) if *is_ready => Cell::painted("ready", Color::Green),
+            (None, None) => Cell::painted("not ready", Color::Yellow),
         };
         table.row([service.into(), address.into(), state]);
     }
@@ -115,7 +115,7 @@ async fn text_of(mut command: Execution) -> String {
     while let Some(output) = command.next().await {
         let lines = match output {
             Output::Response(response) => response.text,
-            Output::Failure(failure) => paint(Colour::Red, failure),
+            Output::Failure(failure) => paint(Color::Red, failure),
             Output::Progress(_) | Output::Status(_) => continue,
         };
         text = format!("{text}\n{lines}");

@@ -3,11 +3,11 @@
 
 use std::fmt::{self, Display};
 
-pub use anstyle::AnsiColor as Colour;
+pub use anstyle::AnsiColor as Color;
 
 /// The text in a color.
-pub fn paint(colour: Colour, text: impl Display) -> String {
-    let style = colour.on_default();
+pub fn paint(color: Color, text: impl Display) -> String {
+    let style = color.on_default();
     format!("{style}{text}{style:#}")
 }
 
@@ -31,26 +31,26 @@ pub struct Table {
 #[derive(Debug)]
 pub struct Cell {
     text: String,
-    colour: Option<Colour>,
+    color: Option<Color>,
 }
 
 impl Cell {
     /// A cell in a color.
-    pub fn painted(text: impl Display, colour: Colour) -> Self {
-        Self { text: text.to_string(), colour: Some(colour) }
+    pub fn painted(text: impl Display, color: Color) -> Self {
+        Self { text: text.to_string(), color: Some(color) }
     }
 }
 
 impl<T: Display> From<T> for Cell {
     fn from(text: T) -> Self {
-        Self { text: text.to_string(), colour: None }
+        Self { text: text.to_string(), color: None }
     }
 }
 
 impl Table {
     /// A table with these column names and no rows.
     pub fn new<const N: usize>(heading: [&str; N]) -> Self {
-        Self { rows: vec![heading.map(|text| Cell::painted(text, Colour::BrightBlack)).into()] }
+        Self { rows: vec![heading.map(|text| Cell::painted(text, Color::BrightBlack)).into()] }
     }
 
     /// Adds a row. A line break in a cell becomes a space.
@@ -81,10 +81,10 @@ impl Display for Table {
 /// Adds the colors of its cells to a line after the layout, which would count them as text.
 fn paint_cells(mut line: &str, cells: &[Cell]) -> String {
     let mut painted = String::new();
-    for Cell { text, colour } in cells.iter().filter(|cell| !cell.text.is_empty()) {
+    for Cell { text, color } in cells.iter().filter(|cell| !cell.text.is_empty()) {
         let Some((gap, rest)) = line.split_once(text) else { break };
         painted.push_str(gap);
-        painted.push_str(&colour.map_or_else(|| text.clone(), |colour| paint(colour, text)));
+        painted.push_str(&color.map_or_else(|| text.clone(), |color| paint(color, text)));
         line = rest;
     }
     painted + line
@@ -98,7 +98,7 @@ mod tests {
     fn columns_are_as_wide_as_their_widest_cell() {
         let mut table = Table::new(["NAME", "X", "Y"]);
         table.row(["a".into(), 1.into(), "".into()]);
-        table.row(["longer".into(), Cell::painted("red", Colour::Red), "z".into()]);
+        table.row(["longer".into(), Cell::painted("red", Color::Red), "z".into()]);
         let text = table.to_string();
         assert!(text.contains("\x1b[31mred\x1b[0m  z"), "{text}");
         assert_eq!(strip(&text), "NAME    X    Y\na       1\nlonger  red  z");

@@ -66,7 +66,7 @@ function arrowOf({ message, top, bottom }) {
     sent: top,
     ended: bottom,
     fate: isDropped ? "lost" : null,
-    colour: message.is_evidence ? "bad" : isDropped ? "warn" : "accent",
+    color: message.is_evidence ? "bad" : isDropped ? "warn" : "accent",
     weight: message.is_evidence ? "strong" : null,
     isDashed: isDropped,
     text: truncate(message.label, 24),
@@ -79,7 +79,7 @@ function periodOf({ fault, top, bottom }) {
   return {
     from: top - 14,
     to: bottom,
-    colour: "fault",
+    color: "fault",
     text: `${fault.kind}: ${fault.description}`,
   };
 }
@@ -157,8 +157,7 @@ export function spaceTimeDiagram(data) {
   if (data.messages.length === 0) return null;
   const frame = element("div.diagram", { role: "group", "aria-label": "Space-time diagram" });
   requestAnimationFrame(() => drawDiagram(frame, data));
-  const key = (name, colour) =>
-    element("span", { style: { "--colour": `var(--${colour})` } }, name);
+  const key = (name, color) => element("span", { style: { "--color": `var(--${color})` } }, name);
   return element(
     "section.card",
     element("h2", "Messages"),

@@ -212,16 +212,16 @@ const lanes = element("canvas", {
     `${plural(clients.length, "client")}. Use the arrow keys to pan, and plus or minus to zoom.`,
 });
 
-const COLOURS =
+const COLORS =
   "surface sunk line line-strong ink soft faint accent good warn bad fault fault-tint leader".split(
     " ",
   );
-let colours = {};
+let colors = {};
 /** Reads the colors of the style, because a canvas cannot use CSS variables. */
-function readColours() {
+function readColors() {
   const style = getComputedStyle(tip);
-  colours = Object.fromEntries(
-    COLOURS.map((name) => {
+  colors = Object.fromEntries(
+    COLORS.map((name) => {
       tip.style.color = `var(--${name})`;
       return [name, style.color];
     }),
@@ -272,9 +272,9 @@ function drawOverview() {
   const height = 64;
   const [context, width] = prepare(overview, height);
   const x = (us) => GUTTER + ((width - GUTTER) * us) / total;
-  context.fillStyle = colours.sunk;
+  context.fillStyle = colors.sunk;
   context.fillRect(GUTTER, 0, width - GUTTER, height);
-  context.fillStyle = colours["fault-tint"];
+  context.fillStyle = colors["fault-tint"];
   for (const fault of data.faults) {
     const [left, length] = extent(x, fault.began_us, fault.ended_us, 1);
     context.fillRect(left, 0, length, height);
@@ -287,15 +287,15 @@ function drawOverview() {
       ] += 1;
   }
   const max = Math.max(1, ...buckets);
-  context.fillStyle = colours.accent;
+  context.fillStyle = colors.accent;
   buckets.forEach((value, index) => {
     const barHeight = (value / max) * (height - 8);
     context.fillRect(GUTTER + index * 3, height - barHeight, 2, barHeight);
   });
-  context.fillStyle = colours.soft;
+  context.fillStyle = colors.soft;
   context.fillText("throughput", 4, height / 2);
   if (view.from > 0 || view.to < total) {
-    context.strokeStyle = colours.ink;
+    context.strokeStyle = colors.ink;
     context.lineWidth = 1.5;
     context.strokeRect(x(view.from), 1, Math.max(3, x(view.to) - x(view.from)), height - 2);
   }
@@ -314,8 +314,8 @@ function drawAxis(context, width, height, x) {
     [1, 2, 5].map((digit) => digit * 10 ** power),
   );
   const step = steps.find((length) => length >= wanted) ?? 1e9;
-  context.strokeStyle = colours.line;
-  context.fillStyle = colours.faint;
+  context.strokeStyle = colors.line;
+  context.fillStyle = colors.faint;
   context.lineWidth = 1;
   for (let at = Math.ceil(view.from / step) * step; at <= view.to; at += step) {
     context.beginPath();
@@ -333,10 +333,10 @@ function drawFaults(context, height, x, offsets) {
     const [left, length] = extent(x, fault.began_us, fault.ended_us, 2);
     if (left + length < GUTTER) continue;
     context.globalAlpha = 0.45;
-    context.fillStyle = colours["fault-tint"];
+    context.fillStyle = colors["fault-tint"];
     context.fillRect(left, HEAD, length, height);
     context.globalAlpha = 1;
-    context.fillStyle = colours.fault;
+    context.fillStyle = colors.fault;
     context.fillRect(left, offsets.faults + 17, length, 3);
     const [start, width] = [Math.max(left, GUTTER) + 1, context.measureText(fault.kind).width];
     // Faults may overlap, but their labels must not.
@@ -355,22 +355,22 @@ function drawNodes(context, x, offsets) {
       const [left, length] = extent(x, from, to, 1);
       if (status === "down") return;
       const isLeader = status === "leader";
-      context.fillStyle = isLeader ? colours.leader : colours["line-strong"];
+      context.fillStyle = isLeader ? colors.leader : colors["line-strong"];
       context.fillRect(left, top + (isLeader ? 5 : 10), length, isLeader ? 14 : 4);
     });
-    context.fillStyle = colours.fault;
+    context.fillStyle = colors.fault;
     for (const fault of data.faults.filter((one) => one.nodes.includes(node.node))) {
       const [left, length] = extent(x, fault.began_us, fault.ended_us, 3);
       context.fillRect(left, top + 8, length, 8);
     }
-    context.fillStyle = colours.ink;
+    context.fillStyle = colors.ink;
     for (const event of data.events.filter((one) => one.node === node.node))
       context.fillRect(x(event.at_us), top + 3, 1.2, 18);
   });
 }
 
 function drawOperations(context, x, offsets) {
-  const outcomeColours = [colours.accent, colours.faint, colours.warn];
+  const outcomeColors = [colors.accent, colors.faint, colors.warn];
   clients.forEach((client, row) => {
     const top = offsets.clients + row * CLIENT;
     let last = -1;
@@ -382,7 +382,7 @@ function drawOperations(context, x, offsets) {
       if (operation.outcome === 0 && !evidence.has(operation.index) && left + length <= last)
         continue;
       last = left + length;
-      context.fillStyle = outcomeColours[operation.outcome];
+      context.fillStyle = outcomeColors[operation.outcome];
       // Successes are faint when zoomed out, so that failures stand out.
       context.globalAlpha = operation.outcome === 0 && length < 3 ? 0.45 : 1;
       context.fillRect(left, top + 4, length, CLIENT - 8);
@@ -392,12 +392,12 @@ function drawOperations(context, x, offsets) {
       if (space > 16) {
         const texts = [`${operation.name} ${words(operation.input)}`, operation.name];
         const text = texts.find((one) => context.measureText(one).width < space) ?? "";
-        context.fillStyle = colours.surface;
+        context.fillStyle = colors.surface;
         context.fillText(text, start + 4, top + CLIENT / 2);
       }
     }
     for (const operation of byClient.get(client).filter((one) => evidence.has(one.index))) {
-      context.strokeStyle = colours.bad;
+      context.strokeStyle = colors.bad;
       context.lineWidth = 2.5;
       const left = x(operation.began);
       context.strokeRect(left - 2, top + 2, Math.max(5, x(operation.ended) - left + 4), CLIENT - 4);
@@ -407,7 +407,7 @@ function drawOperations(context, x, offsets) {
 
 function drawLabels(context, height, offsets) {
   context.clearRect(0, 0, GUTTER - 1, height);
-  context.fillStyle = colours.soft;
+  context.fillStyle = colors.soft;
   if (data.faults.length > 0) context.fillText("faults", 4, offsets.faults + 9);
   data.nodes.forEach((node, row) => {
     const name = node.node.length > 13 ? `${node.node.slice(0, 12)}…` : node.node;
@@ -545,11 +545,11 @@ function listen() {
       event.preventDefault();
     }
   });
-  const recolour = () => {
-    readColours();
+  const recolor = () => {
+    readColors();
     draw();
   };
-  window.matchMedia("(prefers-color-scheme: dark)").addEventListener("change", recolour);
+  window.matchMedia("(prefers-color-scheme: dark)").addEventListener("change", recolor);
   new ResizeObserver(draw).observe(lanes);
 }
 
@@ -603,9 +603,9 @@ function timeline() {
       "div.legend",
       legend
         .filter(([name]) => name !== "leader" || hasLeader)
-        .map(([name, colour]) => {
+        .map(([name, color]) => {
           const item = element("span", name);
-          item.style.setProperty("--colour", `var(--${colour})`);
+          item.style.setProperty("--color", `var(--${color})`);
           return item;
         }),
       data.step > 1
@@ -643,7 +643,7 @@ patch(
 );
 document.body.append(tip);
 if (hasHistory) {
-  readColours();
+  readColors();
   listen();
   draw();
 }

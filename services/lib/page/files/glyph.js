@@ -22,7 +22,7 @@ import { byName } from "./values.js";
  * @property {string} [detail]
  * @property {string[][]} faults Each as [icon, words].
  * @property {string[]} facts For the tooltip and for screen readers.
- * @property {string | number} [colour] Replaces the colour of a healthy node.
+ * @property {string | number} [color] Replaces the color of a healthy node.
  * @property {number} [timer] The fraction of a timeout that remains.
  * @property {boolean} [isLeader]
  * @property {boolean} [isActing]
@@ -197,7 +197,7 @@ function drawGlyph(look) {
       "data-side": side,
       "data-dot": isDot,
       "data-role": role,
-      "data-colour": look.colour,
+      "data-color": look.color,
       "data-leads": look.isLeader,
       "data-acts": look.isActing,
     },

@@ -53,7 +53,7 @@ function drawLink(id, pair, ends, isLabeled) {
       role: "img",
       "aria-label": description,
       "data-link": id,
-      "data-labelled": isLabeled,
+      "data-labeled": isLabeled,
       "data-partitioned": partitioned,
       "data-dead": dead,
       "data-busy": isBusy,

@@ -5,7 +5,7 @@ import { memo, patch, set, svg, unit } from "./dom.js";
 /**
  * @typedef {object} Packet
  * @property {string | number} key
- * @property {any} message Its `id`, `from`, `to`, `kind`, `text`, `colour`, `is_response` and
+ * @property {any} message Its `id`, `from`, `to`, `kind`, `text`, `color`, `is_response` and
  *   `is_routine`.
  * @property {number} progress From 0 to 1.
  * @property {boolean} [isDropped] Whether it will not arrive.
@@ -35,7 +35,7 @@ export class Packets {
     const placed = this.place(packets);
     if (!this.stage.isCrowded) this.placeLabels(placed);
     const isSwarm = this.stage.isCrowded && placed.length > SWARM && isMoving;
-    const swarms = Map.groupBy(isSwarm ? placed : [], (packet) => packet.message.colour);
+    const swarms = Map.groupBy(isSwarm ? placed : [], (packet) => packet.message.color);
     patch(this.swarm, [...swarms].map(drawSwarm));
     const drawn = isSwarm ? [] : placed;
     const shapes = drawn.map((packet) => this.shape(packet));
@@ -57,7 +57,7 @@ export class Packets {
         "g.packet",
         {
           "data-message": message.id,
-          "data-colour": message.colour,
+          "data-color": message.color,
           "data-response": message.is_response,
           "data-lost": isLost,
           "data-selected": isSelected,
@@ -126,8 +126,8 @@ export class Packets {
   }
 }
 
-const drawSwarm = ([colour, dots]) =>
-  svg("path", { "data-colour": colour, d: dots.map(({ x, y }) => `M${x} ${y}h0`).join("") });
+const drawSwarm = ([color, dots]) =>
+  svg("path", { "data-color": color, d: dots.map(({ x, y }) => `M${x} ${y}h0`).join("") });
 
 const overlaps = (a, b) =>
   Math.abs(a.x - b.x) < (a.width + b.width) / 2 && Math.abs(a.y - b.y) < (a.height + b.height) / 2;

@@ -1,6 +1,6 @@
 // Draws a space-time diagram (Lamport, 1978), with a lane for each participant, a dot for each
 // step, and an arrow for each message. The caller decides whether the time axis shows real time,
-// event order or logical clocks. Positions are in px, and colors are `data-colour` values from
+// event order or logical clocks. Positions are in px, and colors are `data-color` values from
 // palette.css.
 
 import { patch, svg, unit } from "./dom.js";
@@ -11,7 +11,7 @@ import { patch, svg, unit } from "./dom.js";
  * @property {string} to
  * @property {number} sent The position on the time axis.
  * @property {number} ended
- * @property {string | number} colour
+ * @property {string | number} color
  * @property {number} [progress] Below 1 while the message is in flight.
  * @property {string} [fate] "lost" on the way, or "dropped" at its destination.
  * @property {string} [weight] "faint" or "strong".
@@ -26,7 +26,7 @@ import { patch, svg, unit } from "./dom.js";
  * @property {string} lane
  * @property {number} at
  * @property {number} radius
- * @property {string | number} colour
+ * @property {string | number} color
  * @property {string} [shape] "ring" or "cross". The default is a dot.
  * @property {string} [tag] Written beside it.
  * @property {number} [tagAt] The tag's position on the time axis, if it differs from the step's.
@@ -59,7 +59,7 @@ export class SpaceTime {
    * @param {number} diagram.start Where the lanes begin on the time axis.
    * @param {number} diagram.end
    * @param {number} diagram.breadth The size of the picture across the lanes.
-   * @param {{from: number, to?: number, colour: string, text?: string}[]} [diagram.periods] Bands
+   * @param {{from: number, to?: number, color: string, text?: string}[]} [diagram.periods] Bands
    *   across all lanes, or lines if they have no end.
    * @param {Arrow[]} diagram.arrows
    * @param {Step[]} [diagram.steps]
@@ -76,10 +76,10 @@ export class SpaceTime {
       });
     // Shapes of one style share a path, because there may be thousands of them.
     const arrowGroups = Map.groupBy(arrows, (arrow) =>
-      arrow.description ? arrow : `${arrow.colour} ${arrow.weight} ${arrow.isDashed}`,
+      arrow.description ? arrow : `${arrow.color} ${arrow.weight} ${arrow.isDashed}`,
     );
     const stepGroups = Map.groupBy(steps, (step) =>
-      step.title ? step : `${step.colour} ${step.shape}`,
+      step.title ? step : `${step.color} ${step.shape}`,
     );
     const tagged = steps.filter((step) => step.tag);
     patch(
@@ -106,12 +106,12 @@ export class SpaceTime {
     );
   }
 
-  period({ from, to = from, colour, text = "" }) {
+  period({ from, to = from, color, text = "" }) {
     const corner = this.point(from, 0);
     const size = this.point(to - from, this.breadth);
     return svg(
       "g.period",
-      { "data-colour": colour },
+      { "data-color": color },
       from === to
         ? svg("path", { d: `M${xy(corner)}l${xy(size)}` })
         : svg("rect", { ...corner, width: size.x, height: size.y }),
@@ -166,11 +166,11 @@ export class SpaceTime {
       if (arrow.fate) paths.crosses += cross(end, unit() * 0.22);
       else paths.heads += head(control, end);
     }
-    const [{ colour, weight, isDashed, description }] = group;
+    const [{ color, weight, isDashed, description }] = group;
     const focusable = description ? { role: "img", tabindex: -1, "aria-label": description } : {};
     return svg(
       "g.message",
-      { "data-colour": colour, "data-weight": weight, "data-dashed": isDashed, ...focusable },
+      { "data-color": color, "data-weight": weight, "data-dashed": isDashed, ...focusable },
       description ? svg("path.message-target", { d: paths.lines }) : null,
       svg("path.message-line", { d: paths.lines }),
       svg("path.message-head", { d: paths.heads }),
@@ -189,12 +189,12 @@ export class SpaceTime {
 
   /** Steps of one style. */
   steps(group) {
-    const [{ colour, shape, title }] = group;
+    const [{ color, shape, title }] = group;
     const outline = shape === "cross" ? cross : circle;
     const d = group.map((step) =>
       outline(this.point(step.at, this.lanes.get(step.lane)), step.radius),
     );
-    const attributes = { d: d.join(""), "data-colour": colour, "data-shape": shape };
+    const attributes = { d: d.join(""), "data-color": color, "data-shape": shape };
     return svg("path.step", attributes, title ? svg("title", title) : null);
   }
 

@@ -297,7 +297,7 @@ export function links(state) {
   for (const one of state.nodes.values()) {
     for (const [name, rate] of Object.entries(one.traffic)) join(one, name, number(rate));
     const view = record(one.view);
-    for (const each of list(view.neighbours)) if (Array.isArray(each)) join(one, each[0], 0);
+    for (const each of list(view.neighbors)) if (Array.isArray(each)) join(one, each[0], 0);
     for (const each of list(view.successors).slice(0, 1)) join(one, record(each).id, 0);
     if (view.leader !== null && view.leader !== undefined) join(one, view.leader, 0);
     for (const each of list(one.faults.partitions)) {

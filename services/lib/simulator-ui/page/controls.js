@@ -116,16 +116,16 @@ export class Controls {
     byId("add-node").hidden = !scene.run.hasSpareNodes;
     byId("heal").hidden = scene.partitions.size === 0;
     const kinds = [...scene.run.kinds.values()].slice(0, KINDS_LIMIT);
-    kinds.sort((a, b) => a.colour - b.colour);
+    kinds.sort((a, b) => a.color - b.color);
     if (scene.run.hasResponses) kinds.push({ kind: "response", is_response: true });
     patch(byId("legend"), kinds.map(legendEntry));
   }
 }
 
-const legendEntry = ({ kind, colour, is_response }) =>
+const legendEntry = ({ kind, color, is_response }) =>
   element(
     "li",
-    element("i.swatch", { "data-colour": colour, "data-response": is_response }),
+    element("i.swatch", { "data-color": color, "data-response": is_response }),
     truncate(kind, KIND_LENGTH_LIMIT),
   );
 

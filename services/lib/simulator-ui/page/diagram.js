@@ -145,7 +145,7 @@ export class Diagram {
     const isDrawn = (item) => hasRoutine || !item.is_routine;
     const arrows = [];
     const crosses = [];
-    const periods = [{ from: this.x(time), colour: "soft" }];
+    const periods = [{ from: this.x(time), color: "soft" }];
     const add = (message, ...rest) => isDrawn(message) && arrows.push(this.arrow(message, ...rest));
     this.steps = [];
     for (let index = first; index <= last; index += 1) {
@@ -165,9 +165,9 @@ export class Diagram {
       if (event.node && isDrawn(event)) this.steps.push(this.step(event, index));
       for (const [lane, status] of Object.entries(event.statuses ?? {})) {
         if (status === "up") continue;
-        crosses.push({ lane, at, radius: unit() * 0.35, colour: "fault", shape: "cross" });
+        crosses.push({ lane, at, radius: unit() * 0.35, color: "fault", shape: "cross" });
       }
-      if (event.links) periods.push({ from: at, colour: "fault" });
+      if (event.links) periods.push({ from: at, color: "fault" });
     }
     for (const message of messages) add(message, time, progressOf(message, time), message.dropped);
     const tagged = this.steps.filter((step) => step.tag);
@@ -185,7 +185,7 @@ export class Diagram {
       ended: this.x(until),
       progress,
       fate: dropped && (dropped.includes("down") ? "dropped" : "lost"),
-      colour: message.colour,
+      color: message.color,
       weight: isSelected ? "strong" : message.is_routine ? "faint" : null,
       isDashed: message.is_response,
     };
@@ -201,7 +201,7 @@ export class Diagram {
       lane: event.node,
       at,
       radius: Math.min(rem * size, Math.max(1.5, this.laneHeight / 2)),
-      colour: isMarked ? "bad" : event.is_routine ? "soft" : "ink",
+      color: isMarked ? "bad" : event.is_routine ? "soft" : "ink",
       tag: this.laneHeight > rem * 1.2 ? event.tag : null,
       tagRow: event.tag && this.sideWithoutArrows(event),
     };

@@ -86,7 +86,7 @@ export class Drawing {
     return statusLook(name, status, {
       ...own,
       ...scene.shapes.get(name),
-      colour: own.colour ?? "none",
+      color: own.color ?? "none",
       detail: scene.shows("captions") ? own.detail : "",
       timer: scene.shows("timers") ? clamp(left, 0, 1) : 0,
       isActing: scene.event.node === name,

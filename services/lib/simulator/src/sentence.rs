@@ -160,7 +160,7 @@ pub struct Label {
     /// A few characters that are drawn beside the message.
     pub text: String,
     /// The color, 0 to 7. It is the same for all messages of a kind.
-    pub colour: u8,
+    pub color: u8,
     /// Whether the message is drawn as a ring instead of a dot.
     pub is_response: bool,
     /// Whether the message is routine, such as a heartbeat. It is drawn smaller.
@@ -171,11 +171,11 @@ pub struct Label {
 
 impl Label {
     /// The number of colors that the page has.
-    const COLOURS: usize = 8;
+    const COLORS: usize = 8;
 
     /// A label that draws `text` beside the message, and has no fields yet.
-    pub fn new(kind: impl Into<String>, text: impl Display, colour: u8) -> Self {
-        Self { kind: kind.into(), text: text.to_string(), colour, ..Self::default() }
+    pub fn new(kind: impl Into<String>, text: impl Display, color: u8) -> Self {
+        Self { kind: kind.into(), text: text.to_string(), color, ..Self::default() }
     }
 
     /// Adds a field, which the page shows when the message is selected.
@@ -189,7 +189,7 @@ impl Label {
     pub(crate) fn from_debug(message: &impl Debug) -> Self {
         let content = format!("{message:?}");
         let kind: String = content.chars().take_while(|c| c.is_alphanumeric()).collect();
-        let colour = kind.bytes().map(usize::from).sum::<usize>() % Self::COLOURS;
-        Self::new(&kind, &kind, colour as u8).with_field("content", content)
+        let color = kind.bytes().map(usize::from).sum::<usize>() % Self::COLORS;
+        Self::new(&kind, &kind, color as u8).with_field("content", content)
     }
 }

@@ -47,14 +47,14 @@ pub(crate) fn delivered(effects: &[Effect<Multicast>]) -> impl Iterator<Item = &
     })
 }
 
-fn plain(kind: &str, colour: u8, text: &str, fields: Vec<(&'static str, String)>) -> Label {
-    Label { kind: kind.to_owned(), text: text.to_owned(), colour, fields, ..Label::default() }
+fn plain(kind: &str, color: u8, text: &str, fields: Vec<(&'static str, String)>) -> Label {
+    Label { kind: kind.to_owned(), text: text.to_owned(), color, fields, ..Label::default() }
 }
 
 pub(crate) fn label(message: &Message) -> Label {
-    let view_change = |kind, colour, word, view: ViewId, fields: Vec<_>| {
+    let view_change = |kind, color, word, view: ViewId, fields: Vec<_>| {
         let fields = [vec![("view-number", view.number.to_string())], fields].concat();
-        plain(kind, colour, &format!("{word} {}", view.number), fields)
+        plain(kind, color, &format!("{word} {}", view.number), fields)
     };
     match message {
         Message::Frame(frame) => textbook_label(&frame.message),
@@ -66,7 +66,7 @@ pub(crate) fn label(message: &Message) -> Label {
         Message::Packet(packet) => packet_label(packet),
         Message::Heartbeat(heartbeat) => match &heartbeat.packet {
             Some(packet) if !packet.batches.is_empty() => {
-                Label { kind: "Retransmission".to_owned(), colour: 5, ..packet_label(packet) }
+                Label { kind: "Retransmission".to_owned(), color: 5, ..packet_label(packet) }
             }
             packet => {
                 let mut fields = vec![("receives from", list(&heartbeat.receives_from))];

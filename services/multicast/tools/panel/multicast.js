@@ -2,7 +2,7 @@
 // message at its sender's clock value, and arrows to the clock values at which the other nodes
 // received it.
 
-import { Queues, colourOf, idOf } from "./queues.js";
+import { Queues, colorOf, idOf } from "./queues.js";
 import { injectFault } from "/page/control.js";
 import { element, memo, patch, set, unit, widthOf } from "/page/dom.js";
 import { truncate } from "/page/format.js";
@@ -198,14 +198,14 @@ function describeMessage(message, nodes, x) {
   const { timestamp, received, members, delivered, waitsFor } = message;
   const sender = nodes.find((node) => idOf(node) === timestamp.sender);
   if (!sender) return { arrows: [], steps: [] };
-  const colour = timestamp.sender % 8;
+  const color = timestamp.sender % 8;
   const words =
     members.length > 0 ? `members ${members.join(", ")}` : `${message.name}: ${message.text}`;
   const step = (node, clock, radius, isFull) => ({
     lane: node.key,
     at: x.get(clock),
     radius: unit() * radius,
-    colour,
+    color,
     shape: isFull ? null : "ring",
     tag: String(clock),
     title: `clock ${clock}, ${words}`,
@@ -221,7 +221,7 @@ function describeMessage(message, nodes, x) {
     to: lane,
     sent: sending.at,
     ended: at,
-    colour,
+    color,
   });
   return { arrows: receipts.map(arrow), steps: [sending, ...receipts] };
 }
@@ -238,7 +238,7 @@ function drawLine({ members, name, text: words, timestamp: { clock, sender } }) 
     : [element("b", truncate(name, 20)), ` ${words}`];
   return element(
     "li",
-    { style: { "--colour": isView ? "var(--line-strong)" : colourOf(sender) } },
+    { style: { "--color": isView ? "var(--line-strong)" : colorOf(sender) } },
     element("span.soft.numbers", `(${clock}, n${sender})`),
     element("span", content),
   );

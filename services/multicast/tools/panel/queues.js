@@ -12,7 +12,7 @@ const DOTS_LIMIT = 12;
 /** The id that a node uses in timestamps, which is the number at the end of its name. */
 export const idOf = (node) => number(Number(/\d*$/.exec(node.name)[0]));
 
-export const colourOf = (id) => `var(--s${id % 8})`;
+export const colorOf = (id) => `var(--s${id % 8})`;
 
 export class Queues {
   constructor() {
@@ -64,7 +64,7 @@ function drawBatch(batch, members) {
     {
       "data-delivered": batch.delivered === true,
       title: words,
-      style: { "--colour": isView ? "var(--line-strong)" : colourOf(number(batch.sender)) },
+      style: { "--color": isView ? "var(--line-strong)" : colorOf(number(batch.sender)) },
     },
     element("b", truncate(words, 10)),
     element(

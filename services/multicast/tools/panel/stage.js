@@ -13,7 +13,7 @@ export function describe({ state }) {
   // Only view changes number their views.
   if (state.view === 0) return { role, detail: "" };
   if (!state.active) return { role, detail: "changing view" };
-  return { role, detail: `in view ${state.view}`, colour: state.view % 8 };
+  return { role, detail: `in view ${state.view}`, color: state.view % 8 };
 }
 
 export class Details {

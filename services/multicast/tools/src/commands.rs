@@ -6,7 +6,7 @@ use chassis::client::AnyNode;
 use chassis::telemetry::Span;
 use clap::Parser;
 use command::bytes::escape;
-use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, paint};
+use command::{Cell, Check, Color, Commands, Failure, Run, Session, Table, Usage, paint};
 use multicast::client::pb::WatchResponse;
 use multicast::client::{Client, clock_count};
 use multicast_protocol::{MAX_POST_BYTES, Phase, Status};
@@ -16,8 +16,7 @@ use tokio::task::JoinSet;
 use crate::PANEL;
 use crate::examples::EXAMPLES;
 
-const COLOURS: [Colour; 5] =
-    [Colour::Green, Colour::Yellow, Colour::Blue, Colour::Magenta, Colour::Cyan];
+const COLORS: [Color; 5] = [Color::Green, Color::Yellow, Color::Blue, Color::Magenta, Color::Cyan];
 
 /// The commands of the ordered chat.
 pub(crate) static COMMANDS: Commands = Commands::of::<Multicast>(&EXAMPLES);
@@ -210,13 +209,13 @@ async fn print(session: &Session, batch: &WatchResponse, limit: usize) -> usize 
     let node = position.sender;
     if !batch.members.is_empty() {
         let members = batch.members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let text = paint(Colour::BrightBlack, format!("the members are {members}"));
+        let text = paint(Color::BrightBlack, format!("the members are {members}"));
         session.respond(text, json!({ "clock": clock, "members": batch.members })).await;
     }
     let mut count = 0;
     for post in &batch.posts {
-        let colour = COLOURS[post.name.bytes().map(usize::from).sum::<usize>() % COLOURS.len()];
-        let name = paint(colour, escape(post.name.as_bytes()));
+        let color = COLORS[post.name.bytes().map(usize::from).sum::<usize>() % COLORS.len()];
+        let name = paint(color, escape(post.name.as_bytes()));
         for text in post.texts.iter().take(limit - count) {
             let line = format!("{name}: {}", escape(text.as_bytes()));
             let json = json!({ "clock": clock, "node": node, "name": post.name, "text": text });
@@ -236,17 +235,17 @@ async fn members(session: &Session) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for (node, state) in nodes {
         let state = state.as_ref();
-        let (name, colour) = match state.map(|state| state.phase) {
-            None => ("no response", Colour::Red),
-            Some(Phase::Member) => ("member", Colour::Green),
-            Some(Phase::NoQuorum) => ("no quorum", Colour::Red),
-            Some(Phase::Joining) => ("joining", Colour::Yellow),
+        let (name, color) = match state.map(|state| state.phase) {
+            None => ("no response", Color::Red),
+            Some(Phase::Member) => ("member", Color::Green),
+            Some(Phase::NoQuorum) => ("no quorum", Color::Red),
+            Some(Phase::Joining) => ("joining", Color::Yellow),
         };
         let members: Vec<_> =
             state.iter().flat_map(|state| &state.members).map(|id| id.0).collect();
         let listed = members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let [view, clock] = state.map_or([0; 2], |state| [state.view, state.clock.into()]);
-        let painted = Cell::painted(name, colour);
+        let painted = Cell::painted(name, color);
         table.row([(&node.id).into(), painted, view.into(), listed.into(), clock.into()]);
         rows.push(json!({
             "node": node.id, "state": name, "view": view, "members": members, "clock": clock,

@@ -88,7 +88,7 @@ pub(crate) fn topology(setup: &Setup) -> Topology {
     let mut topology = Topology::two_hosts();
     if setup.bug == Some(OLD_CONFIGURATION) {
         for info in topology.processes.values_mut().filter(|info| info.name == "E") {
-            info.neighbours.retain(|id| name(*id) != "F");
+            info.neighbors.retain(|id| name(*id) != "F");
         }
     }
     topology

@@ -100,7 +100,7 @@ impl Checker {
     ) -> Result<(), Violation> {
         let process = self.processes.entry(step.node).or_default();
         process.check_deadline(step)?;
-        process.check_neighbours(step, self.failure_timeout)?;
+        process.check_neighbors(step, self.failure_timeout)?;
         check_limits(step)
     }
 
@@ -159,7 +159,7 @@ impl Process {
         Ok(())
     }
 
-    fn check_neighbours(
+    fn check_neighbors(
         &mut self,
         step: &Transition<'_, Node>,
         failure_timeout: Duration,
@@ -219,11 +219,11 @@ impl Process {
     ) -> Result<(), Violation> {
         let Some(own) = report.visits.first() else { return Ok(()) };
         let arrived = step.protocol.now.saturating_sub(own.total);
-        let neighbours = &TOPOLOGY.process(step.node).neighbours;
+        let neighbors = &TOPOLOGY.process(step.node).neighbors;
         for missing in report.missing.iter().filter(|entry| entry.reason == Reason::Unreachable) {
             let until = self.unavailable_until.get(&missing.process);
             require!(
-                !neighbours.contains(&missing.process) || until.is_some_and(|end| arrived <= *end),
+                !neighbors.contains(&missing.process) || until.is_some_and(|end| arrived <= *end),
                 ONLY_FAULTY,
                 "{} reports {} as unreachable, although it was alive throughout the request",
                 name(step.node),
@@ -283,9 +283,9 @@ pub(crate) fn check_recovery(run: &mut Run<OverlayModel>) -> Result<(), Stop> {
 
     let detection = setup.duration("failure_timeout") + 3 * heartbeat;
     run.run_for(detection)?;
-    for View { id, neighbours, .. } in run.cluster().nodes().map(|(_, node)| node.view()) {
-        for (neighbour, is_alive) in neighbours {
-            require!(is_alive, RECOVERY, "{id} still considers {neighbour} down");
+    for View { id, neighbors, .. } in run.cluster().nodes().map(|(_, node)| node.view()) {
+        for (neighbor, is_alive) in neighbors {
+            require!(is_alive, RECOVERY, "{id} still considers {neighbor} down");
         }
     }
     let last_deadline = run.model().checker.longest_timeout * 102 / 100 + 2 * latency;

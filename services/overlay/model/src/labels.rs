@@ -13,7 +13,7 @@ const QUOTE_LIMIT: usize = 40;
 const QUOTED_PAYLOAD_LIMIT: u64 = 200;
 
 pub(crate) fn label(message: &Message) -> Label {
-    let (kind, colour, text, fields) = match message {
+    let (kind, color, text, fields) = match message {
         Message::Request { request_id, task, hops } => {
             let timeout = format!("{} ms", task.timeout.as_millis());
             let fields = vec![
@@ -45,7 +45,7 @@ pub(crate) fn label(message: &Message) -> Label {
     };
     let is_response = kind == "Response";
     let is_routine = kind == "Heartbeat";
-    Label { kind: kind.to_owned(), text, colour, is_response, is_routine, fields }
+    Label { kind: kind.to_owned(), text, color, is_response, is_routine, fields }
 }
 
 pub(crate) fn request(request: &Request) -> String {

@@ -144,7 +144,7 @@ fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, Rule
     let from = name(from);
     let is_ignored = before.totals.ignored < after.totals.ignored;
     match message {
-        _ if after.neighbours.iter().all(|(neighbour, _)| *neighbour != from) => {
+        _ if after.neighbors.iter().all(|(neighbor, _)| *neighbor != from) => {
             (format!("ignores {from}, which is not one of its neighbors"), Rule::NONE)
         }
         Message::Request { .. } if is_ignored => {

@@ -159,7 +159,7 @@ struct Subrequest {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Neighbour {
+struct Neighbor {
     last_heard: Duration,
     availability: Availability,
 }
@@ -179,7 +179,7 @@ enum Availability {
 pub struct Overlay {
     config: Config,
     topology: Topology,
-    neighbours: BTreeMap<NodeId, Neighbour>,
+    neighbors: BTreeMap<NodeId, Neighbor>,
     queue: VecDeque<QueuedRequest>,
     active_requests: BTreeMap<RequestId, ActiveRequest>,
     /// The request of each caller, to detect duplicates and to find cancelled requests.
@@ -206,7 +206,7 @@ impl Protocol for Overlay {
         self.now = now;
         match input {
             Input::Start => self.check_heartbeats(out),
-            Input::Message(from, _) if !self.neighbours.contains_key(&from) => {
+            Input::Message(from, _) if !self.neighbors.contains_key(&from) => {
                 self.totals.ignored += 1;
             }
             Input::Message(from, message) => self.receive(from, message, out),
@@ -234,8 +234,8 @@ impl Protocol for Overlay {
     }
 
     fn on_resume(&mut self, duration: Duration) {
-        for neighbour in self.neighbours.values_mut() {
-            neighbour.last_heard += duration;
+        for neighbor in self.neighbors.values_mut() {
+            neighbor.last_heard += duration;
         }
     }
 
@@ -255,7 +255,7 @@ impl Protocol for Overlay {
                 .front()
                 .map_or(Duration::ZERO, |oldest| self.now - oldest.arrived),
             totals: self.totals,
-            neighbours: (info.neighbours.iter())
+            neighbors: (info.neighbors.iter())
                 .map(|id| (self.topology.process(*id).name.clone(), self.is_alive(*id)))
                 .collect(),
         }
@@ -270,17 +270,17 @@ impl Overlay {
     ///
     /// The process or one of its neighbors is not in the topology.
     pub fn new(config: Config, topology: Topology, random: &mut StdRng) -> Self {
-        let initial = Neighbour { last_heard: Duration::ZERO, availability: Availability::Alive };
-        let neighbours = topology.process(config.me).neighbours.iter();
-        let neighbours = neighbours.map(|&id| (id, initial)).collect::<BTreeMap<_, _>>();
+        let initial = Neighbor { last_heard: Duration::ZERO, availability: Availability::Alive };
+        let neighbors = topology.process(config.me).neighbors.iter();
+        let neighbors = neighbors.map(|&id| (id, initial)).collect::<BTreeMap<_, _>>();
         assert!(
-            neighbours.keys().all(|id| topology.processes.contains_key(id)),
+            neighbors.keys().all(|id| topology.processes.contains_key(id)),
             "every neighbor must be in the topology"
         );
         Self {
             config,
             topology,
-            neighbours,
+            neighbors,
             queue: VecDeque::new(),
             active_requests: BTreeMap::new(),
             callers: BTreeMap::new(),
@@ -307,7 +307,7 @@ impl Overlay {
     }
 
     fn is_alive(&self, peer: NodeId) -> bool {
-        self.neighbours.get(&peer).is_some_and(|known| known.availability == Availability::Alive)
+        self.neighbors.get(&peer).is_some_and(|known| known.availability == Availability::Alive)
     }
 
     fn next_request_id(&mut self) -> RequestId {
@@ -322,7 +322,7 @@ impl Overlay {
     fn check_heartbeats(&mut self, out: &mut Outbox<Self>) {
         out.arm(Timer::Heartbeat, self.config.heartbeat);
         let cutoff = self.heartbeat_deadline();
-        let silent = self.neighbours.iter().filter(|(_, neighbour)| neighbour.last_heard < cutoff);
+        let silent = self.neighbors.iter().filter(|(_, neighbor)| neighbor.last_heard < cutoff);
         for peer in silent.map(|(&id, _)| id).collect::<Vec<_>>() {
             self.mark_down(peer, out);
         }
@@ -330,15 +330,15 @@ impl Overlay {
     }
 
     fn send_heartbeats(&self, out: &mut Outbox<Self>) {
-        self.neighbours.keys().for_each(|&peer| self.send_heartbeat(peer, out));
+        self.neighbors.keys().for_each(|&peer| self.send_heartbeat(peer, out));
     }
 
     fn send_heartbeat(&self, peer: NodeId, out: &mut Outbox<Self>) {
-        let Some(neighbour) = self.neighbours.get(&peer) else { return };
+        let Some(neighbor) = self.neighbors.get(&peer) else { return };
         let message = if self.leaving {
             Message::Leaving
         } else {
-            Message::Heartbeat { two_way: neighbour.last_heard >= self.heartbeat_deadline() }
+            Message::Heartbeat { two_way: neighbor.last_heard >= self.heartbeat_deadline() }
         };
         out.send(peer, message);
     }
@@ -350,19 +350,19 @@ impl Overlay {
 
     /// Handles a neighbor's message. Only a two-way heartbeat marks the neighbor as alive again.
     fn receive(&mut self, from: NodeId, message: Message, out: &mut Outbox<Self>) {
-        let neighbour = self.neighbours.get_mut(&from).expect("the sender is a neighbor");
-        neighbour.last_heard = self.now;
+        let neighbor = self.neighbors.get_mut(&from).expect("the sender is a neighbor");
+        neighbor.last_heard = self.now;
         match message {
             Message::Heartbeat { two_way: true }
-                if neighbour.availability == Availability::Alive => {}
+                if neighbor.availability == Availability::Alive => {}
             Message::Heartbeat { two_way: true } => {
-                neighbour.availability = Availability::Alive;
+                neighbor.availability = Availability::Alive;
                 out.notify(Notification::Event(Event::Up(from)));
                 // The neighbor may still count this process as down.
                 self.send_heartbeat(from, out);
             }
-            Message::Leaving if neighbour.availability == Availability::Alive => {
-                neighbour.availability = Availability::Leaving;
+            Message::Leaving if neighbor.availability == Availability::Alive => {
+                neighbor.availability = Availability::Leaving;
                 out.notify(Notification::Event(Event::Left(from)));
             }
             Message::Leaving => (),
@@ -380,14 +380,14 @@ impl Overlay {
 
     /// Marks a neighbor as down, and all requests to it as failed.
     fn mark_down(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
-        let Some(neighbour) = self.neighbours.get_mut(&peer) else {
+        let Some(neighbor) = self.neighbors.get_mut(&peer) else {
             self.totals.ignored += 1;
             return;
         };
-        if neighbour.availability == Availability::Down {
+        if neighbor.availability == Availability::Down {
             return;
         }
-        neighbour.availability = Availability::Down;
+        neighbor.availability = Availability::Down;
         out.notify(Notification::Event(Event::Down(peer)));
         let unfinished: Vec<_> = self
             .active_requests

@@ -42,7 +42,7 @@ pub struct ProcessInfo {
     /// The number of its host, from 1. It is only shown to people, and does not affect routing.
     pub host: u32,
     /// Its neighbors in configuration order, which is also the order of their results.
-    pub neighbours: Vec<NodeId>,
+    pub neighbors: Vec<NodeId>,
 }
 
 /// All processes of an overlay. Every process uses the same topology.
@@ -107,7 +107,7 @@ impl Topology {
     }
 
     fn workers(&self, id: NodeId, teams: Teams) -> impl Iterator<Item = NodeId> + '_ {
-        self.process(id).neighbours.iter().copied().filter(move |&next| {
+        self.process(id).neighbors.iter().copied().filter(move |&next| {
             let info = self.process(next);
             info.role == Role::Worker && teams.contains(info.team)
         })
@@ -140,7 +140,7 @@ impl Topology {
         if detour {
             self.detour(me, hops, &alive, &down, &mut wanted, &mut plan);
         }
-        for next in &self.process(me).neighbours {
+        for next in &self.process(me).neighbors {
             if let Some(&teams) = wanted.get(next) {
                 let workers = self.workers(*next, teams).filter(|id| !hops.contains(id)).count();
                 plan.targets.push(Target { peer: *next, teams, workers: workers.max(1) });
@@ -152,7 +152,7 @@ impl Topology {
     /// Returns the neighbors that receive a request if all are available.
     pub fn children(&self, me: NodeId, teams: Teams) -> impl Iterator<Item = NodeId> + '_ {
         let info = self.process(me);
-        info.neighbours.iter().copied().filter(move |&id| {
+        info.neighbors.iter().copied().filter(move |&id| {
             let next = self.process(id);
             info.role < next.role && teams.contains(next.team)
         })
@@ -177,7 +177,7 @@ impl Topology {
             if wanted.keys().any(leads_team) || !down.iter().any(leads_team) {
                 continue;
             }
-            let through = self.process(me).neighbours.iter().copied().find(|&next| {
+            let through = self.process(me).neighbors.iter().copied().find(|&next| {
                 let is_usable = alive(next) && !hops.contains(&next);
                 let is_team_leader = self.process(next).role == Role::TeamLeader;
                 is_usable
@@ -204,12 +204,12 @@ impl Topology {
 
     /// Returns the original spec's topology (`docs/origin.md`), in which A to F are n1 to n6.
     pub fn two_hosts() -> Self {
-        let info = |name: &str, role, team, host, neighbours: &[u64]| ProcessInfo {
+        let info = |name: &str, role, team, host, neighbors: &[u64]| ProcessInfo {
             name: name.into(),
             role,
             team,
             host,
-            neighbours: neighbours.iter().copied().map(NodeId).collect(),
+            neighbors: neighbors.iter().copied().map(NodeId).collect(),
         };
         let processes = [
             info("A", Role::Leader, Team::Green, 1, &[2, 5]),

@@ -30,8 +30,9 @@ pub struct View {
     pub oldest_wait: Duration,
     /// Statistics since the start.
     pub totals: Totals,
-    /// The neighbors by name, and whether each is alive.
-    pub neighbours: Vec<(String, bool)>,
+    /// The neighbors by name, and whether each is alive. Older processes send it under the alias.
+    #[serde(alias = "neighbours")]
+    pub neighbors: Vec<(String, bool)>,
 }
 
 /// Statistics since the start.

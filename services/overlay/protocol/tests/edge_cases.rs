@@ -116,12 +116,12 @@ fn forged_word_counts_do_not_overflow() {
 
 #[test]
 fn team_leader_without_workers_reports_the_part_as_missing() {
-    let info = |name: &str, role, neighbours: &[NodeId]| ProcessInfo {
+    let info = |name: &str, role, neighbors: &[NodeId]| ProcessInfo {
         name: name.into(),
         role,
         team: Team::Green,
         host: 1,
-        neighbours: neighbours.to_vec(),
+        neighbors: neighbors.to_vec(),
     };
     let leader = info("A", Role::Leader, &[B]);
     let team_leader = info("B", Role::TeamLeader, &[A]);

@@ -34,7 +34,7 @@ impl Metrics {
             active: gauge("ensemble.overlay.active", "Active requests."),
             queue_depth: gauge("ensemble.overlay.queue.depth", "Queued requests."),
             queue_wait: queue_wait.with_description("Age of the oldest queued request.").build(),
-            alive: gauge("ensemble.overlay.neighbour.alive", alive),
+            alive: gauge("ensemble.overlay.neighbor.alive", alive),
             requests: counter("ensemble.overlay.requests", "Requests by outcome."),
             lost: lost_messages(meter),
             counted: Mutex::default(),
@@ -46,7 +46,7 @@ impl Metrics {
         self.active.record(view.active as u64, &[]);
         self.queue_depth.record(view.queued as u64, &[]);
         self.queue_wait.record(view.oldest_wait.as_secs_f64(), &[]);
-        for (name, alive) in &view.neighbours {
+        for (name, alive) in &view.neighbors {
             self.alive.record(u64::from(*alive), &[KeyValue::new("peer", name.clone())]);
         }
         let mut counted = self.counted.lock().expect("no holder panics");
@@ -82,7 +82,7 @@ pub(crate) fn mean(sum: Duration, count: u64) -> Duration {
 pub(crate) fn response(view: View) -> pb::GetMetricsResponse {
     let number = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
     let totals = view.totals;
-    let neighbour = |(process_id, alive)| pb::Neighbour { process_id, alive };
+    let neighbor = |(process_id, alive)| pb::Neighbor { process_id, alive };
     pb::GetMetricsResponse {
         process_id: view.id,
         role: view.role.name().into(),
@@ -98,6 +98,6 @@ pub(crate) fn response(view: View) -> pb::GetMetricsResponse {
         cancelled: totals.cancelled,
         mean_total_us: micros(mean(totals.total, totals.completed)),
         mean_queued_us: micros(mean(totals.queued, totals.completed)),
-        neighbours: view.neighbours.into_iter().map(neighbour).collect(),
+        neighbors: view.neighbors.into_iter().map(neighbor).collect(),
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Checks a message from a neighbour, and limits the timeout of a request. Returns the reason why
+/// Checks a message from a neighbor, and limits the timeout of a request. Returns the reason why
 /// it is invalid.
 pub(crate) fn check(message: &mut Message, topology: &Topology) -> Result<(), &'static str> {
     match message {

@@ -88,7 +88,7 @@ async fn invalid_requests_name_the_field() {
 }
 
 #[tokio::test]
-async fn links_are_accepted_only_from_neighbours() {
+async fn links_are_accepted_only_from_neighbors() {
     let cluster = Overlay::start(&[]).await;
     let handshake = Handshake {
         system: "overlay".into(),
@@ -99,7 +99,7 @@ async fn links_are_accepted_only_from_neighbours() {
         to: 1,
         ..Handshake::default()
     };
-    assert_eq!(rejection(cluster.nodes.address('A'), &handshake).await, "NOT_A_NEIGHBOUR");
+    assert_eq!(rejection(cluster.nodes.address('A'), &handshake).await, "NOT_A_NEIGHBOR");
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 /// The timeout of every wait, for a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Keeps neighbours connected when heartbeats are late, as on a busy machine.
+/// Keeps neighbors connected when heartbeats are late, as on a busy machine.
 pub(crate) const LONG_FAILURE_TIMEOUT: (&str, &str) = ("OVERLAY_FAILURE_TIMEOUT_MS", "60000");
 
 fn binary(id: char) -> &'static str {

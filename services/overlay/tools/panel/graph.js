@@ -44,7 +44,7 @@ export const cardHeight = (node, isNarrow, unit) =>
 
 /** Whether a node counts its neighbor as down. */
 export const seesDown = (from, to) =>
-  list(record(from.view).neighbours).some(
+  list(record(from.view).neighbors).some(
     (each) => Array.isArray(each) && text(each[0]) === to.name && each[1] === false,
   );
 
@@ -53,7 +53,7 @@ export function edgesOf(nodes) {
   const nodesByName = new Map(nodes.map((node) => [node.name, node]));
   const edges = new Map();
   for (const node of nodes) {
-    for (const each of list(record(node.view).neighbours)) {
+    for (const each of list(record(node.view).neighbors)) {
       if (!Array.isArray(each)) continue;
       const other = nodesByName.get(text(each[0]));
       if (!other || other === node) continue;
@@ -68,7 +68,7 @@ export function edgesOf(nodes) {
 function byParent(layer, nodes) {
   const nodesByName = new Map(nodes.map((node) => [node.name, node]));
   const parentNames = (node) =>
-    list(record(node.view).neighbours)
+    list(record(node.view).neighbors)
       .map((each) => text(list(each)[0]))
       .filter((name) => nodesByName.has(name) && layerOf(nodesByName.get(name)) < layerOf(node))
       .sort(byName);

@@ -140,7 +140,7 @@ export class Drawing {
         (each) =>
           each.key +
           roleOf(each) +
-          list(record(each.view).neighbours).map((peer) => text(list(peer)[0])),
+          list(record(each.view).neighbors).map((peer) => text(list(peer)[0])),
       )
       .join()}`;
     if (key !== this.layoutKey) {

@@ -14,7 +14,7 @@ const TREE = {
   D: [0, 2, "below"],
   F: [1, 2, "below"],
 };
-const TEAM_COLOURS = { green: 4, pink: 5 };
+const TEAM_COLORS = { green: 4, pink: 5 };
 
 export function describe({ state }) {
   const activity =
@@ -24,7 +24,7 @@ export function describe({ state }) {
   return {
     role: words(state.role),
     detail: [activity, state.queued > 0 && `${state.queued} queued`].filter(Boolean).join("; "),
-    colour: TEAM_COLOURS[state.team],
+    color: TEAM_COLORS[state.team],
     isLeader: state.role === "leader",
   };
 }

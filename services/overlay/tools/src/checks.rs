@@ -138,7 +138,7 @@ fn configuration(view: View) -> anyhow::Result<Process> {
         host: String::new(),
         host_number: 0,
         port: 0,
-        neighbors: view.neighbours.into_iter().map(|(name, _)| name).collect(),
+        neighbors: view.neighbors.into_iter().map(|(name, _)| name).collect(),
     })
 }
 
@@ -150,8 +150,8 @@ pub(crate) fn expected<'a>(
 ) -> Vec<(&'a str, &'a str)> {
     let Some(root) = processes.get(root) else { return Vec::new() };
     let next = |from: &'a Process| {
-        let neighbours = from.neighbors.iter().filter_map(move |id| processes.get(id));
-        neighbours.filter(move |next| from.role < next.role)
+        let neighbors = from.neighbors.iter().filter_map(move |id| processes.get(id));
+        neighbors.filter(move |next| from.role < next.role)
     };
     let mut expected = Vec::new();
     for first in next(root).filter(|next| teams.contains(next.team)) {
@@ -212,9 +212,9 @@ mod tests {
     ];
 
     fn observed_node(index: usize, active: u64) -> ObservedNode {
-        let (name, role, team, neighbours) = PROCESSES[index];
-        let neighbours = neighbours.iter().map(|name| json!([name, true])).collect::<Value>();
-        let view = json!({ "id": name, "role": role, "team": team, "neighbours": neighbours,
+        let (name, role, team, neighbors) = PROCESSES[index];
+        let neighbors = neighbors.iter().map(|name| json!([name, true])).collect::<Value>();
+        let view = json!({ "id": name, "role": role, "team": team, "neighbors": neighbors,
             "active": active, "active_limit": 100, "queued": 0, "queue_limit": 200, "host": 1,
             "oldest_wait": Duration::ZERO, "totals": Totals::default() });
         ObservedNode::new(&format!("overlay/{name}"), view)

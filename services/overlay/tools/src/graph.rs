@@ -15,7 +15,7 @@ const MARGIN: usize = 80;
 const HEIGHT: usize = 3 * ROW + MARGIN + 20;
 
 /// Returns an SVG with a column for each host, rows for leaders, team leaders and workers, and
-/// lines between neighbours. Colours show the teams.
+/// lines between neighbors. Colors show the teams.
 pub(crate) fn graph(config: &Config) -> String {
     let hosts: BTreeSet<_> = config.processes.values().map(|process| &process.host).collect();
     let mut positions = BTreeMap::new();
@@ -73,10 +73,10 @@ pub(crate) fn graph(config: &Config) -> String {
 
 fn edges(config: &Config, positions: &BTreeMap<&str, (usize, usize)>, svg: &mut String) {
     for (id, process) in &config.processes {
-        for neighbour in &process.neighbors {
-            let Some(to) = positions.get(neighbour.as_str()) else { continue };
-            let mutual = config.processes[neighbour].neighbors.contains(id);
-            if mutual && neighbour < id {
+        for neighbor in &process.neighbors {
+            let Some(to) = positions.get(neighbor.as_str()) else { continue };
+            let mutual = config.processes[neighbor].neighbors.contains(id);
+            if mutual && neighbor < id {
                 continue;
             }
             let from = positions[id.as_str()];

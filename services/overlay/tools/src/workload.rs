@@ -70,7 +70,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::Bandwidth,
         ],
         max_faulty: |nodes| nodes / 2,
-        is_recovered: |views| Ok(parse_views(views)?.iter().all(reaches_all_neighbours)),
+        is_recovered: |views| Ok(parse_views(views)?.iter().all(reaches_all_neighbors)),
         // The longest timeout is that of a request without a deadline. A view shows the end of a
         // fault after one heartbeat in each direction.
         timing: Timing {
@@ -116,8 +116,8 @@ struct Summary {
     missing_parts: Vec<[usize; 2]>,
 }
 
-fn reaches_all_neighbours(view: &View) -> bool {
-    view.neighbours.iter().all(|(_, is_alive)| *is_alive)
+fn reaches_all_neighbors(view: &View) -> bool {
+    view.neighbors.iter().all(|(_, is_alive)| *is_alive)
 }
 
 async fn connect(client: &Client) -> anyhow::Result<client::Client> {

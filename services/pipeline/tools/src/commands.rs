@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use chassis::client::AnyNode;
 use clap::Parser;
-use command::{Cell, Certs, Check, Colour, Commands, Failure, File, Run, Session, Table, Usage};
+use command::{Cell, Certs, Check, Color, Commands, Failure, File, Run, Session, Table, Usage};
 use num_bigint::BigInt;
 use pipeline::client::Client;
 use pipeline::source::receive;
@@ -219,9 +219,9 @@ fn table(members: &[Member]) -> Table {
     let mut table = Table::new(["ID", "ROLE", "STATE", "ADDRESS", "EPOCH"]);
     for Member { id, role, address, state, epoch, .. } in members {
         let state = match state {
-            State::Alive => Cell::painted("alive", Colour::Green),
-            State::Suspect => Cell::painted("suspect", Colour::Yellow),
-            State::Failed => Cell::painted("failed", Colour::Red),
+            State::Alive => Cell::painted("alive", Color::Green),
+            State::Suspect => Cell::painted("suspect", Color::Yellow),
+            State::Failed => Cell::painted("failed", Color::Red),
         };
         let epoch = if *epoch > 0 { epoch.to_string() } else { String::new() };
         table.row([id.into(), role.into(), state, address.into(), epoch.into()]);

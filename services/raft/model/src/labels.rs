@@ -116,9 +116,9 @@ pub(crate) fn label(message: &Message) -> Label {
         Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }) => {
             let fields =
                 vec![("term", term.0.to_string()), ("voteGranted", vote_granted.to_string())];
-            let (kind, colour) =
+            let (kind, color) =
                 if *pre_vote { ("PreVote response", 4) } else { ("RequestVote response", 3) };
-            response(kind, colour, if *vote_granted { "yes" } else { "no" }, fields)
+            response(kind, color, if *vote_granted { "yes" } else { "no" }, fields)
         }
         Message::AppendEntries(append) => match (append.entries.first(), append.entries.last()) {
             (Some(first), Some(last)) => request(
@@ -164,12 +164,12 @@ fn chunk_fields(chunk: &InstallSnapshot) -> Fields {
     fields
 }
 
-fn request(kind: &str, colour: u8, text: &str, fields: Fields) -> Label {
-    Label { kind: kind.to_owned(), colour, text: text.to_owned(), fields, ..Label::default() }
+fn request(kind: &str, color: u8, text: &str, fields: Fields) -> Label {
+    Label { kind: kind.to_owned(), color, text: text.to_owned(), fields, ..Label::default() }
 }
 
-fn response(kind: &str, colour: u8, text: &str, fields: Fields) -> Label {
-    Label { is_response: true, ..request(kind, colour, text, fields) }
+fn response(kind: &str, color: u8, text: &str, fields: Fields) -> Label {
+    Label { is_response: true, ..request(kind, color, text, fields) }
 }
 
 fn append_response(AppendEntriesResponse { term, outcome, .. }: &AppendEntriesResponse) -> Label {

@@ -267,7 +267,7 @@ fn malformed_snapshots_are_rejected_by_field() {
         (vec![], "configuration"),
         (vec![members.clone(), members], "configuration"),
         (vec![None], "chunk"),
-        (vec![Some(Wire::Store(pack(&"Colours")))], "store"),
+        (vec![Some(Wire::Store(pack(&"Colors")))], "store"),
         (vec![leases.clone(), leases], "store"),
     ] {
         let chunks = chunks.into_iter().map(|chunk| pb::SnapshotChunk { chunk });

@@ -124,9 +124,9 @@ def test_isolated_leader_is_replaced_without_wrong_responses(cluster):
 
 
 def test_keys_survive_compose_down_and_up(cluster):
-    wait_until("a key is set", lambda: cli.ensemble("raft", "put", "colour", "blue"))
+    wait_until("a key is set", lambda: cli.ensemble("raft", "put", "color", "blue"))
     before = contents(NODES[0])
-    assert b"colour" in before
+    assert b"color" in before
     topology.down(FILE)
     assert [each for each in topology.leftovers("raft") if not each.startswith("volume")] == []
     start()
@@ -152,7 +152,7 @@ def test_printed_compose_file_runs_seven_nodes_in_any_directory(containers, tmp_
     compose = ["docker", "compose", "--file", str(file)]
     try:
         topology.run(*compose, "up", "--detach", "--wait")
-        wait_until("a key is set", lambda: cli.ensemble("raft", "put", "colour", "blue"))
+        wait_until("a key is set", lambda: cli.ensemble("raft", "put", "color", "blue"))
         assert cli.ensemble("raft", "member", "list").count("voter") == 7
     finally:
         topology.run(*compose, "down", "--volumes")

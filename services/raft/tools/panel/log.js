@@ -2,7 +2,7 @@
 // Each row also shows the node's commit index, and the leader's match and next index for that node.
 // In the simulator, a row ends with the contents of the node's state machine.
 
-import { cell, columns, entryAt, termColour, viewOf } from "./terms.js";
+import { cell, columns, entryAt, termColor, viewOf } from "./terms.js";
 import { element, legend, patch, setSize, svg, unit, widthOf } from "/page/dom.js";
 import { count, truncate } from "/page/format.js";
 import { clamp, isSameList, number, text } from "/page/values.js";
@@ -146,7 +146,7 @@ function drawCell(node, { index, x, step, isNarrow }, { rowHeight, rem }) {
     "g",
     {
       class: `entry ${state}${isNarrow ? " narrow" : ""}`,
-      style: entry && { "--colour": `var(--s${termColour(entry.term)})` },
+      style: entry && { "--color": `var(--s${termColor(entry.term)})` },
     },
     svg("title", `${node.name}: entry ${index}${content} is ${DESCRIPTIONS[state]}`),
     svg("rect", { x, width, height, rx: 3 }),

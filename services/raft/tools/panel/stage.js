@@ -2,7 +2,7 @@
 // logs and state machines beside them.
 
 import { Log, logLegend } from "./log.js";
-import { isCandidate, leaderOf, termColour, viewOf, votersOf } from "./terms.js";
+import { isCandidate, leaderOf, termColor, viewOf, votersOf } from "./terms.js";
 import { element, patch, svg } from "/page/dom.js";
 import { truncate } from "/page/format.js";
 import { clamp } from "/page/values.js";
@@ -27,7 +27,7 @@ export function describe(node) {
   return {
     role,
     detail: `term ${view.term}${votes}`,
-    colour: termColour(view.term),
+    color: termColor(view.term),
     isLeader: view.role === "leader",
   };
 }
@@ -98,16 +98,16 @@ function unreceivedRequests({ run, index }) {
 
 /** The arrow points to the node while the client waits, and back for the answer. */
 function drawArrow(box, { node, outcome }, { places, radius, area: { rem } }) {
-  const centre = places.get(node);
+  const center = places.get(node);
   const client = {
-    x: clamp(centre.x, box.x, box.x + box.width),
-    y: clamp(centre.y, box.y, box.y + box.height),
+    x: clamp(center.x, box.x, box.x + box.width),
+    y: clamp(center.y, box.y, box.y + box.height),
   };
-  const distance = Math.hypot(centre.x - client.x, centre.y - client.y);
+  const distance = Math.hypot(center.x - client.x, center.y - client.y);
   const share = clamp(1 - (radius + rem * 0.7) / distance, 0.01, 1);
   const edge = {
-    x: client.x + (centre.x - client.x) * share,
-    y: client.y + (centre.y - client.y) * share,
+    x: client.x + (center.x - client.x) * share,
+    y: client.y + (center.y - client.y) * share,
   };
   const [from, to] = outcome === "waits" ? [client, edge] : [edge, client];
   const degrees = (Math.atan2(to.y - from.y, to.x - from.x) * 180) / Math.PI;

@@ -174,7 +174,7 @@ export const entryAt = (view, index) =>
   view.tail[view.tail.length - 1 - (view.last - index)] ?? null;
 
 /** The color of a term, 0 to 7. Term 0 is gray. */
-export const termColour = (term) =>
+export const termColor = (term) =>
   term === 0 ? 6 : [0, 3, 4, 2, 1, 5, 7][(Math.abs(Math.trunc(term)) + 6) % 7];
 
 /** The columns of the log blocks: the newest indices that fit. */

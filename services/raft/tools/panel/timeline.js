@@ -4,7 +4,7 @@
 import { element, legend, patch, set, setSize, svg, unit, widthOf } from "/page/dom.js";
 import { clock, truncate } from "/page/format.js";
 import { clamp } from "/page/values.js";
-import { Terms, termColour } from "./terms.js";
+import { Terms, termColor } from "./terms.js";
 
 const DURATIONS = [
   ["30000", "30 s"],
@@ -137,7 +137,7 @@ export class Timeline {
           terms.set(each.term, known ? [Math.min(known[0], x1), Math.max(known[1], x2)] : [x1, x2]);
         }
         const width = Math.max(1, x2 - x1);
-        const style = { "--colour": `var(--s${termColour(each.term)})` };
+        const style = { "--color": `var(--s${termColor(each.term)})` };
         shapes.push(
           svg("rect", { class: kindOf(each), style, x: x1, y, width, height: lane - 3, rx: 2 }),
         );

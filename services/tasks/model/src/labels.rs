@@ -32,9 +32,9 @@ pub(crate) fn describe_attempt(AttemptId { task, attempt }: AttemptId) -> String
 }
 
 pub(crate) fn label(message: &Message) -> Label {
-    let label = |kind: &str, colour, text: String, session: &Session, mut fields: Vec<_>| {
+    let label = |kind: &str, color, text: String, session: &Session, mut fields: Vec<_>| {
         fields.insert(0, ("session", session.number.to_string()));
-        Label { kind: kind.to_owned(), colour, text, fields, ..Label::default() }
+        Label { kind: kind.to_owned(), color, text, fields, ..Label::default() }
     };
     let routine = |label| Label { is_routine: true, ..label };
     let response = |label| Label { is_response: true, ..label };

@@ -32,12 +32,12 @@ function commandsOf(scene, node) {
 export function describe(node, scene) {
   const { name, state } = node;
   if (name === MASTER)
-    return { role: "master", detail: `grants ${state.lease_ms / 1000} s`, colour: 2 };
+    return { role: "master", detail: `grants ${state.lease_ms / 1000} s`, color: 2 };
   const hasLease = leaseLeft(scene, node) > 0;
   return {
     role: hasLease ? "worker" : "no lease",
     detail: `session ${state.session}`,
-    colour: hasLease ? 0 : 6,
+    color: hasLease ? 0 : 6,
   };
 }
 
@@ -81,8 +81,8 @@ function drawCommand({ task, attempt, semantics }, { x, y, rem, isNarrow }) {
   const label = isNarrow ? `task ${task}` : `task ${task}, ${detail}`;
   return svg(
     "g",
-    { transform: `translate(${x} ${y})`, "data-colour": isOnce ? 5 : 1 },
-    svg("rect", { width, height, rx: 3, fill: "var(--colour)", "fill-opacity": 0.25 }),
+    { transform: `translate(${x} ${y})`, "data-color": isOnce ? 5 : 1 },
+    svg("rect", { width, height, rx: 3, fill: "var(--color)", "fill-opacity": 0.25 }),
     svg("text", { ...middle, fill: "currentColor", "font-size": rem * 0.8 }, label),
   );
 }

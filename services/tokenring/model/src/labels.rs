@@ -38,15 +38,15 @@ pub(crate) fn describe_node(view: &View) -> String {
 }
 
 pub(crate) fn label(message: &Message) -> Label {
-    let label = |kind: &str, colour, text: &str, fields| Label {
+    let label = |kind: &str, color, text: &str, fields| Label {
         kind: kind.to_owned(),
-        colour,
+        color,
         text: text.to_owned(),
         fields,
         ..Label::default()
     };
     let routine =
-        |kind, colour, fields| Label { is_routine: true, ..label(kind, colour, "", fields) };
+        |kind, color, fields| Label { is_routine: true, ..label(kind, color, "", fields) };
     let response = |label| Label { is_response: true, ..label };
     let round = |round: u64| ("round", round.to_string());
     let fencing = |token: FencingToken| ("fencing token", format!("{token:?}"));

@@ -12,13 +12,13 @@ export function describe({ state }) {
   if (state.lock) role = `${clientName(state.lock.label)} locks`;
   if (state.is_textbook) {
     const detail = state.has_token ? `token ${state.fencing_token}` : "";
-    return { role, detail, colour: state.lock ? 5 : 1 };
+    return { role, detail, color: state.lock ? 5 : 1 };
   }
   const round = state.is_voter ? `round ${state.round}` : "empty disk";
   return {
     role,
     detail: state.has_token ? tokenName(state.fencing_token) : round,
-    colour: state.is_voter ? state.round % 6 : 6,
+    color: state.is_voter ? state.round % 6 : 6,
   };
 }
 

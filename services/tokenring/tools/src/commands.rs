@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use command::bytes::escape;
-use command::{Cell, Check, Colour, Commands, Failure, Run, Session, Table, Usage, exit_result};
+use command::{Cell, Check, Color, Commands, Failure, Run, Session, Table, Usage, exit_result};
 use serde_json::json;
 use shim::Cause;
 use tokenring::client::{Client, Guard, Lease, LockError, LockOptions};
@@ -277,15 +277,15 @@ async fn status(session: &Session) -> Result<(), Failure> {
     let mut table = Table::new(["NODE", "ADDRESS", "TOKEN", number, "WAITING", "LOCK"]);
     for (node, view) in &nodes {
         let Some(view) = view else {
-            let no_response = Cell::painted("no response", Colour::Red);
+            let no_response = Cell::painted("no response", Color::Red);
             let id = (&node.id).into();
             let address = (&node.address).into();
             table.row([id, address, no_response, "".into(), "".into(), "".into()]);
             continue;
         };
         let token = match (view.is_ready, view.has_token) {
-            (false, _) => Cell::painted("no majority", Colour::Red),
-            (true, true) => Cell::painted("here", Colour::Green),
+            (false, _) => Cell::painted("no majority", Color::Red),
+            (true, true) => Cell::painted("here", Color::Green),
             (true, false) => "".into(),
         };
         let lock = view.lock.as_ref().map(|lock| format!("{} {}", lock.fencing_token, lock.label));
@@ -295,7 +295,7 @@ async fn status(session: &Session) -> Result<(), Failure> {
             token,
             view.fencing_token.to_string().into(),
             view.waiting.to_string().into(),
-            Cell::painted(escape(lock.unwrap_or_default().as_bytes()), Colour::Yellow),
+            Cell::painted(escape(lock.unwrap_or_default().as_bytes()), Color::Yellow),
         ]);
     }
     session.respond(table, nodes.iter().map(|(_, view)| view).collect::<Vec<_>>()).await;

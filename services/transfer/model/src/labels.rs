@@ -13,7 +13,7 @@ const ERROR: u8 = 5;
 
 pub(crate) fn label(datagram: &Datagram) -> Label {
     let message = &datagram.packet.message;
-    let (kind, colour, text) = match message {
+    let (kind, color, text) = match message {
         Message::ClientHello(_) => ("ClientHello", HANDSHAKE, "hello".to_owned()),
         Message::ServerHello(hello) => ("ServerHello", HANDSHAKE, format!("from {}", hello.from)),
         Message::SendFrom(from) => ("SendFrom", HANDSHAKE, format!("from {from}")),
@@ -41,7 +41,7 @@ pub(crate) fn label(datagram: &Datagram) -> Label {
     Label {
         kind: kind.to_owned(),
         text,
-        colour,
+        color,
         is_response,
         is_routine: kind == "Progress",
         fields,

@@ -15,13 +15,13 @@ export function describe({ name, state }) {
     return {
       role: "server",
       detail: state.file ? `file of ${state.file / 1000} kB` : "no file",
-      colour: 2,
+      color: 2,
     };
   const transfer = state.transfers.at(-1);
   if (!transfer) return { role: "client" };
   const detail =
     transfer.in_flight > 0 ? `${transfer.in_flight} B in flight` : `${transfer.done} B done`;
-  return { role: protocolOf(transfer), detail, colour: transfer.is_stop_and_wait ? 3 : 0 };
+  return { role: protocolOf(transfer), detail, color: transfer.is_stop_and_wait ? 3 : 0 };
 }
 
 export function place(nodes, { width, height, rem }) {

@@ -310,7 +310,7 @@ fn others_serve_all_keys_during_a_partition() {
 
 /// The second node has no predecessor then, because the first is alive for all others.
 #[test]
-fn others_serve_all_keys_while_two_neighbours_cannot_reach_each_other() {
+fn others_serve_all_keys_while_two_neighbors_cannot_reach_each_other() {
     for seed in 0..30 {
         let mut cluster = Cluster::stable(seed, 7);
         cluster.up.sort();

@@ -85,7 +85,7 @@ impl ReplicatedStore {
         self.term.as_ref().filter(|term| ring.now() < term.lease_end && ring.is_member())
     }
 
-    /// Starts an election if the neighbours have changed, or the last term has ended.
+    /// Starts an election if the neighbors have changed, or the last term has ended.
     pub(super) fn maintain_term(&mut self, ring: &mut RingHandle) {
         // Until its successor accepts this node, both would compete for the interval.
         let may_start = ring.is_member() && ring.is_accepted() && 0 < self.elections_left;

@@ -177,7 +177,7 @@ impl Promises {
     }
 
     /// A group gets fewer than r voters only because voters leave. Otherwise a node that has lost
-    /// its neighbours would acknowledge writes with too few copies.
+    /// its neighbors would acknowledge writes with too few copies.
     fn may_shrink(&self, old: &Group, new: &Group, forgotten: &BTreeSet<Voter>) -> bool {
         let stays = |voter: &&Voter| {
             let is_leaving = self.promised.get(&voter.peer).is_some_and(|(_, info)| info.leaving);

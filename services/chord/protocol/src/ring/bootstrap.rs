@@ -12,7 +12,7 @@ use std::time::Duration;
 use protocol::{Outbox, RequestId};
 
 use super::{Phase, Purpose, Ring, Upcall};
-use crate::{Event, Id, Neighbours, NodeInfo, Peer, PeerRequest};
+use crate::{Event, Id, Neighbors, NodeInfo, Peer, PeerRequest};
 
 const CONTACTS_LIMIT: usize = 256;
 /// A joining node waits for a response at most eight times as long as a member.
@@ -119,7 +119,7 @@ impl Ring {
 
     pub(super) fn report_join(&self, predecessor: Option<&Peer>, out: &mut Outbox<Self>) {
         let predecessor = predecessor.unwrap_or(self.me()).clone();
-        out.notify(Upcall::Joined(Neighbours { predecessor, successor: self.successor().clone() }));
+        out.notify(Upcall::Joined(Neighbors { predecessor, successor: self.successor().clone() }));
     }
 
     pub(super) fn set_contacts(&mut self, peers: Vec<Peer>) {

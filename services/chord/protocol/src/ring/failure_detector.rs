@@ -114,8 +114,8 @@ impl Ring {
 
     /// The peer with this id if it is in one of the tables.
     pub(super) fn known_peer(&self, id: Id) -> Option<Peer> {
-        let neighbours = self.successors.iter().chain(&self.predecessor);
-        neighbours.chain(self.fingers.all()).find(|peer| peer.id == id).cloned()
+        let neighbors = self.successors.iter().chain(&self.predecessor);
+        neighbors.chain(self.fingers.all()).find(|peer| peer.id == id).cloned()
     }
 
     /// Counts a request's timeout, and then either pings the node again or, after too many

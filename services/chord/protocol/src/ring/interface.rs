@@ -6,7 +6,7 @@ use protocol::RequestId;
 use serde::Serialize;
 
 use crate::{
-    Attempt, Event, FingerRun, Hop, Id, Neighbours, Operation, Outcome, Peer, PeerRequest,
+    Attempt, Event, FingerRun, Hop, Id, Neighbors, Operation, Outcome, Peer, PeerRequest,
     PeerResponse,
 };
 
@@ -38,7 +38,7 @@ pub enum Upcall {
     /// The node has created a ring.
     Created,
     /// The node has become a member.
-    Joined(Neighbours),
+    Joined(Neighbors),
     /// The node has left.
     Left,
     /// An event for logs and the console.

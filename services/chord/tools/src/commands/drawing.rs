@@ -4,7 +4,7 @@
 
 use std::f64::consts::TAU;
 
-use command::{Colour, paint};
+use command::{Color, paint};
 
 /// The minimum number of columns of a drawing.
 pub(super) const MIN_COLUMNS: usize = 60;
@@ -21,7 +21,7 @@ pub(super) struct Mark {
     /// Where on the circle it is, from 0 to less than 1.
     pub(super) position: f64,
     pub(super) label: String,
-    pub(super) colour: Colour,
+    pub(super) color: Color,
     /// Whether the node responds.
     pub(super) solid: bool,
 }
@@ -46,7 +46,7 @@ pub(super) fn draw(marks: &[Mark], columns: usize, middle: &[String]) -> Option<
     for (line, text) in middle.iter().enumerate() {
         let length = text.chars().count();
         if length + 6 < 4 * drawn.radius {
-            canvas.write(top + line, drawn.centre - length / 2, text, None);
+            canvas.write(top + line, drawn.center - length / 2, text, None);
         }
     }
     Some(canvas.paint())
@@ -56,7 +56,7 @@ pub(super) fn draw(marks: &[Mark], columns: usize, middle: &[String]) -> Option<
 struct Layout {
     radius: usize,
     /// The column of the middle.
-    centre: usize,
+    center: usize,
     canvas: Canvas,
     /// Labels for which there is no room.
     hidden: usize,
@@ -64,27 +64,27 @@ struct Layout {
 
 impl Layout {
     fn new(marks: &[Mark], radius: usize, columns: usize) -> Self {
-        let centre = columns / 2;
+        let center = columns / 2;
         let mut canvas = Canvas::new(columns, 2 * radius + 1);
         let steps = 32 * radius;
         for step in 0..steps {
-            let (column, row) = cell(step as f64 / steps as f64, radius, centre);
-            canvas.rows[row][column] = ('·', Some(Colour::BrightBlack));
+            let (column, row) = cell(step as f64 / steps as f64, radius, center);
+            canvas.rows[row][column] = ('·', Some(Color::BrightBlack));
         }
         // Where the circle begins and ends in each row.
         let edges: Vec<(usize, usize)> = canvas.rows.iter().map(|row| edges(row)).collect();
         // The marks of each row, from left to right, to the left of the middle and to the right.
         let mut sides: Vec<[Vec<(usize, &Mark)>; 2]> = vec![Default::default(); canvas.rows.len()];
         for mark in marks {
-            let (column, row) = cell(mark.position, radius, centre);
+            let (column, row) = cell(mark.position, radius, center);
             let character = match (canvas.rows[row][column].0, mark.solid) {
                 ('·', true) => '●',
                 ('·', false) => '○',
                 // Another mark is there already.
                 _ => '◉',
             };
-            canvas.rows[row][column] = (character, Some(mark.colour));
-            sides[row][usize::from(column >= centre)].push((column, mark));
+            canvas.rows[row][column] = (character, Some(mark.color));
+            sides[row][usize::from(column >= center)].push((column, mark));
         }
         let mut hidden = 0;
         for (row, [left, right]) in sides.iter_mut().enumerate() {
@@ -95,28 +95,28 @@ impl Layout {
             hidden += canvas.label(row, first, left, false);
             hidden += canvas.label(row, last, right, true);
         }
-        Self { radius, centre, canvas, hidden }
+        Self { radius, center, canvas, hidden }
     }
 }
 
 /// Column and row of a position on the circle.
-fn cell(position: f64, radius: usize, centre: usize) -> (usize, usize) {
+fn cell(position: f64, radius: usize, center: usize) -> (usize, usize) {
     let (sine, cosine) = (TAU * position).sin_cos();
-    let column = centre as f64 + (2.0 * radius as f64 * sine).round();
+    let column = center as f64 + (2.0 * radius as f64 * sine).round();
     let row = radius as f64 - (radius as f64 * cosine).round();
     (column as usize, row as usize)
 }
 
 /// The first and the last column that is not empty.
-fn edges(row: &[(char, Option<Colour>)]) -> (usize, usize) {
-    let drawn = |cell: &(char, Option<Colour>)| cell.0 != ' ';
+fn edges(row: &[(char, Option<Color>)]) -> (usize, usize) {
+    let drawn = |cell: &(char, Option<Color>)| cell.0 != ' ';
     let first = row.iter().position(drawn).unwrap_or(0);
     (first, row.iter().rposition(drawn).unwrap_or(0))
 }
 
-/// Rows of characters, with their colours.
+/// Rows of characters, with their colors.
 struct Canvas {
-    rows: Vec<Vec<(char, Option<Colour>)>>,
+    rows: Vec<Vec<(char, Option<Color>)>>,
 }
 
 impl Canvas {
@@ -124,9 +124,9 @@ impl Canvas {
         Self { rows: vec![vec![(' ', None); columns]; rows] }
     }
 
-    fn write(&mut self, row: usize, column: usize, text: &str, colour: Option<Colour>) {
+    fn write(&mut self, row: usize, column: usize, text: &str, color: Option<Color>) {
         for (cell, character) in self.rows[row][column..].iter_mut().zip(text.chars()) {
-            *cell = (character, colour);
+            *cell = (character, color);
         }
     }
 
@@ -156,7 +156,7 @@ impl Canvas {
         let mut column =
             if to_the_right { edge + 2 } else { edge.saturating_sub(1 + length(shown)) };
         for (_, mark) in &marks[..shown] {
-            self.write(row, column, &mark.label, Some(mark.colour));
+            self.write(row, column, &mark.label, Some(mark.color));
             column += mark.label.chars().count() + 1;
         }
         if shown < marks.len() {
@@ -167,7 +167,7 @@ impl Canvas {
 
     /// The text, without the empty columns on the left and the spaces at the end of each row.
     fn paint(&self) -> String {
-        let drawn = |cell: &(char, Option<Colour>)| cell.0 != ' ';
+        let drawn = |cell: &(char, Option<Color>)| cell.0 != ' ';
         let left = self.rows.iter().filter_map(|row| row.iter().position(drawn)).min();
         let left = left.unwrap_or(0);
         let mut text = String::new();
@@ -176,7 +176,7 @@ impl Canvas {
             for run in row[left..end].chunk_by(|one, next| one.1 == next.1) {
                 let part: String = run.iter().map(|cell| cell.0).collect();
                 match run[0].1 {
-                    Some(colour) => text += &paint(colour, part),
+                    Some(color) => text += &paint(color, part),
                     None => text += &part,
                 }
             }
@@ -196,7 +196,7 @@ mod tests {
         let mark = |id: &u64| Mark {
             position: *id as f64 / id_count as f64,
             label: id.to_string(),
-            colour: Colour::Green,
+            color: Color::Green,
             solid: true,
         };
         ids.iter().map(mark).collect()
@@ -238,8 +238,8 @@ mod tests {
                 let widest = text.lines().map(|line| line.chars().count()).max().unwrap_or(0);
                 assert!(widest <= columns, "{widest} of {columns} columns:\n{text}");
                 let words: Vec<&str> = text.split([' ', '·', '●', '◉', '\n']).collect();
-                let labelled = ids.iter().filter(|id| words.contains(&&*id.to_string())).count();
-                assert_eq!(labelled, ids.len(), "{columns} columns:\n{text}");
+                let labeled = ids.iter().filter(|id| words.contains(&&*id.to_string())).count();
+                assert_eq!(labeled, ids.len(), "{columns} columns:\n{text}");
             }
         }
     }

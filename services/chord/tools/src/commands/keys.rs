@@ -3,7 +3,7 @@
 use chord::client::{Reply, Target};
 use chord_protocol::{HopView, Mode, PAGE_KEYS, VALUE_LIMIT};
 use command::bytes::{escape, put};
-use command::{Cell, Colour, Failure, File, Table};
+use command::{Cell, Color, Failure, File, Table};
 use serde_json::{Map, Value, json};
 
 use super::{Context, explain};
@@ -295,7 +295,7 @@ fn path<T>(context: &Context<'_>, result: &Reply<T>, is_wanted: bool) -> String 
     let mut table = Table::new(["HOP", "NODE", "REASON", "TIME"]);
     for (number, hop) in (1..).zip(&result.path) {
         let time = match hop.latency {
-            _ if !hop.responded => Cell::painted("no response", Colour::Red),
+            _ if !hop.responded => Cell::painted("no response", Color::Red),
             Some(latency) => format!("{:.1} ms", latency.as_secs_f64() * 1e3).into(),
             None => "-".into(),
         };

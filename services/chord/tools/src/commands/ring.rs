@@ -2,7 +2,7 @@
 
 use chord::client::NodeState;
 use chord_protocol::Peer;
-use command::{Cell, Colour, Failure, Table};
+use command::{Cell, Color, Failure, Table};
 use serde_json::json;
 
 use super::drawing::{Mark, draw};
@@ -83,7 +83,7 @@ fn table(context: &Context<'_>, snapshot: &RingSnapshot) -> Table {
             Ok(state) => state,
             Err(error) => {
                 let reason = error.to_string().replace(&format!("{}: ", node.address), "");
-                table.row([number, id, name, Cell::painted(reason, Colour::Red)]);
+                table.row([number, id, name, Cell::painted(reason, Color::Red)]);
                 continue;
             }
         };
@@ -91,12 +91,12 @@ fn table(context: &Context<'_>, snapshot: &RingSnapshot) -> Table {
             number,
             id,
             name,
-            Cell::painted(&state.phase, colour(state)),
+            Cell::painted(&state.phase, color(state)),
             join_or_dash(state.predecessor.iter().map(label)).into(),
             join_or_dash(state.successors.iter().map(label)).into(),
             state.keys.into(),
             state.replica_keys.into(),
-            if state.ready { "yes".into() } else { Cell::painted("no", Colour::Yellow) },
+            if state.ready { "yes".into() } else { Cell::painted("no", Color::Yellow) },
             join_or_dash(Some(state.member_count).filter(|count| *count != 0)).into(),
         ]);
     }
@@ -115,8 +115,8 @@ fn label(context: &Context<'_>, snapshot: &RingSnapshot, peer: &Peer) -> String 
     }
 }
 
-fn colour(state: &NodeState) -> Colour {
-    if state.phase == "member" && state.ready { Colour::Green } else { Colour::Yellow }
+fn color(state: &NodeState) -> Color {
+    if state.phase == "member" && state.ready { Color::Green } else { Color::Yellow }
 }
 
 /// The circle and an empty line, if it fits.
@@ -125,11 +125,11 @@ fn drawing(context: &Context<'_>, snapshot: &RingSnapshot, columns: usize) -> Op
     let id_count = 2_f64.powi(i32::try_from(first.bits).ok()?);
     let mark = |node: &NodeReport| {
         let peer = node.identity()?;
-        let colour = node.state.as_ref().map_or(Colour::Red, colour);
+        let color = node.state.as_ref().map_or(Color::Red, color);
         // An id near 2^64 rounds to position 1, which `fract` wraps to 0.
         let position = (peer.id.0 as f64 / id_count).fract();
         let label = label(context, snapshot, peer);
-        Some(Mark { position, label, colour, solid: node.state.is_ok() })
+        Some(Mark { position, label, color, solid: node.state.is_ok() })
     };
     let marks: Vec<Mark> = snapshot.nodes.iter().filter_map(mark).collect();
     let nodes = format!("{} nodes", snapshot.states().count());

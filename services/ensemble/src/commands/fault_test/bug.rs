@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
-use command::{Colour, VIOLATED, paint};
+use command::{Color, VIOLATED, paint};
 use fault_test::{CheckResult, TestRun, Violation, Workload};
 use simulator::{BugSummary, Counterexample, Simulation};
 
@@ -41,11 +41,11 @@ pub(super) fn run(
     let mut out = io::stdout().lock();
     writeln!(out, "{system} with an injected bug: {}.\n\nCounterexample:", bug.about)?;
     for (at, sentence) in &found.events {
-        let at = paint(Colour::BrightBlack, format!("{:8.3} s", at.as_secs_f64()));
+        let at = paint(Color::BrightBlack, format!("{:8.3} s", at.as_secs_f64()));
         writeln!(out, "{}  {sentence}", palette.apply(at))?;
     }
     let violation = format!("Violated: {}. {}.", found.invariant, found.reason);
-    writeln!(out, "\n{}\n", palette.apply(paint(Colour::Red, violation)))?;
+    writeln!(out, "\n{}\n", palette.apply(paint(Color::Red, violation)))?;
     if 1 < found.attempts {
         write!(out, "It took {} simulations to find a violation. ", found.attempts)?;
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use command::{Cell as TableCell, Colour, INCONCLUSIVE, Table, VIOLATED, paint};
+use command::{Cell as TableCell, Color, INCONCLUSIVE, Table, VIOLATED, paint};
 use fault_test::{Fault, Figure, Progress, TestRun, Verdict};
 use tokio::time::Instant;
 
@@ -89,11 +89,11 @@ pub(crate) fn summary(
     let mut text = headline(tested, seed, test_run);
     let mut guarantees = Table::new(["RESULT", "CHECKED", "GUARANTEE"]);
     for result in &test_run.results {
-        let verdict = TableCell::painted(result.verdict().to_string(), colour(result.verdict()));
+        let verdict = TableCell::painted(result.verdict().to_string(), color(result.verdict()));
         guarantees.row([verdict, result.checked.into(), (&result.title).into()]);
         if !result.limit.is_empty() {
             let limit =
-                TableCell::painted(format!("  Limit: {}", result.limit), Colour::BrightBlack);
+                TableCell::painted(format!("  Limit: {}", result.limit), Color::BrightBlack);
             guarantees.row(["".into(), "".into(), limit]);
         }
     }
@@ -102,17 +102,17 @@ pub(crate) fn summary(
         text = format!("{text}\n\n{}", test_run.caveats().join("\n"));
     }
     for seen in test_run.results.iter().flat_map(|result| &result.seen) {
-        text = format!("{text}\n\n{} {seen}", paint(Colour::Yellow, "Seen:"));
+        text = format!("{text}\n\n{} {seen}", paint(Color::Yellow, "Seen:"));
     }
     for reason in test_run.inconclusive_reasons() {
-        text = format!("{text}\n\n{} {reason}", paint(Colour::Yellow, "Inconclusive:"));
+        text = format!("{text}\n\n{} {reason}", paint(Color::Yellow, "Inconclusive:"));
     }
     for result in &test_run.results {
         let Some(violation) = &result.violation else { continue };
         let reason = violation.reason.trim_end();
         text = format!(
             "{text}\n\n{}\n{reason}",
-            paint(Colour::Red, format!("Violated: {}.", result.title))
+            paint(Color::Red, format!("Violated: {}.", result.title))
         );
         for operation in
             violation.operations.iter().filter_map(|index| test_run.history.operations.get(*index))
@@ -121,7 +121,7 @@ pub(crate) fn summary(
             text = format!("{text}\n{at:8.3} s  {operation}");
         }
         if let Some(repair) = result.repair {
-            text = format!("{text}\n{} {repair}", paint(Colour::Yellow, "Repair:"));
+            text = format!("{text}\n{} {repair}", paint(Color::Yellow, "Repair:"));
         }
     }
     if !test_run.figures.is_empty() {
@@ -147,7 +147,7 @@ pub(crate) fn summary(
 fn headline(tested: &str, seed: Option<u64>, test_run: &TestRun) -> String {
     let verdict = test_run.verdict();
     let verb = if verdict == Verdict::Inconclusive { "is " } else { "" };
-    let mut text = paint(colour(verdict), format!("{tested} {verb}{verdict}"));
+    let mut text = paint(color(verdict), format!("{tested} {verb}{verdict}"));
     let count = test_run.history.operations.len();
     text = format!("{text}: {count} operation{}", if count == 1 { "" } else { "s" });
     if let Some(seed) = seed {
@@ -163,11 +163,11 @@ fn headline(tested: &str, seed: Option<u64>, test_run: &TestRun) -> String {
     text
 }
 
-fn colour(verdict: Verdict) -> Colour {
+fn color(verdict: Verdict) -> Color {
     match verdict {
-        Verdict::Passed => Colour::Green,
-        Verdict::Failed => Colour::Red,
-        Verdict::Inconclusive => Colour::Yellow,
+        Verdict::Passed => Color::Green,
+        Verdict::Failed => Color::Red,
+        Verdict::Inconclusive => Color::Yellow,
     }
 }
 

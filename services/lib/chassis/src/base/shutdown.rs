@@ -35,12 +35,12 @@ impl Shutdown {
     pub(crate) fn listen(exit_with_parent: bool) -> anyhow::Result<Self> {
         let stop = Self::default();
         let mut signals = StopSignals::listen().context("listening for signals")?;
-        let signalled = stop.clone();
+        let signaled = stop.clone();
         let input = stop.clone();
         tokio::spawn(async move {
             for count in 1.. {
                 let signal = signals.next().await;
-                signalled.request();
+                signaled.request();
                 if count > 1 {
                     warn!(?signal, "second stop signal received; exiting immediately");
                     process::exit(130);

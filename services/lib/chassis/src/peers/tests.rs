@@ -184,7 +184,7 @@ mod new {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     pub(super) struct Hello {
         #[serde(default)]
-        pub(super) colours: Vec<String>,
+        pub(super) colors: Vec<String>,
         pub(super) name: String,
     }
 }
@@ -192,13 +192,13 @@ mod new {
 #[tokio::test]
 async fn nodes_of_two_versions_work_together() {
     let (mut old, mut new) = pair(&old::Message::Bye, &new::Message::Bye).await;
-    let hello = new::Hello { colours: vec!["green".into()], name: "new".into() };
+    let hello = new::Hello { colors: vec!["green".into()], name: "new".into() };
     new.send(1, &new::Message::Wave { times: 3 });
     new.send(1, &new::Message::Hello(hello));
     let hello = old::Hello { name: "new".into() };
     assert_eq!(old.next_message().await, (2, old::Message::Hello(hello)), "no wave");
     old.send(2, &old::Message::Hello(old::Hello { name: "old".into() }));
-    let hello = new::Hello { colours: Vec::new(), name: "old".into() };
+    let hello = new::Hello { colors: Vec::new(), name: "old".into() };
     assert_eq!(new.next_message().await, (1, new::Message::Hello(hello)));
 }
 

@@ -142,8 +142,8 @@ impl FaultService for FaultInjector {
 
     async fn stop(&self, _: Request<StopRequest>) -> Result<Response<StopResponse>, Status> {
         warn!("fault: stop");
-        let signalled = send_signal(process::id(), Signal::Terminate);
-        signalled.map_err(|error| {
+        let signaled = send_signal(process::id(), Signal::Terminate);
+        signaled.map_err(|error| {
             Status::internal(format!("the process cannot signal itself: {error}"))
         })?;
         Ok(Response::new(StopResponse {}))

@@ -51,7 +51,7 @@ impl Response<'_> {
             let is_in_tree = if passed.is_empty() {
                 process == self.entry && parent == self.job.hops.last().copied()
             } else {
-                parent.is_some_and(|id| passed.contains(&id) && info.neighbours.contains(&id))
+                parent.is_some_and(|id| passed.contains(&id) && info.neighbors.contains(&id))
             };
             require!(
                 is_in_tree,
@@ -153,13 +153,13 @@ impl Response<'_> {
             let detour = self.report.detours.iter().find(|detour| detour.team == team);
             let mut leaders = vec![self.entry];
             if TOPOLOGY.process(self.entry).role == Role::Leader {
-                leaders = neighbours(self.entry, Role::TeamLeader, team).collect();
+                leaders = neighbors(self.entry, Role::TeamLeader, team).collect();
                 expected.extend(leaders.iter().map(|&leader| (leader, self.entry)));
             }
             for leader in leaders {
-                expected.extend(neighbours(leader, Role::Worker, team).map(|worker| {
+                expected.extend(neighbors(leader, Role::Worker, team).map(|worker| {
                     let parent = detour.map_or(leader, |detour| detour.through);
-                    let is_reached = TOPOLOGY.process(parent).neighbours.contains(&worker);
+                    let is_reached = TOPOLOGY.process(parent).neighbors.contains(&worker);
                     (worker, if is_reached { parent } else { self.entry })
                 }));
             }
@@ -242,6 +242,6 @@ fn has(process: NodeId, role: Role, team: Team) -> bool {
     info.role == role && info.team == team
 }
 
-fn neighbours(process: NodeId, role: Role, team: Team) -> impl Iterator<Item = NodeId> {
-    TOPOLOGY.process(process).neighbours.iter().copied().filter(move |id| has(*id, role, team))
+fn neighbors(process: NodeId, role: Role, team: Team) -> impl Iterator<Item = NodeId> {
+    TOPOLOGY.process(process).neighbors.iter().copied().filter(move |id| has(*id, role, team))
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use chassis::telemetry::Span;
 use clap::Args;
-use command::{Cell, Colour, Failure, Node, Session, Table, Usage};
+use command::{Cell, Color, Failure, Node, Session, Table, Usage};
 use overlay::client::{Client, CompatMetrics, Load};
-use proto::ensemble::overlay::v1::Neighbour;
+use proto::ensemble::overlay::v1::Neighbor;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -98,7 +98,7 @@ fn json((node, metrics): &State) -> Value {
             return json!({ "node": id, "address": address, "error": format!("{error:#}") });
         }
     };
-    let neighbours = metrics.neighbours.iter().map(|peer| (&peer.process_id, peer.alive));
+    let neighbors = metrics.neighbors.iter().map(|peer| (&peer.process_id, peer.alive));
     let metrics = json!({
         "process": metrics.process_id,
         "role": metrics.role,
@@ -114,7 +114,7 @@ fn json((node, metrics): &State) -> Value {
         "cancelled": metrics.cancelled,
         "mean_total_us": metrics.mean_total_us,
         "mean_queued_us": metrics.mean_queued_us,
-        "neighbours": neighbours.collect::<Vec<_>>(),
+        "neighbors": neighbors.collect::<Vec<_>>(),
     });
     json!({ "node": id, "address": address, "metrics": metrics })
 }
@@ -130,7 +130,7 @@ fn table(states: &[State]) -> String {
         "COMPLETED",
         "REJECTED",
         "MEAN",
-        "NEIGHBOURS",
+        "NEIGHBORS",
     ]);
     for (Node { id, address, .. }, metrics) in states {
         let metrics = match metrics {
@@ -141,7 +141,7 @@ fn table(states: &[State]) -> String {
             }
             Err(error) => {
                 let error = format!("{error:#}").replace(&format!("{address}: "), "");
-                let state = Cell::painted("unreachable", Colour::Red);
+                let state = Cell::painted("unreachable", Color::Red);
                 let mut row = [""; 10].map(Cell::from);
                 row[0] = id.into();
                 row[1] = state;
@@ -151,15 +151,15 @@ fn table(states: &[State]) -> String {
                 continue;
             }
         };
-        let neighbour = |neighbour: &Neighbour| {
-            if neighbour.alive {
-                neighbour.process_id.clone()
+        let neighbor = |neighbor: &Neighbor| {
+            if neighbor.alive {
+                neighbor.process_id.clone()
             } else {
-                format!("{}(down)", neighbour.process_id)
+                format!("{}(down)", neighbor.process_id)
             }
         };
-        let neighbours = metrics.neighbours.iter().map(neighbour).collect::<Vec<_>>().join(" ");
-        let colour = if neighbours.contains("(down)") { Colour::Yellow } else { Colour::Green };
+        let neighbors = metrics.neighbors.iter().map(neighbor).collect::<Vec<_>>().join(" ");
+        let color = if neighbors.contains("(down)") { Color::Yellow } else { Color::Green };
         table.row([
             (&metrics.process_id).into(),
             metrics.role.replace('_', " ").into(),
@@ -170,7 +170,7 @@ fn table(states: &[State]) -> String {
             metrics.completed.into(),
             metrics.rejected.into(),
             format!("{:.3} ms", metrics.mean_total_us as f64 / 1e3).into(),
-            Cell::painted(neighbours, colour),
+            Cell::painted(neighbors, color),
         ]);
     }
     table.to_string()
@@ -188,6 +188,6 @@ fn compat_row(address: &str, metrics: &CompatMetrics) -> [Cell; 10] {
         "-".into(),
         "-".into(),
         format!("{:.3} ms", metrics.avg_processing_time_ms).into(),
-        if metrics.is_healthy { "-".into() } else { Cell::painted("not healthy", Colour::Red) },
+        if metrics.is_healthy { "-".into() } else { Cell::painted("not healthy", Color::Red) },
     ]
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use command::{Colour, Failure, Session, Usage, paint};
+use command::{Color, Failure, Session, Usage, paint};
 use overlay::client::{Client, Load, Operation, Response, Team};
 use overlay::{PAYLOAD_LIMIT, work};
 use serde_json::json;
@@ -67,7 +67,7 @@ async fn step(session: &Session, name: &str, work: impl Future<Output = Result<S
     let result = work.await;
     let duration = started.elapsed();
     let passed = result.is_ok();
-    let mark = if passed { paint(Colour::Green, "ok    ") } else { paint(Colour::Red, "FAILED") };
+    let mark = if passed { paint(Color::Green, "ok    ") } else { paint(Color::Red, "FAILED") };
     let detail = result.unwrap_or_else(|error| format!("{error:#}"));
     let json = json!({ "step": name, "passed": passed, "detail": detail });
     session.respond(format!("{mark} {name}: {detail} ({duration:.1?})"), json).await;

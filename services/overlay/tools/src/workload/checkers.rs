@@ -201,10 +201,10 @@ fn check_only_faulty_missing(history: &History, processes: &Processes) -> CheckR
 fn route<'a>(processes: &'a Processes, process: &'a str, reason: &str) -> Vec<&'a str> {
     let mut route = vec![LEADER, process];
     if let Some(process) = processes.get(process) {
-        let neighbours = process.neighbors.iter().filter_map(|id| processes.get(id));
-        let neighbours =
-            neighbours.filter(|neighbour| neighbour.role < process.role || reason == "timed_out");
-        route.extend(neighbours.map(|neighbour| &*neighbour.id));
+        let neighbors = process.neighbors.iter().filter_map(|id| processes.get(id));
+        let neighbors =
+            neighbors.filter(|neighbor| neighbor.role < process.role || reason == "timed_out");
+        route.extend(neighbors.map(|neighbor| &*neighbor.id));
     }
     route
 }

@@ -1,7 +1,7 @@
 //! Formats keys and their changes as text and as JSON.
 
 use command::bytes::{escape, put, shortened};
-use command::{Colour, Session, Table, paint};
+use command::{Color, Session, Table, paint};
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 use serde_json::{Map, Value};
@@ -36,19 +36,18 @@ pub(super) fn to_json(item: &KeyValue) -> Value {
 pub(super) async fn print_event(session: &Session, event: Event) {
     let kind = event.r#type();
     let item = event.kv.unwrap_or_default();
-    let (name, colour, value, mut json) = match kind {
+    let (name, color, value, mut json) = match kind {
         EventType::Put => {
-            ("set", Colour::Green, format!(" {}", shortened(&item.value)), to_json(&item))
+            ("set", Color::Green, format!(" {}", shortened(&item.value)), to_json(&item))
         }
         EventType::Delete => {
             let mut object = Map::new();
             put(&mut object, "key", &item.key);
-            ("deleted", Colour::Red, String::new(), object.into())
+            ("deleted", Color::Red, String::new(), object.into())
         }
     };
     json["revision"] = item.mod_revision.into();
     json["event"] = name.into();
-    let text =
-        format!("{} {} {}{value}", item.mod_revision, paint(colour, name), escape(&item.key));
+    let text = format!("{} {} {}{value}", item.mod_revision, paint(color, name), escape(&item.key));
     session.respond(text, json).await;
 }

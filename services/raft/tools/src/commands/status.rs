@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chassis::telemetry::Span;
 use command::bytes::escape;
-use command::{Cell, Colour, Failure, Session, Table, paint};
+use command::{Cell, Color, Failure, Session, Table, paint};
 use proto::ensemble::raft::v1 as pb;
 use raft::client::Client;
 use serde::{Serialize, Serializer};
@@ -225,7 +225,7 @@ fn table(rows: &[Row]) -> String {
                 status.keys.into(),
             ]),
             None => {
-                let error = Cell::painted(error.as_deref().unwrap_or_default(), Colour::Red);
+                let error = Cell::painted(error.as_deref().unwrap_or_default(), Color::Red);
                 table.row([node.into(), address.into(), error]);
             }
         }
@@ -240,7 +240,7 @@ fn table(rows: &[Row]) -> String {
     };
     let mut text = format!("{table}{note}");
     if latest(rows).is_some_and(|status| status.is_full) {
-        text += &format!("\n{}", paint(Colour::Red, NO_SPACE));
+        text += &format!("\n{}", paint(Color::Red, NO_SPACE));
     }
     for status in rows.iter().filter_map(|row| row.status.as_ref()) {
         if !status.problem.is_empty() {
@@ -251,10 +251,10 @@ fn table(rows: &[Row]) -> String {
 }
 
 fn role_cell(name: &str) -> Cell {
-    let colour = match name {
-        "leader" => Colour::Green,
+    let color = match name {
+        "leader" => Color::Green,
         "follower" => return name.into(),
-        _ => Colour::Yellow,
+        _ => Color::Yellow,
     };
-    Cell::painted(name.replace('_', " "), colour)
+    Cell::painted(name.replace('_', " "), color)
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use command::{Cell, Colour, Table, paint};
+use command::{Cell, Color, Table, paint};
 use jiff::Timestamp;
 use tasks::schedule::{Run, RunState, Schedule};
 use tasks::task::{Details, State, Task, Worker, label_text};
@@ -12,13 +12,13 @@ const COMMAND_WIDTH: usize = 60;
 /// The number of runs that the table of schedules shows.
 const STRIP_LENGTH: usize = 10;
 
-fn colour(state: State) -> Colour {
+fn color(state: State) -> Color {
     match state {
-        State::Queued => Colour::BrightBlack,
-        State::Running => Colour::Blue,
-        State::Succeeded => Colour::Green,
-        State::Failed | State::Lost => Colour::Red,
-        State::Cancelled => Colour::Yellow,
+        State::Queued => Color::BrightBlack,
+        State::Running => Color::Blue,
+        State::Succeeded => Color::Green,
+        State::Failed | State::Lost => Color::Red,
+        State::Cancelled => Color::Yellow,
     }
 }
 
@@ -38,7 +38,7 @@ pub(super) fn tasks(tasks: &[Task]) -> String {
     for task in tasks {
         table.row([
             task.id.into(),
-            Cell::painted(task.state, colour(task.state)),
+            Cell::painted(task.state, color(task.state)),
             task.exit_code.map(|code| code.to_string()).unwrap_or_default().into(),
             (&task.worker).into(),
             time(task.started_at).into(),
@@ -51,7 +51,7 @@ pub(super) fn tasks(tasks: &[Task]) -> String {
 
 pub(super) fn details(details: &Details) -> String {
     let Details { task, attempts, subtasks } = details;
-    let mut text = format!("task {} {}", task.id, paint(colour(task.state), task.state));
+    let mut text = format!("task {} {}", task.id, paint(color(task.state), task.state));
     let mut line = |name: &str, value: String| {
         if !value.is_empty() {
             let _ = write!(text, "\n{name:<9} {value}");
@@ -91,9 +91,9 @@ pub(super) fn workers(workers: &[Worker]) -> String {
     let mut table = Table::new(["WORKER", "STATE", "TASKS", "SLOTS", "LABELS"]);
     for worker in workers {
         let state = match (worker.silent, worker.draining) {
-            (true, _) => Cell::painted("silent", Colour::Red),
-            (false, true) => Cell::painted("draining", Colour::Yellow),
-            (false, false) => Cell::painted("ready", Colour::Green),
+            (true, _) => Cell::painted("silent", Color::Red),
+            (false, true) => Cell::painted("draining", Color::Yellow),
+            (false, false) => Cell::painted("ready", Color::Green),
         };
         let labels = label_text(&worker.labels);
         table.row([
@@ -111,7 +111,7 @@ pub(super) fn schedules(schedules: &[Schedule]) -> String {
     let mut table = Table::new(["SCHEDULE", "WHEN", "ZONE", "NEXT", "LAST RUNS", "COMMAND"]);
     for schedule in schedules {
         let next = if schedule.paused {
-            Cell::painted("paused", Colour::Yellow)
+            Cell::painted("paused", Color::Yellow)
         } else {
             time(schedule.next_at).into()
         };
@@ -148,16 +148,16 @@ fn commands(schedule: &Schedule) -> String {
 pub(super) fn runs(runs: &[Run]) -> String {
     let mut table = Table::new(["PLANNED", "STATE", "TASK", "TOOK", "REASON"]);
     for run in runs {
-        let colour = match run.state {
-            RunState::Unfinished => Colour::Blue,
-            RunState::Succeeded => Colour::Green,
-            RunState::Failed | RunState::Lost => Colour::Red,
-            RunState::Cancelled | RunState::Skipped => Colour::Yellow,
+        let color = match run.state {
+            RunState::Unfinished => Color::Blue,
+            RunState::Succeeded => Color::Green,
+            RunState::Failed | RunState::Lost => Color::Red,
+            RunState::Cancelled | RunState::Skipped => Color::Yellow,
         };
         let took = (run.duration_ms > 0).then(|| format!("{:.2} s", run.duration_ms as f64 / 1e3));
         table.row([
             time(Some(run.planned_at)).into(),
-            Cell::painted(run.state, colour),
+            Cell::painted(run.state, color),
             run.task.map(|id| id.to_string()).unwrap_or_default().into(),
             took.unwrap_or_default().into(),
             (&run.reason).into(),
