@@ -7,15 +7,18 @@
 //! The algorithms live in each system's own crates, and the code that the systems share is in the
 //! chassis.
 
+mod cli;
+mod cluster;
 mod commands;
 mod compose;
+mod context;
 mod supervisor;
 mod terminal;
 
 use std::io;
 use std::process::ExitCode;
 
-use crate::commands::Cli;
+use crate::cli::Cli;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -6,8 +6,6 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap_complete::Shell;
 
-use super::Cli;
-
 /// Print a shell completion script
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -18,9 +16,9 @@ pub(crate) struct Arguments {
     shell: Shell,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn run(arguments: &Arguments, mut definition: clap::Command) -> Result<ExitCode> {
     let mut script = Vec::new();
-    clap_complete::generate(arguments.shell, &mut Cli::definition(), "ensemble", &mut script);
+    clap_complete::generate(arguments.shell, &mut definition, "ensemble", &mut script);
     io::stdout().write_all(&script)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde_json::{Map, Value};
 
-use super::Context;
 use crate::compose::roles;
 use crate::compose::sizes::Sizes;
+use crate::context::Context;
 
 const HEADER: &str = "\
 # Written by `ensemble config`. Start it with `docker compose --file THIS_FILE up`.

@@ -14,10 +14,11 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt as _;
 
 use super::services::{self, KillArguments};
+use super::system;
 use super::system::frontend::Terminal;
-use super::throwaway::{prepare, with_topology};
-use super::{Context, system};
+use crate::cluster::throwaway::{prepare, with_topology};
 use crate::compose::roles::systems;
+use crate::context::Context;
 use crate::supervisor::state::Files;
 use crate::supervisor::stop_signals;
 use crate::terminal::time::short;
@@ -44,7 +45,7 @@ pub(crate) struct Arguments {
     /// Use systems that you have just started, locally or under Docker Compose. No nodes are
     /// killed, but the examples write their keys and files
     #[arg(long, requires = "systems")]
-    pub(super) running: bool,
+    pub(crate) running: bool,
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {

@@ -10,10 +10,12 @@ use chassis::clock::Stopwatch;
 use chassis::platform::{Signal, send_signal};
 use tokio::time::sleep;
 
-use super::targets::ALL;
+use super::services;
 use super::up::temporary;
-use super::{Context, containers, services};
+use crate::cluster::containers;
+use crate::cluster::targets::ALL;
 use crate::compose::roles::{system_of, systems};
+use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::StateDirectory;
 use crate::terminal::time::short;

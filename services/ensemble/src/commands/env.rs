@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result};
 use chassis::Environment;
 
-use super::Context;
+use crate::context::Context;
 use crate::supervisor::state::State;
 
 /// Print the cluster's addresses as shell variables

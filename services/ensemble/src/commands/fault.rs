@@ -11,9 +11,10 @@ use clap::{Args, Subcommand, value_parser};
 use command::{Node, has_role};
 use fault_test::network::{self, NamedNode};
 
-use super::targets::{Candidate, Candidates};
-use super::{Context, containers};
+use crate::cluster::containers;
+use crate::cluster::targets::{Candidate, Candidates};
 use crate::compose::plan::Unit;
+use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::suggest::suggestion;

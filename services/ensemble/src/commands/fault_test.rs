@@ -30,8 +30,9 @@ use self::cluster::Processes;
 use self::output::Output;
 use self::pods::{DELETIONS, Pods};
 use self::show::ProgressDisplay;
-use super::throwaway::{self, Volumes};
-use super::{Context, textbook};
+use crate::cluster::textbook;
+use crate::cluster::throwaway::{self, Volumes};
+use crate::context::Context;
 use crate::supervisor::stop_signals;
 
 /// The valid values of `--for`.
@@ -117,7 +118,7 @@ pub(crate) struct Options {
 }
 
 impl Arguments {
-    pub(super) fn is_for_running_cluster(&self) -> bool {
+    pub(crate) fn is_for_running_cluster(&self) -> bool {
         matches!(self, Self::System(_, options) if options.running)
     }
 }

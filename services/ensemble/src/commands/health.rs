@@ -15,8 +15,9 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::targets::Candidates;
-use super::{Context, containers};
+use crate::cluster::containers;
+use crate::cluster::targets::Candidates;
+use crate::context::Context;
 use crate::supervisor::state::State;
 use crate::terminal::suggest::suggestion;
 

@@ -7,7 +7,8 @@ use anyhow::Result;
 use command::{Cell, Color, Panel, Table, is_of_system};
 use serde_json::json;
 
-use super::{Context, containers};
+use crate::cluster::containers;
+use crate::context::Context;
 use crate::supervisor::state::Phase;
 
 /// List the systems and show which ones are running

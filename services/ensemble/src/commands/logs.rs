@@ -11,8 +11,9 @@ use anyhow::{Context as _, Result, bail};
 use command::paint;
 use tokio::time::sleep;
 
-use super::targets::{Candidate, Candidates};
-use super::{Context, containers};
+use crate::cluster::containers;
+use crate::cluster::targets::{Candidate, Candidates};
+use crate::context::Context;
 use crate::supervisor::SUPERVISOR_NAME;
 use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::log_line::{render, timestamp};

@@ -14,10 +14,10 @@ use maelstrom::scaffold::{self, Language};
 use maelstrom::{Options, Progress, watch};
 use tokio::sync::mpsc;
 
-use super::Context;
 use super::fault_test::output::Output;
 use super::fault_test::short_seed;
 use super::fault_test::show::{self, ProgressDisplay};
+use crate::context::Context;
 use crate::supervisor::stop_signals;
 
 const NAME: &str = "maelstrom";

@@ -9,7 +9,9 @@ use command::{Cell, Color, Table, paint, watch};
 use serde_json::json;
 
 use super::health::{Health, check_all};
-use super::{Context, containers, services};
+use super::services;
+use crate::cluster::containers;
+use crate::context::Context;
 use crate::supervisor::control;
 use crate::supervisor::state::{Phase, ServiceState, State};
 use crate::terminal::time::{rfc3339, short};

@@ -9,9 +9,10 @@ use chassis::clock::Stopwatch;
 use chassis::platform::{Signal, send_signal};
 use tokio::time::sleep;
 
-use super::targets::Candidates;
-use super::up::detach;
-use super::{Context, containers};
+use crate::cluster::containers;
+use crate::cluster::startup;
+use crate::cluster::targets::Candidates;
+use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{Phase, State, StateDirectory};
 use crate::terminal::time::short;
@@ -26,7 +27,7 @@ pub(crate) struct Arguments {
     #[arg(value_name = "TARGET", required = true)]
     targets: Vec<String>,
     /// How many seconds to wait
-    #[arg(long, value_name = "SECONDS", default_value_t = detach::DEFAULT_TIMEOUT_S)]
+    #[arg(long, value_name = "SECONDS", default_value_t = startup::DEFAULT_TIMEOUT_S)]
     timeout: u64,
 }
 
@@ -42,7 +43,7 @@ pub(crate) struct KillArguments {
 
 impl From<Vec<String>> for Arguments {
     fn from(targets: Vec<String>) -> Self {
-        Self { targets, timeout: detach::DEFAULT_TIMEOUT_S }
+        Self { targets, timeout: startup::DEFAULT_TIMEOUT_S }
     }
 }
 
@@ -191,7 +192,7 @@ impl Target {
         is_expected: fn(Phase) -> bool,
         describe: fn(Phase) -> String,
     ) -> Result<()> {
-        let mut explanations = detach::Explanations::default();
+        let mut explanations = startup::Explanations::default();
         loop {
             let state = self.state().await?;
             let Some(service) = state.services.iter().find(|service| !is_expected(service.state))

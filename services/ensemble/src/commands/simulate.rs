@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Arg;
-pub(super) use simulator_ui::Arguments;
+pub(crate) use simulator_ui::Arguments;
 
 const EXAMPLES: &str = "Examples:
   ensemble simulate                                  serve all lessons and print their URL
@@ -15,15 +15,15 @@ const EXAMPLES: &str = "Examples:
   ensemble simulate raft --print --run 'setup nodes=3; run 1s; kill n1; run 1s'
   ensemble simulate raft --seeds 0..1000             run the random tests with these seeds";
 
-pub(super) fn help() -> String {
+pub(crate) fn help() -> String {
     format!("{EXAMPLES}\n\n{}", simulator_ui::SCRIPT_HELP)
 }
 
-pub(super) fn offer_systems(system: Arg) -> Arg {
+pub(crate) fn offer_systems(system: Arg) -> Arg {
     let systems = console::simulations().into_iter().map(|entry| entry.simulation.system);
     system.value_parser(systems.collect::<Vec<_>>())
 }
 
-pub(super) async fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) async fn run(arguments: &Arguments) -> Result<ExitCode> {
     simulator_ui::run(&console::simulations(), arguments).await
 }

@@ -14,7 +14,7 @@ use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches, Id, Subcommand};
 use command::Commands;
 
 use self::frontend::{Options, Terminal};
-use super::Context;
+use crate::context::Context;
 
 /// The extra subcommand that every system gets.
 const SHELL: &str = "shell";
@@ -69,7 +69,7 @@ impl System {
     }
 }
 
-pub(super) fn find(name: &str) -> Option<&'static Commands> {
+pub(crate) fn find(name: &str) -> Option<&'static Commands> {
     catalog::COMMANDS.iter().copied().find(|commands| commands.definition().get_name() == name)
 }
 

@@ -1,31 +1,29 @@
 //! `ensemble up`: runs a topology.
 
 pub(super) mod add;
-pub(super) mod detach;
+mod detach;
 pub(super) mod temporary;
 
-use std::fs::File;
-use std::io::Read as _;
-use std::path::{Path, PathBuf, absolute};
+use std::path::{PathBuf, absolute};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 
 use self::temporary::Temporary;
-use super::targets::ALL;
-use super::{Context, certs, sizes, textbook};
-use crate::compose::plan::{Plan, Ports};
+use crate::cluster::planning::{plan, warn_about_dotenv};
+use crate::cluster::startup::DEFAULT_TIMEOUT_S;
+use crate::cluster::targets::ALL;
+use crate::cluster::{certificates, sizes, textbook};
+use crate::compose::plan::Ports;
 use crate::compose::roles::systems;
 use crate::compose::settings::Conflict;
 use crate::compose::topology::{Selection, Topology};
+use crate::context::Context;
 use crate::supervisor::child::Launcher;
-use crate::supervisor::ports::{Assignment, Claims};
+use crate::supervisor::ports::Claims;
 use crate::supervisor::preflight;
 use crate::supervisor::{Supervisor, forward, stop_signals};
-
-/// How many bytes of an ignored `.env` file are searched for settings.
-const DOTENV_LIMIT: u64 = 1 << 20;
 
 /// Start systems and follow their logs until Ctrl-C
 ///
@@ -78,7 +76,7 @@ pub(crate) struct Arguments {
     #[arg(long, short)]
     pub(crate) detach: bool,
     /// How many seconds --detach waits for the services to become healthy
-    #[arg(long, value_name = "SECONDS", default_value_t = detach::DEFAULT_TIMEOUT_S,
+    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TIMEOUT_S,
         requires = "detach")]
     pub(crate) timeout: u64,
     /// Use mutual TLS with the certificates from `ensemble certs`
@@ -146,7 +144,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     }
     sizes::store(&topology, &directory, None, &sizes)?;
     let supervisor = Supervisor {
-        client_certs: selection.certs.as_deref().map(certs::for_commands),
+        client_certs: selection.certs.as_deref().map(certificates::for_commands),
         plan,
         host: arguments.host,
         files: context.files.clone(),
@@ -177,73 +175,4 @@ fn expand_all(names: &[String], topology: &Topology) -> Vec<String> {
         }
     }
     expanded
-}
-
-/// Returns the plan with the user's settings, on the ports that `assign` chooses.
-pub(super) async fn plan(
-    topology: Topology,
-    selection: &Selection,
-    conflict: Conflict,
-    assign: impl AsyncFnOnce(Ports) -> Result<Assignment>,
-) -> Result<Plan> {
-    let mut warnings = topology.telemetry_warnings();
-    let settings = topology.settings();
-    let mut plan = plan_on_ports(topology, selection, assign).await?;
-    warnings.extend(settings.apply(&mut plan.units, conflict)?);
-    for warning in warnings {
-        eprintln!("ensemble: {warning}");
-    }
-    Ok(plan)
-}
-
-/// Returns the plan on the ports that `assign` chooses.
-pub(super) async fn plan_on_ports(
-    topology: Topology,
-    selection: &Selection,
-    assign: impl AsyncFnOnce(Ports) -> Result<Assignment>,
-) -> Result<Plan> {
-    let Assignment { ports, moved } = assign(topology.ports(selection)?).await?;
-    let topology = topology.with_ports(&ports)?;
-    let mut plan = topology.plan(selection)?;
-    for (variable, documented) in moved {
-        let port = &ports[&variable];
-        let what = if port.group == variable {
-            format!("{variable} is {}", port.number)
-        } else {
-            format!("{} has moved to free ports", port.group)
-        };
-        let note =
-            format!("Port {documented} is in use, so {what}; `ensemble env` prints them all");
-        let unit = plan.units.iter_mut().find(|unit| unit.ports.contains_key(&variable));
-        unit.into_iter().for_each(|unit| unit.notes.push(note.clone()));
-    }
-    if let Some(directory) = &selection.certs {
-        certs::issue_missing(directory, &topology, &plan)?;
-    }
-    Ok(plan)
-}
-
-/// Warns if `.env` in the current directory contains role settings, because Docker Compose would
-/// read them. We never load it implicitly, since it may belong to another project or user.
-pub(super) fn warn_about_dotenv(topology: &Topology, context: &Context) {
-    let path = Path::new(".env");
-    let mut bytes = Vec::new();
-    if context.files.variables.is_some()
-        || !path.is_file()
-        || File::open(path)
-            .and_then(|file| file.take(DOTENV_LIMIT).read_to_end(&mut bytes))
-            .is_err()
-    {
-        return;
-    }
-    let text = String::from_utf8_lossy(&bytes);
-    let names = text.lines().filter_map(|line| Some(line.split_once('=')?.0));
-    let names = names.map(|name| name.trim().trim_start_matches("export "));
-    let settings = topology.settings();
-    let is_unread = |name: &&str| settings.is_ours(name) && context.environment.get(name).is_none();
-    let unread: Vec<_> = names.filter(is_unread).collect();
-    if !unread.is_empty() {
-        let names = unread.join(", ");
-        eprintln!("ensemble: .env sets {names}, but is not read unless you pass `--env-file .env`");
-    }
 }

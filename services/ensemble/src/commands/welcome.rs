@@ -8,8 +8,9 @@ use anyhow::{Context as _, Result};
 use chassis::clock::Stopwatch;
 
 use super::demo::{Runner, print};
-use super::up::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
-use super::{Context, logs, system, up};
+use super::{logs, system, up};
+use crate::cluster::startup::{DEFAULT_TIMEOUT_S, wait_until_healthy};
+use crate::context::Context;
 use crate::supervisor::state::State;
 use crate::supervisor::{SUPERVISOR_NAME, control, summary};
 

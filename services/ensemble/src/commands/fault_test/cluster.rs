@@ -11,9 +11,9 @@ use command::{Frontend, Node};
 use fault_test::{Cluster, FaultKind, Scalable, Work};
 
 use super::scaling::ScalableSystem;
-use crate::commands::Context;
+use crate::cluster::throwaway::{Volumes, stop_services, wait_until_over};
 use crate::commands::system::frontend::Terminal;
-use crate::commands::throwaway::{Volumes, stop_services, wait_until_over};
+use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::StateDirectory;
 

@@ -11,7 +11,7 @@ use fault_test::{CheckOptions, HistoryFile, TestRun, check_file};
 
 use super::output::Output;
 use super::show;
-use crate::commands::Context;
+use crate::context::Context;
 
 /// The maximum size of a file, in MiB.
 const SIZE_LIMIT_MIB: u64 = 512;

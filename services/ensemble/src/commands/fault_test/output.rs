@@ -9,7 +9,7 @@ use chassis::trust::create_directory;
 use fault_test::{History, TestRun};
 use serde_json::json;
 
-use crate::commands::Context;
+use crate::context::Context;
 use crate::supervisor::state::StateDirectory;
 
 const REPORT: &str = "report.html";

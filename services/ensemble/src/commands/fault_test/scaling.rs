@@ -12,9 +12,9 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::commands::Context;
-use crate::commands::throwaway::{plan_system, stop_services};
+use crate::cluster::throwaway::{plan_system, stop_services};
 use crate::compose::sizes::{Scaling, Size};
+use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::ports::Claims;
 use crate::supervisor::state::{State, StateDirectory};

@@ -19,8 +19,9 @@ use command::{
 };
 use tokio_stream::StreamExt as _;
 
-use crate::commands::{Context, containers};
+use crate::cluster::containers;
 use crate::compose::plan::Unit;
+use crate::context::Context;
 use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::palette::Palette;
 

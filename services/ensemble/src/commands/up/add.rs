@@ -11,11 +11,14 @@ use chassis::platform::StopSignals;
 use chassis::{CommonSettings, Settings as _};
 use tokio::time::sleep;
 
-use super::{Arguments, detach};
-use crate::commands::{Context, logs, sizes, textbook};
+use super::Arguments;
+use crate::cluster::startup;
+use crate::cluster::{sizes, textbook};
+use crate::commands::logs;
 use crate::compose::plan::{Plan, Ports, TEXTBOOK, Unit};
 use crate::compose::settings::Conflict;
 use crate::compose::topology::{Selection, Topology};
+use crate::context::Context;
 use crate::supervisor::control::{self, Request, Setting};
 use crate::supervisor::ports::Assignment;
 use crate::supervisor::preflight;
@@ -169,7 +172,7 @@ impl<'a> AddedServices<'a> {
     /// Waits up to `seconds` for the services to become healthy, and prints their summary.
     async fn wait(&self, seconds: u64) -> Result<()> {
         let state = async || self.state().await?.context("the cluster has stopped").map(Some);
-        let state = detach::wait_until_healthy(seconds, state).await?;
+        let state = startup::wait_until_healthy(seconds, state).await?;
         Ok(self.print_summary(&state)?)
     }
 

@@ -1,6 +1,5 @@
 //! `ensemble up --detach`: starts the supervisor in the background.
 
-use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::process::{ExitCode, Stdio};
@@ -10,20 +9,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 use chassis::clock::Stopwatch;
 use chassis::platform;
 use tokio::process::Command;
-use tokio::time::sleep;
 
 use super::Arguments;
-use crate::commands::Context;
+use crate::cluster::startup::wait_until_healthy;
+use crate::context::Context;
 use crate::supervisor::output::LogFile;
-use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::state::StateDirectory;
 use crate::supervisor::summary::summary;
 use crate::supervisor::{SUPERVISOR_NAME, control};
-
-/// The default of `--timeout` in seconds.
-pub(crate) const DEFAULT_TIMEOUT_S: u64 = 60;
-/// A normal startup takes up to this long, so we don't report waiting services before then.
-const USUAL_START_TIME: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs this command again in the background and waits until all services are healthy. If this
 /// takes too long, the services continue to run.
@@ -66,54 +59,6 @@ pub(crate) async fn run(
     let hint = directory.address_commands("stop it with `ensemble down`");
     writeln!(io::stdout(), "{text}\n{hint}")?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Waits until all services are healthy, for at most `seconds`. `state` returns `None` until the
-/// supervisor has written its state.
-pub(crate) async fn wait_until_healthy(
-    seconds: u64,
-    mut state: impl AsyncFnMut() -> Result<Option<State>>,
-) -> Result<State> {
-    let started = Stopwatch::start();
-    let mut explanations = Explanations::default();
-    loop {
-        let is_late = started.elapsed() >= Duration::from_secs(seconds);
-        let state = state().await?;
-        if let Some(state) = &state {
-            explanations.print_new(state, started);
-        }
-        match state {
-            Some(state) if state.all_healthy() => return Ok(state),
-            Some(state) if is_late => bail!(
-                "some services are not healthy after {seconds} s: {}; see `ensemble logs`, or stop \
-                 them with `ensemble down`",
-                state.unhealthy()
-            ),
-            None if is_late => bail!("the services did not start in time"),
-            Some(_) | None => sleep(POLL_INTERVAL).await,
-        }
-    }
-}
-
-/// Tells the user what the services are waiting for.
-#[derive(Default)]
-pub(crate) struct Explanations {
-    printed: BTreeSet<String>,
-}
-
-impl Explanations {
-    pub(crate) fn print_new(&mut self, state: &State, started: Stopwatch) {
-        if started.elapsed() < USUAL_START_TIME {
-            return;
-        }
-        for service in &state.services {
-            let Some(waiting) = &service.waiting else { continue };
-            let line = format!("{} {waiting}", service.service);
-            if self.printed.insert(line.clone()) {
-                eprintln!("ensemble: {line}");
-            }
-        }
-    }
 }
 
 /// Returns the error that the supervisor printed.

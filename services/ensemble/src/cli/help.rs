@@ -6,8 +6,9 @@ use std::fmt::Write as _;
 
 use clap::{Args as _, Command};
 
-use super::{ClusterOptions, system};
+use crate::commands::system;
 use crate::compose::roles::systems;
+use crate::context::ClusterOptions;
 
 const COMMON: &[&str] = &["demo", "up", "ps", "logs", "down", "list"];
 const CLUSTER: &[&str] =
@@ -73,7 +74,7 @@ pub(super) fn correct_order(arguments: &[OsString]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::Cli;
+    use crate::cli::Cli;
 
     #[test]
     fn help_lists_every_command_once_and_the_demo_first() {

@@ -15,7 +15,7 @@ use crate::supervisor::state::{State, StateDirectory, has_files};
 /// # Errors
 ///
 /// A system does not support the requested size, or already has a different one.
-pub(super) fn choose(
+pub(crate) fn choose(
     topology: &Topology,
     directory: &StateDirectory,
     running: Option<&State>,
@@ -49,7 +49,7 @@ pub(super) fn choose(
 }
 
 /// Returns the size of a system that is running or has data.
-pub(super) fn present(
+pub(crate) fn present(
     topology: &Topology,
     directory: &StateDirectory,
     system: &str,
@@ -79,7 +79,7 @@ fn contradiction(
 
 /// Stores the sizes of the systems that are starting, and marks their volumes as new if they have
 /// no data. Running systems are skipped, because `ensemble scale` may be changing their size.
-pub(super) fn store(
+pub(crate) fn store(
     topology: &Topology,
     directory: &StateDirectory,
     running: Option<&State>,

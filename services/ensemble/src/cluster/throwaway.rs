@@ -11,11 +11,12 @@ use command::is_of_system;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::up::detach::{DEFAULT_TIMEOUT_S, wait_until_healthy};
-use super::{Context, sizes, up};
+use super::startup::{DEFAULT_TIMEOUT_S, wait_until_healthy};
+use super::{planning, sizes};
 use crate::compose::plan::{Plan, PortChoice, Ports, Unit};
 use crate::compose::settings::Conflict;
 use crate::compose::topology::{Selection, Topology};
+use crate::context::Context;
 use crate::supervisor::child::Launcher;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::ports::Claims;
@@ -25,11 +26,11 @@ use crate::supervisor::{Supervisor, preflight};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The data directories of each service.
-pub(super) type Volumes = BTreeMap<String, Vec<PathBuf>>;
+pub(crate) type Volumes = BTreeMap<String, Vec<PathBuf>>;
 
 /// Starts a system on free ports, runs `work` against it, and stops it. The context must come from
 /// [`prepare`].
-pub(super) async fn with_topology<T>(
+pub(crate) async fn with_topology<T>(
     system: &str,
     nodes: Option<u32>,
     context: &Context,
@@ -39,7 +40,7 @@ pub(super) async fn with_topology<T>(
     directory.create()?;
     let lock = directory.lock().await?;
     let topology = context.topology()?;
-    up::warn_about_dotenv(&topology, context);
+    planning::warn_about_dotenv(&topology, context);
     let sizes = sizes::choose(&topology, &directory, None, &[system.to_owned()], nodes)?;
     let mut claims = Claims::new(directory.path());
     let topology = topology.with_sizes(&sizes)?;
@@ -81,7 +82,7 @@ pub(super) async fn with_topology<T>(
 }
 
 /// Empties a directory, and returns the context of a cluster in it that has the built-in topology.
-pub(super) fn prepare(
+pub(crate) fn prepare(
     home: &Path,
     settings: &[(&str, &str)],
     context: &Context,
@@ -116,7 +117,7 @@ fn volumes(unit: &Unit) -> Vec<PathBuf> {
 }
 
 /// Plans a system on free ports, except for the port variables that have a number in `kept`.
-pub(super) async fn plan_system(
+pub(crate) async fn plan_system(
     system: &str,
     topology: Topology,
     directory: &StateDirectory,
@@ -133,7 +134,7 @@ pub(super) async fn plan_system(
         }
         Ok(assignment)
     };
-    let mut plan = up::plan(topology, &selection, Conflict::Reject, assign).await?;
+    let mut plan = planning::plan(topology, &selection, Conflict::Reject, assign).await?;
     plan.units.retain(|unit| is_of_system(unit.role.name, system));
     // Commands that clients submit must not write to the user's directory.
     plan.units.iter_mut().for_each(|unit| unit.directory = directory.path().to_owned());
@@ -141,13 +142,13 @@ pub(super) async fn plan_system(
 }
 
 /// Stops these services gracefully, and waits until they have ended.
-pub(super) async fn stop_services(directory: &StateDirectory, services: Vec<String>) -> Result<()> {
+pub(crate) async fn stop_services(directory: &StateDirectory, services: Vec<String>) -> Result<()> {
     control::send(directory, &Request::Stop(services.clone())).await?;
     wait_until_over(directory, &services).await
 }
 
 /// Waits until these services have ended. The supervisor kills one that exceeds its grace period.
-pub(super) async fn wait_until_over(directory: &StateDirectory, services: &[String]) -> Result<()> {
+pub(crate) async fn wait_until_over(directory: &StateDirectory, services: &[String]) -> Result<()> {
     loop {
         let state = directory.running()?.context("the test cluster has stopped")?;
         if state.only(services).services.iter().all(|service| service.state.is_over()) {

@@ -12,13 +12,13 @@ use chassis::client::channel::Connector;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::Context;
 use super::targets::{Candidate, Candidates};
 use crate::compose::file::role_of_image;
 use crate::compose::plan::Unit;
 use crate::compose::roles::{system_of, systems};
 use crate::compose::sizes::Sizes;
 use crate::compose::topology::Selection;
+use crate::context::Context;
 
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The Compose project's name, or its prefix.
@@ -30,17 +30,17 @@ const FORMAT: &str = concat!(
 
 /// A Docker Compose project.
 #[derive(Default)]
-pub(super) struct Project {
+pub(crate) struct Project {
     /// Includes stopped services.
     services: BTreeSet<String>,
     /// The systems that have a running container.
-    pub(super) systems: BTreeSet<&'static str>,
+    pub(crate) systems: BTreeSet<&'static str>,
     /// The host ports that its containers publish.
     ports: BTreeSet<u16>,
 }
 
 /// Returns the projects that run a system, by name. Empty if Docker is missing or does not respond.
-pub(super) async fn projects() -> BTreeMap<String, Project> {
+pub(crate) async fn projects() -> BTreeMap<String, Project> {
     let mut docker = Command::new("docker");
     docker.args(["ps", "--all", "--filter", "label=com.docker.compose.service"]);
     docker.args(["--format", FORMAT]);
@@ -73,7 +73,7 @@ fn published(mapping: &str) -> Option<RangeInclusive<u16>> {
 
 /// Returns the containerized services of the systems that `is_wanted` selects. They count as part
 /// of the user's default cluster, because only a user with access to Docker can list them.
-pub(super) async fn units(context: &Context, is_wanted: impl Fn(&str) -> bool) -> Vec<Unit> {
+pub(crate) async fn units(context: &Context, is_wanted: impl Fn(&str) -> bool) -> Vec<Unit> {
     let is_named = context.directory().is_ok_and(|directory| !directory.is_default());
     if is_named || !systems().any(&is_wanted) {
         return Vec::new();
@@ -92,7 +92,7 @@ pub(super) async fn units(context: &Context, is_wanted: impl Fn(&str) -> bool) -
 
 /// Suggests the Compose command for `verb` if the targets run under Compose. An empty list of
 /// targets matches any system.
-pub(super) async fn advice(context: &Context, verb: &str, targets: &[String]) -> Option<String> {
+pub(crate) async fn advice(context: &Context, verb: &str, targets: &[String]) -> Option<String> {
     let mut sentences = Vec::new();
     for (name, project) in projects().await {
         let Ok(mut services) = project.candidates(context).resolve(targets).await else { continue };
@@ -111,7 +111,7 @@ pub(super) async fn advice(context: &Context, verb: &str, targets: &[String]) ->
 }
 
 /// Fails with the [`advice`], if there is one.
-pub(super) async fn reject(context: &Context, verb: &str, targets: &[String]) -> Result<()> {
+pub(crate) async fn reject(context: &Context, verb: &str, targets: &[String]) -> Result<()> {
     match advice(context, verb, targets).await {
         Some(advice) => bail!(advice),
         None => Ok(()),

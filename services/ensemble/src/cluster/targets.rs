@@ -17,7 +17,7 @@ use crate::supervisor::state::{ServiceState, State};
 use crate::terminal::suggest::suggestion;
 
 /// The name for all systems at once.
-pub(super) const ALL: &str = "all";
+pub(crate) const ALL: &str = "all";
 /// How long to wait for the end of an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a paused process delays the search for the leader.
@@ -25,37 +25,37 @@ const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A service that a target can name.
-pub(super) struct Candidate {
-    pub(super) service: String,
+pub(crate) struct Candidate {
+    pub(crate) service: String,
     role: String,
     address: Option<String>,
 }
 
 impl Candidate {
     /// A service known only by its name, which starts with its system's name as a role name does.
-    pub(super) fn named(service: &str) -> Self {
+    pub(crate) fn named(service: &str) -> Self {
         Self { service: service.to_owned(), role: service.to_owned(), address: None }
     }
 
-    pub(super) fn running(ServiceState { service, role, address, .. }: &ServiceState) -> Self {
+    pub(crate) fn running(ServiceState { service, role, address, .. }: &ServiceState) -> Self {
         Self { service: service.clone(), role: role.clone(), address: Some(address.to_string()) }
     }
 
-    pub(super) fn planned(Unit { service, role, address, .. }: &Unit) -> Self {
+    pub(crate) fn planned(Unit { service, role, address, .. }: &Unit) -> Self {
         let address = Some(address.to_string());
         Self { service: service.clone(), role: role.name.to_owned(), address }
     }
 }
 
 /// The services among which targets are resolved.
-pub(super) struct Candidates {
-    pub(super) services: Vec<Candidate>,
-    pub(super) connector: Connector,
+pub(crate) struct Candidates {
+    pub(crate) services: Vec<Candidate>,
+    pub(crate) connector: Connector,
 }
 
 impl Candidates {
     /// The services of a running topology, if there is one.
-    pub(super) fn of(state: Option<&State>) -> Result<Self> {
+    pub(crate) fn of(state: Option<&State>) -> Result<Self> {
         let certs = state.and_then(|state| state.client_certs.as_deref());
         let services = state.into_iter().flat_map(|state| &state.services);
         Ok(Self {
@@ -66,7 +66,7 @@ impl Candidates {
 
     /// Returns the services that the targets name, without duplicates. A name that matches both a
     /// service and a system refers to the service.
-    pub(super) async fn resolve(&self, targets: &[String]) -> Result<Vec<String>> {
+    pub(crate) async fn resolve(&self, targets: &[String]) -> Result<Vec<String>> {
         let mut names = BTreeSet::new();
         for target in targets {
             match target.split_once(':').unwrap_or((target, "all")) {

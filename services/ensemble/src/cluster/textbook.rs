@@ -7,12 +7,12 @@ use anyhow::{Result, ensure};
 use command::is_of_system;
 use system::Textbook;
 
-use super::Context;
 use crate::compose::plan::{TEXTBOOK, Unit};
+use crate::context::Context;
 use crate::supervisor::state::State;
 
 /// Returns a context that passes the variable to the roles if the option is given.
-pub(super) fn select(context: &Context, is_textbook: bool) -> Context {
+pub(crate) fn select(context: &Context, is_textbook: bool) -> Context {
     let mut context = context.clone();
     if is_textbook {
         context.environment.set(TEXTBOOK, "on".to_owned());
@@ -25,7 +25,7 @@ pub(super) fn select(context: &Context, is_textbook: bool) -> Context {
 /// # Errors
 ///
 /// The option is given, but the system has no such version.
-pub(super) fn chosen(
+pub(crate) fn chosen(
     system: &str,
     is_textbook: bool,
     context: &Context,
@@ -40,7 +40,7 @@ pub(super) fn chosen(
 /// # Errors
 ///
 /// `is_required` is set, but none of these services runs a textbook version.
-pub(super) fn explain(units: &mut [Unit], is_required: bool) -> Result<()> {
+pub(crate) fn explain(units: &mut [Unit], is_required: bool) -> Result<()> {
     let mut has_textbook = false;
     for Textbook { about, workload, .. } in catalog::textbooks() {
         let runs_it =
@@ -55,7 +55,7 @@ pub(super) fn explain(units: &mut [Unit], is_required: bool) -> Result<()> {
 }
 
 /// Fails if any of these services belongs to a system that is already running its other version.
-pub(super) fn check_versions(units: &[Unit], state: &State) -> Result<()> {
+pub(crate) fn check_versions(units: &[Unit], state: &State) -> Result<()> {
     for system in catalog::textbooks().map(|textbook| textbook.workload.system) {
         let wanted = units.iter().find(|unit| is_of_system(unit.role.name, system));
         let Some((wanted, is_textbook)) = wanted.zip(runs_textbook(state, system)) else {
@@ -73,7 +73,7 @@ pub(super) fn check_versions(units: &[Unit], state: &State) -> Result<()> {
 }
 
 /// Fails if a system runs in a textbook version with fixed members.
-pub(super) fn check_scaling(system: &str, state: &State) -> Result<()> {
+pub(crate) fn check_scaling(system: &str, state: &State) -> Result<()> {
     let is_fixed = catalog::textbook(system).is_some_and(|textbook| !textbook.can_scale);
     ensure!(
         !is_fixed || runs_textbook(state, system) != Some(true),
@@ -85,7 +85,7 @@ pub(super) fn check_scaling(system: &str, state: &State) -> Result<()> {
 
 /// Fails if a volume holds data from both versions. Each version has its own members, so deleting a
 /// node that has left one of them could cost the other its majority.
-pub(super) fn check_deletable(volume: &Path, marker: Option<&str>) -> Result<()> {
+pub(crate) fn check_deletable(volume: &Path, marker: Option<&str>) -> Result<()> {
     // The textbook version keeps its data in a subdirectory, and leaves the marker of a new cluster
     // beside it.
     let is_default_data =

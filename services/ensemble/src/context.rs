@@ -1,0 +1,116 @@
+//! What every command starts from: the cluster that the user selected, and the environment.
+
+use std::fs;
+use std::path::{Path, PathBuf, absolute};
+
+use anyhow::{Context as _, Result};
+use chassis::Environment;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+
+use crate::compose::dotenv;
+use crate::compose::topology::Topology;
+use crate::supervisor::state::{self, Files, StateDirectory};
+use crate::terminal::palette::Palette;
+
+// Not a doc comment, which clap would show as the help.
+// The options that select a cluster and its files. They may also follow a command.
+#[derive(Debug, Default, Args)]
+pub(crate) struct ClusterOptions {
+    /// Use the cluster with this name instead of your default cluster [default: $ENSEMBLE_NAME]
+    #[arg(long = "name", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) cluster_name: Option<String>,
+    /// Read the topology from this Docker Compose file [default: the built-in topology]
+    #[arg(long = "file", short = 'f', value_name = "FILE")]
+    pub(crate) compose_file: Option<PathBuf>,
+    /// Read settings from a file of NAME=value lines; the environment takes precedence
+    #[arg(long, value_name = "FILE")]
+    pub(crate) env_file: Option<PathBuf>,
+}
+
+/// The options and settings that all commands share.
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub(crate) files: Files,
+    /// The process environment, plus the variables from `--env-file` and the name from `--name`.
+    pub(crate) environment: Environment,
+    pub(crate) palette: Palette,
+}
+
+impl Context {
+    /// If `is_for_cluster` is set, the files default to the ones the cluster was started with.
+    pub(crate) fn new(options: ClusterOptions, is_for_cluster: bool) -> Result<Self> {
+        let mut environment = Environment::of_process();
+        if let Some(name) = options.cluster_name {
+            environment.set(state::NAME, name);
+        }
+        let mut files = Files {
+            compose: options.compose_file.map(absolute).transpose().context("--file")?,
+            variables: options.env_file.map(absolute).transpose().context("--env-file")?,
+        };
+        if let Some(file) = &files.variables {
+            read_variables(file, &mut environment)?;
+        }
+        // Errors are ignored here, because the commands that need the cluster report them later.
+        let running = || StateDirectory::of_user(&environment).ok()?.running().ok()?;
+        if let Some(state) = is_for_cluster.then(running).flatten() {
+            files.compose = files.compose.or(state.files.compose);
+            // A file that has been deleted since must not prevent `down`.
+            if let (None, Some(file)) = (&files.variables, &state.files.variables)
+                && let Err(error) = read_variables(file, &mut environment)
+            {
+                eprintln!("ensemble: ignoring the cluster's --env-file: {error:#}");
+            }
+        }
+        Ok(Self { files, palette: Palette::of_stdout(&environment), environment })
+    }
+
+    pub(crate) fn directory(&self) -> Result<StateDirectory> {
+        StateDirectory::of_user(&self.environment)
+    }
+
+    /// Returns the topology as written in its file.
+    pub(crate) fn topology(&self) -> Result<Topology> {
+        // Without a directory, the topology can still be printed.
+        let directory =
+            self.directory().map(|directory| directory.path().to_owned()).unwrap_or_default();
+        Topology::load(self.files.compose.as_deref(), &directory, &self.environment)
+    }
+
+    /// Returns an environment that makes another `ensemble` process use the same cluster.
+    pub(crate) fn environment_for_commands(&self) -> Environment {
+        let mut environment = self.environment.clone();
+        if let Ok(directory) = self.directory() {
+            directory.select_in(&mut environment);
+        }
+        environment
+    }
+
+    /// Returns a hint about the user's other clusters, if any of them is running.
+    pub(crate) fn other_clusters(&self) -> Option<String> {
+        let names = self.directory().ok()?.others_running();
+        let options: Vec<_> = names.iter().map(|name| format!("`--name {name}`")).collect();
+        (!options.is_empty()).then(|| format!("for another cluster, add {}", options.join(" or ")))
+    }
+
+    pub(crate) fn nothing_runs_message(&self) -> String {
+        let message = "the cluster is not running; start it with `ensemble up`";
+        let message = self
+            .directory()
+            .map_or(message.to_owned(), |directory| directory.address_commands(message));
+        self.other_clusters().map_or(message.clone(), |others| format!("{message}; {others}"))
+    }
+}
+
+/// Adds the variables in a file that are not set yet.
+fn read_variables(file: &Path, environment: &mut Environment) -> Result<()> {
+    let name = file.display();
+    let text = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
+    let variables = dotenv::parse(&text, |name| environment.get(name).map(str::to_owned));
+    for (variable, value) in variables.with_context(|| name.to_string())? {
+        if environment.get(&variable).is_none() && !value.is_empty() {
+            environment.set(&variable, value);
+        }
+    }
+    Ok(())
+}
