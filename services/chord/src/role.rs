@@ -16,7 +16,7 @@ use protocol::NodeId;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use self::settings::{Lookup, NodeConfig, NodeSettings, RegistrySettings, Source};
+use self::settings::{NodeConfig, NodeSettings, RegistrySettings, Source};
 use crate::id_scheme::{IdScheme, RingConfig};
 use crate::service::{
     Discovery, JoinOrder, LocalNode, Registration, Registry, RegistryStorage, Service, metrics,
@@ -156,7 +156,8 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let mut stop = std::mem::take(&mut chassis.shutdown);
     let Some(bootstrap) = prepare(&node_config, &chassis, &mut stop).await? else { return Ok(()) };
     let Bootstrap { me, ring, contacts: seeds, create_after, registry } = bootstrap;
-    let NodeSettings { replicas, lookup: Lookup(mode), .. } = node_config.settings;
+    let NodeSettings { replicas, lookup, .. } = node_config.settings;
+    let mode = lookup.into();
     let is_textbook = chassis.common.textbook;
     let config = Config {
         additions: if is_textbook { Additions::NONE } else { Additions::ALL },

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use chassis::{Setting, Value};
+use chassis::PlainSetting;
 use chord_protocol::{IdSpace, Mode, REPLICAS_LIMIT};
+use serde::Deserialize;
 
 use crate::{id_scheme, wire};
 
@@ -85,12 +86,21 @@ chassis::settings! {
 }
 
 /// The value of `CHORD_LOOKUP`.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Lookup(pub(super) Mode);
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Lookup {
+    Recursive,
+    Iterative,
+}
 
-impl Setting for Lookup {
-    fn parse(value: &Value) -> anyhow::Result<Self> {
-        value.one_of(&[("recursive", Mode::Recursive), ("iterative", Mode::Iterative)]).map(Self)
+impl PlainSetting for Lookup {}
+
+impl From<Lookup> for Mode {
+    fn from(lookup: Lookup) -> Self {
+        match lookup {
+            Lookup::Recursive => Self::Recursive,
+            Lookup::Iterative => Self::Iterative,
+        }
     }
 }
 

@@ -51,17 +51,14 @@ const OTHER_DIRECTORY: &str = "OTHER_DIRECTORY";
 const CALLED_NODE_IS_NEW: &str = "CALLED_NODE_IS_NEW";
 
 /// Which initial members a new cluster needs for its first election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Bootstrap {
     All,
     Majority,
 }
 
-impl chassis::Setting for Bootstrap {
-    fn parse(value: &chassis::Value) -> anyhow::Result<Self> {
-        value.one_of(&[("all", Self::All), ("majority", Self::Majority)])
-    }
-}
+impl chassis::PlainSetting for Bootstrap {}
 
 /// What a node adds to its handshake.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -1,16 +1,20 @@
 //! Settings from environment variables. Each role declares its own settings with
-//! [`settings!`](crate::settings), and `--help` prints the documentation of each one.
+//! [`settings!`](crate::settings). `envy` deserializes them, and `--help` prints the documentation
+//! of each one.
 
 mod value;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::env;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
-pub use self::value::{Setting, Value};
+pub use self::value::{PlainSetting, Setting, check_range};
 
 /// A setting and its documentation.
 #[derive(Clone, Copy, Debug)]
@@ -39,8 +43,17 @@ pub trait Settings: Sized {
     /// The variables in the order of `--help`.
     const VARIABLES: &'static [Variable];
 
-    /// Parses the values, which are keyed by field name. [`Environment::read`] calls this.
-    fn parse(values: &BTreeMap<&str, Value>) -> anyhow::Result<Self>;
+    /// The settings as a user writes them, with one field for each variable.
+    type Written: DeserializeOwned;
+
+    /// Checks the ranges, and converts each field to its type. [`Environment::read`] calls this.
+    fn convert(written: Self::Written) -> anyhow::Result<Self>;
+
+    /// Returns the name of the environment variable for a field.
+    fn variable(field: &str) -> String {
+        let variable = Self::VARIABLES.iter().find(|variable| variable.field == field);
+        variable.expect("every field has a variable").name(Self::PREFIX)
+    }
 }
 
 /// Declares a struct of settings. Each field has a type that implements [`Setting`] and a default,
@@ -65,31 +78,39 @@ macro_rules! settings {
             $( $(#[doc = $description])+ pub $field: $type, )*
         }
 
-        impl $crate::Settings for $name {
-            const PREFIX: &'static str = $prefix;
-            const VARIABLES: &'static [$crate::Variable] = &[
-                $( $crate::Variable {
-                    field: stringify!($field),
-                    suffix: <$type as $crate::Setting>::SUFFIX,
-                    default: $default,
-                    description: concat!($($description),+),
-                }, )*
-            ];
-
-            fn parse(
-                values: &std::collections::BTreeMap<&str, $crate::Value>,
-            ) -> anyhow::Result<Self> {
-                Ok(Self { $( $field: {
-                    let value = &values[stringify!($field)];
-                    $crate::Setting::parse(value $(.within($range)?)?)?
-                }, )* })
+        const _: () = {
+            #[derive(serde::Deserialize)]
+            $visibility struct Written {
+                $( $field: <$type as $crate::Setting>::Written, )*
             }
-        }
+
+            impl $crate::Settings for $name {
+                const PREFIX: &'static str = $prefix;
+                const VARIABLES: &'static [$crate::Variable] = &[
+                    $( $crate::Variable {
+                        field: stringify!($field),
+                        suffix: <$type as $crate::Setting>::SUFFIX,
+                        default: $default,
+                        description: concat!($($description),+),
+                    }, )*
+                ];
+                type Written = Written;
+
+                fn convert(written: Written) -> anyhow::Result<Self> {
+                    Ok(Self { $( $field: {
+                        let name = Self::variable(stringify!($field));
+                        $( $crate::check_range(&name, written.$field.into(), $range)?; )?
+                        $crate::Setting::convert(&name, written.$field)?
+                    }, )* })
+                }
+            }
+        };
     };
 }
 
 /// The format of log lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum LogFormat {
     /// Pretty on a terminal, otherwise JSON.
     Auto,
@@ -99,11 +120,7 @@ pub enum LogFormat {
     Pretty,
 }
 
-impl Setting for LogFormat {
-    fn parse(value: &Value) -> anyhow::Result<Self> {
-        value.one_of(&[("auto", Self::Auto), ("json", Self::Json), ("pretty", Self::Pretty)])
-    }
-}
+impl PlainSetting for LogFormat {}
 
 settings! {
     /// The settings that all roles share.
@@ -234,12 +251,31 @@ impl Environment {
                 known.join(", ")
             );
         }
-        let values = S::VARIABLES.iter().zip(known).map(|(variable, name)| {
-            let default = Some(variable.default).filter(|default| !default.is_empty());
-            let text = self.get(&name).or(default).map(str::to_owned);
-            (variable.field, Value { name, text })
+        // Most of envy's errors name no variable. It reads one at a time, so the last is at fault.
+        let last = Cell::new(("", ""));
+        let values = S::VARIABLES.iter().zip(&known).filter_map(|(variable, name)| {
+            let text = self.get(name).unwrap_or(variable.default);
+            last.set((name, text));
+            (!text.is_empty()).then(|| (variable.field.to_owned(), text.to_owned()))
         });
-        S::parse(&values.collect())
+        S::convert(envy::from_iter(values).map_err(|error| match error {
+            envy::Error::MissingValue(field) => {
+                anyhow!("{} must be set; see `--help`", S::variable(field))
+            }
+            envy::Error::Custom(reason) => {
+                let (name, text) = last.get();
+                anyhow!("{name} must be {}, but is '{text}'", expected(&reason))
+            }
+        })?)
+    }
+}
+
+/// Returns what a variable should have been. Only numbers and enums can be malformed, and serde
+/// lists the choices of an enum.
+fn expected(reason: &str) -> String {
+    match reason.strip_prefix("unknown variant").and_then(|rest| rest.rsplit_once(", expected ")) {
+        Some((_, choices)) => choices.replace('`', "'"),
+        None => "a whole number".to_owned(),
     }
 }
 
@@ -277,6 +313,7 @@ mod tests {
             ("ENSEMBLE_GRACE", "1", "is not a setting; the valid settings are ENSEMBLE_LISTEN"),
             ("ENSEMBLE_GRACE_MS", "soon", "must be a whole number, but is 'soon'"),
             ("ENSEMBLE_FAULTS", "yes", "must be 'on' or 'off', but is 'yes'"),
+            ("ENSEMBLE_LOG_FORMAT", "x", "must be one of 'auto', 'json', 'pretty', but is 'x'"),
             ("ENSEMBLE_THREADS", "0", "must be at least 1, but is 0"),
             ("ENSEMBLE_CONNECTIONS", "1048577", "must be at most 1048576, but is 1048577"),
         ] {

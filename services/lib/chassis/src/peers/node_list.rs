@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use protocol::NodeId;
 
 use super::Peer;
-use crate::base::settings::{Setting, Value};
+use crate::base::settings::Setting;
 use crate::client::channel::is_address;
 
 /// Parses `l1=host:port,l2=host:port,…`, or the same list in JSON: `{"l1": "host:port", …}`. Each
@@ -35,8 +35,10 @@ pub fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
 }
 
 impl Setting for Vec<Peer> {
-    fn parse(value: &Value) -> anyhow::Result<Self> {
-        parse_nodes(value.text()?).with_context(|| value.name.clone())
+    type Written = String;
+
+    fn convert(name: &str, text: String) -> anyhow::Result<Self> {
+        parse_nodes(&text).with_context(|| name.to_owned())
     }
 }
 

@@ -1,74 +1,61 @@
-//! Converts the text of a variable to the type of its setting, or explains why the text is invalid.
+//! The types of settings, and how a user writes each of them.
 
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::ensure;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 /// A type that a setting can have.
 pub trait Setting: Sized {
     /// The unit that is appended to the variable's name, such as `_MS`.
     const SUFFIX: &'static str = "";
 
-    /// Parses the value.
-    ///
-    /// # Errors
-    ///
-    /// The value is missing or malformed. The message names the variable.
-    fn parse(value: &Value) -> anyhow::Result<Self>;
+    /// What `envy` deserializes from the variable's text.
+    type Written: DeserializeOwned;
+
+    /// Converts the value of the variable `name`, or returns an error that names the variable.
+    fn convert(name: &str, written: Self::Written) -> anyhow::Result<Self>;
 }
 
-/// A variable's value before it is parsed.
-#[derive(Debug)]
-pub struct Value {
-    /// The variable's full name, such as `RAFT_ID`.
-    pub name: String,
-    /// `None` if the variable is not set and has no default.
-    pub(super) text: Option<String>,
+/// A setting that needs no conversion, such as an enum of choices.
+pub trait PlainSetting: DeserializeOwned {}
+
+impl PlainSetting for String {}
+
+impl<T: PlainSetting> Setting for T {
+    type Written = Self;
+
+    fn convert(_: &str, written: Self) -> anyhow::Result<Self> {
+        Ok(written)
+    }
 }
 
-impl Value {
-    /// Returns the text, or an error if there is none.
-    pub fn text(&self) -> anyhow::Result<&str> {
-        self.text.as_deref().with_context(|| format!("{} must be set; see `--help`", self.name))
+/// Checks that the variable `name`, if it is set, is in this inclusive range.
+pub fn check_range(
+    name: &str,
+    number: Option<u64>,
+    range: impl RangeBounds<u64>,
+) -> anyhow::Result<()> {
+    let Some(number) = number else { return Ok(()) };
+    if let Bound::Included(&min) = range.start_bound() {
+        ensure!(number >= min, "{name} must be at least {min}, but is {number}");
     }
-
-    /// Returns the choice that the text names, or an error that lists the choices.
-    pub fn one_of<T: Copy>(&self, choices: &[(&str, T)]) -> anyhow::Result<T> {
-        let text = self.text()?;
-        if let Some((_, choice)) = choices.iter().find(|(word, _)| *word == text) {
-            return Ok(*choice);
-        }
-        let words: Vec<_> = choices.iter().map(|(word, _)| format!("'{word}'")).collect();
-        bail!("{} must be {}, but is '{text}'", self.name, words.join(" or "))
+    if let Bound::Included(&max) = range.end_bound() {
+        ensure!(number <= max, "{name} must be at most {max}, but is {number}");
     }
-
-    /// Checks that the value, if there is one, is a number in this inclusive range.
-    pub fn within(&self, range: impl RangeBounds<u64>) -> anyhow::Result<&Self> {
-        let Self { name, text: Some(_) } = self else { return Ok(self) };
-        let number = self.number()?;
-        if let Bound::Included(&min) = range.start_bound() {
-            ensure!(number >= min, "{name} must be at least {min}, but is {number}");
-        }
-        if let Bound::Included(&max) = range.end_bound() {
-            ensure!(number <= max, "{name} must be at most {max}, but is {number}");
-        }
-        assert!(range.contains(&number), "the range of {name} must be inclusive");
-        Ok(self)
-    }
-
-    fn number(&self) -> anyhow::Result<u64> {
-        let text = self.text()?;
-        let number = text.parse().ok();
-        number.with_context(|| format!("{} must be a whole number, but is '{text}'", self.name))
-    }
+    assert!(range.contains(&number), "the range of {name} must be inclusive");
+    Ok(())
 }
 
 macro_rules! integer_settings {
     ($($type:ty),*) => {$(
         impl Setting for $type {
-            fn parse(value: &Value) -> anyhow::Result<Self> {
-                Ok(value.within(..=Self::MAX as u64)?.number()? as Self)
+            type Written = u64;
+
+            fn convert(name: &str, number: u64) -> anyhow::Result<Self> {
+                check_range(name, Some(number), ..=Self::MAX as u64).map(|()| number as Self)
             }
         }
     )*};
@@ -76,39 +63,46 @@ macro_rules! integer_settings {
 
 integer_settings!(u16, u32, u64, usize);
 
-/// A number of milliseconds.
 impl Setting for Duration {
     const SUFFIX: &'static str = "_MS";
+    type Written = u64;
 
-    fn parse(value: &Value) -> anyhow::Result<Self> {
-        value.number().map(Self::from_millis)
+    fn convert(_: &str, milliseconds: u64) -> anyhow::Result<Self> {
+        Ok(Self::from_millis(milliseconds))
     }
+}
+
+/// How a user writes a `bool`.
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Switch {
+    On,
+    Off,
 }
 
 impl Setting for bool {
-    fn parse(value: &Value) -> anyhow::Result<Self> {
-        value.one_of(&[("on", true), ("off", false)])
-    }
-}
+    type Written = Switch;
 
-impl Setting for String {
-    fn parse(value: &Value) -> anyhow::Result<Self> {
-        value.text().map(str::to_owned)
+    fn convert(_: &str, switch: Switch) -> anyhow::Result<Self> {
+        Ok(switch == Switch::On)
     }
 }
 
 /// A comma-separated list, which is empty if the variable is not set.
 impl Setting for Vec<String> {
-    fn parse(value: &Value) -> anyhow::Result<Self> {
-        let items = value.text.as_deref().unwrap_or_default().split(',').map(str::trim);
+    type Written = Option<Self>;
+
+    fn convert(_: &str, items: Option<Self>) -> anyhow::Result<Self> {
+        let items = items.iter().flatten().map(|item| item.trim());
         Ok(items.filter(|item| !item.is_empty()).map(str::to_owned).collect())
     }
 }
 
 impl<T: Setting> Setting for Option<T> {
     const SUFFIX: &'static str = T::SUFFIX;
+    type Written = Option<T::Written>;
 
-    fn parse(value: &Value) -> anyhow::Result<Self> {
-        value.text.is_some().then(|| T::parse(value)).transpose()
+    fn convert(name: &str, written: Self::Written) -> anyhow::Result<Self> {
+        written.map(|written| T::convert(name, written)).transpose()
     }
 }
