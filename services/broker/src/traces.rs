@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chassis::telemetry::{RequestRate, Requests, ServedRequest, Span, SpanKind, names};
+use chassis::telemetry::{RequestRate, Requests, ServedRequest, Span, names};
+use tracing::info_span;
 
 use crate::queue::{RequestId, service_name};
 
@@ -43,11 +44,19 @@ pub(crate) fn parent(envelope: &[Bytes]) -> Span {
 
 /// Records that a request was published to the legacy workers, whose messages carry no context.
 pub(crate) fn record_publication(parent: &Span, body: &[Bytes]) {
-    let span = parent.child(method(body), SpanKind::Producer);
-    span.set_attribute(names::MESSAGING_SYSTEM, PROTOCOL);
-    span.set_attribute(names::MESSAGING_OPERATION_NAME, "publish");
-    span.set_attribute(names::MESSAGING_OPERATION_TYPE, "send");
-    span.set_attribute(names::MESSAGING_DESTINATION_NAME, "worker_inputs");
+    if !parent.is_sampled() {
+        return;
+    }
+    let _parent = parent.enter();
+    let _span = info_span!(
+        "publish",
+        otel.name = method(body),
+        otel.kind = "producer",
+        { names::MESSAGING_SYSTEM } = PROTOCOL,
+        { names::MESSAGING_OPERATION_NAME } = "publish",
+        { names::MESSAGING_OPERATION_TYPE } = "send",
+        { names::MESSAGING_DESTINATION_NAME } = "worker_inputs",
+    );
 }
 
 /// Measures each request from its arrival until its reply.

@@ -22,7 +22,6 @@ use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use chassis::client::channel::Connector;
-use chassis::telemetry::Telemetry;
 use chassis::{Chassis, Environment, Shutdown};
 use command::Cache;
 use command::watch::now;
@@ -60,7 +59,6 @@ struct Shared {
     /// The directory of the supervisor's control socket, under `ensemble up`.
     supervisor: Option<PathBuf>,
     state: Mutex<ClusterState>,
-    telemetry: Arc<Telemetry>,
     traces: Arc<Mutex<Traces>>,
     /// Notifies viewers of a new frame.
     frames: watch::Sender<()>,
@@ -91,7 +89,6 @@ impl Console {
             session,
             supervisor,
             state: Mutex::new(state),
-            telemetry: chassis.telemetry.clone(),
             traces,
             frames: watch::Sender::new(()),
             viewers: Arc::new(Semaphore::new(VIEWERS_LIMIT)),

@@ -1,13 +1,12 @@
 //! Part 3, the master: it takes a number from the source, assigns it to a worker, and reports the
 //! result. It handles one number at a time, so a crash loses at most one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chassis::client::CallError;
 use chassis::clock::timeout;
-use chassis::telemetry::{SentRequest, Span, Telemetry};
+use chassis::telemetry::{SentRequest, Span, start_trace};
 use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, Traffic, advice, log_limited};
 use num_bigint::BigInt;
 use serde::{Deserialize, Serialize};
@@ -15,7 +14,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use tracing::warn;
+use tracing::{Instrument as _, info_span, warn};
 
 use crate::client::Client;
 use crate::source::{read_number, receive};
@@ -72,7 +71,6 @@ pub(crate) struct Master {
     events: Events,
     network: NetworkFaults,
     traffic: Traffic,
-    telemetry: Arc<Telemetry>,
 }
 
 /// The state that observers see.
@@ -114,7 +112,6 @@ impl Master {
             events: chassis.events.clone(),
             network: chassis.faults.network(),
             traffic: chassis.traffic.clone(),
-            telemetry: chassis.telemetry.clone(),
         }
     }
 
@@ -160,7 +157,7 @@ impl Master {
                 }
             }
             if is_active && let Some((number, span)) = self.receive(epoch).await {
-                is_active = span.scope(self.process(number, epoch, last_index + 1)).await;
+                is_active = self.process(number, epoch, last_index + 1).instrument(span).await;
                 last_index += 1;
             }
             let role = if is_active { "active" } else { "standby" };
@@ -177,13 +174,14 @@ impl Master {
     /// Takes a number from the first source that sends one. The registry must first confirm the
     /// epoch, because a master that was replaced would lose the number. Also returns the root span
     /// of the number's trace.
-    async fn receive(&mut self, epoch: u64) -> Option<(BigInt, Span)> {
+    async fn receive(&mut self, epoch: u64) -> Option<(BigInt, tracing::Span)> {
         self.members = self.registry.members().await.ok()?;
         self.members.iter().find(|member| member.id == self.id && member.epoch == epoch)?;
         for source in self.find("source") {
-            let span = self.telemetry.root("square".to_owned());
+            let span = start_trace(info_span!("square"));
             let server = Server::from(&source);
-            match span.scope(self.exchange(receive(&server, None, IO_TIMEOUT))).await {
+            let receiving = self.exchange(receive(&server, None, IO_TIMEOUT));
+            match receiving.instrument(span.clone()).await {
                 Ok(number) => {
                     self.traffic.to(&source.id).count();
                     self.view.send_modify(|view| view.received += 1);
@@ -191,7 +189,7 @@ impl Master {
                     return Some((number, span));
                 }
                 Err(error) => {
-                    span.fail("the source sent no number".to_owned());
+                    Span::of(&span).fail("the source sent no number".to_owned());
                     warn!(source.id, %error, "cannot get a number from the source");
                 }
             }

@@ -17,7 +17,8 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use chassis::telemetry::{RequestRate, Span, SpanKind, Telemetry, names};
+use chassis::telemetry::{RequestRate, Span, SpanKind, Telemetry, names, start_trace};
+use tracing::info_span;
 
 use crate::task::{AttemptId, AttemptResult};
 
@@ -86,22 +87,26 @@ impl Period {
 }
 
 /// Starts the span in which a master sends an attempt to a worker.
-pub(crate) fn send(parent: &Span, attempt_id: AttemptId) -> Span {
+pub(crate) fn send(parent: &Span, attempt_id: AttemptId) -> tracing::Span {
     assignment_span(parent, SpanKind::Producer, attempt_id)
 }
 
 /// Starts the span in which a worker runs an attempt.
-pub(crate) fn process(parent: &Span, attempt_id: AttemptId) -> Span {
+pub(crate) fn process(parent: &Span, attempt_id: AttemptId) -> tracing::Span {
     assignment_span(parent, SpanKind::Consumer, attempt_id)
 }
 
-fn assignment_span(parent: &Span, kind: SpanKind, attempt_id: AttemptId) -> Span {
+fn assignment_span(parent: &Span, kind: SpanKind, attempt_id: AttemptId) -> tracing::Span {
     if !parent.is_sampled() {
-        return Span::default();
+        return tracing::Span::none();
     }
-    let span = parent.message_child("Assignment", kind);
-    span.set_attribute(names::MESSAGING_DESTINATION_NAME, "tasks");
-    set_attempt(&span, attempt_id);
+    let _parent = parent.enter();
+    let span = info_span!("Assignment", otel.kind = ?kind);
+    // Attributes rather than fields, which would be repeated on every line of a task's output.
+    let context = Span::of(&span);
+    context.set_messaging(kind);
+    context.set_attribute(names::MESSAGING_DESTINATION_NAME, "tasks");
+    set_attempt(&context, attempt_id);
     span
 }
 
@@ -139,8 +144,9 @@ impl ScheduleTraces {
 
     /// Starts the trace of one run. The span is empty if the run is not sampled.
     pub(crate) fn start(&self, schedule: &str) -> Span {
-        let span = self.telemetry.sampled_root("run schedule", &self.rate);
-        span.set_attribute(SCHEDULE, schedule.to_owned());
-        span
+        if !self.telemetry.should_sample(&self.rate) {
+            return Span::default();
+        }
+        Span::of(&start_trace(info_span!("run schedule", { SCHEDULE } = schedule)))
     }
 }

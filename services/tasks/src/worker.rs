@@ -28,7 +28,7 @@ use tasks_protocol::{Lease, Semantics};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until};
 use tokio_stream::StreamExt as _;
-use tracing::{info, warn};
+use tracing::{Instrument as _, info, warn};
 
 pub(crate) use self::attempt::Limits;
 use self::attempt::Runner;
@@ -575,7 +575,8 @@ impl Worker {
             state.started_as = Some(spec.semantics());
             let stop_mode = state.stop_mode.subscribe();
             let span = traces::process(&parent_span, attempt_id);
-            tokio::spawn(span.scope(self.runner.clone().run(attempt_id, spec, stop_mode)));
+            let running = self.runner.clone().run(attempt_id, spec, stop_mode);
+            tokio::spawn(running.instrument(span.clone()));
             let _entered = span.enter();
             let AttemptId { task, attempt } = attempt_id;
             let started = now_ms();

@@ -14,6 +14,7 @@ use proto::ensemble::text::v1::text_service_server::{TextService, TextServiceSer
 use serde::{Deserialize, Serialize};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
+use tracing::instrument;
 
 use crate::operations::{self, MAX_TEXT_BYTES};
 
@@ -95,6 +96,7 @@ impl Service {
     }
 
     /// `field` is the name of the delimiter in the request, for the error message.
+    #[instrument(skip_all, fields(bytes = text.len()))]
     async fn split_text(
         &self,
         text: &str,
@@ -108,6 +110,8 @@ impl Service {
         .await
     }
 
+    // A stream may hold any number of requests, so this span needs `ENSEMBLE_LOG=debug`.
+    #[instrument(level = "debug", skip_all)]
     async fn test_number(&self, number: u64) -> Result<bool, Status> {
         self.handle("IsPrime", || Ok(operations::is_prime(number))).await
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chassis::client::CallError;
 use chassis::client::channel::Connector;
+use chassis::telemetry::Span;
 use proto::compat;
 use proto::compat::isprime_client::IsprimeClient;
 use proto::compat::isprime_server::{Isprime, IsprimeServer};
@@ -12,6 +13,8 @@ use proto::compat::reverse_client::ReverseClient;
 use proto::compat::reverse_server::{Reverse, ReverseServer};
 use proto::compat::split_client::SplitClient;
 use proto::compat::split_server::{Split, SplitServer};
+use serde_json::Value;
+use testing::collector::{Collector, ReceivedSpan, caller, children_named};
 use testing::commands::Shell;
 use testing::process::{Process, free_address, port_of};
 use testing::server::Server;
@@ -68,6 +71,67 @@ async fn text_beyond_the_limit_is_rejected_with_the_reason() {
     let CallError::Rejected(status) = error else { panic!("{error}") };
     assert_eq!(status.code(), Code::InvalidArgument);
     assert_eq!(status.message(), "text: the value has 1048577 bytes, but the limit is 1048576");
+}
+
+/// Starts a server that exports its traces to `collector`.
+fn start_traced(collector: &Collector, log: &str) -> (Process, Client) {
+    let address = free_address();
+    let variables = [
+        ("TEXT_ADDRESS", &*address),
+        ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &collector.url()),
+        ("ENSEMBLE_LOG", log),
+    ];
+    let server = Process::start(env!("CARGO_BIN_EXE_text-server"), variables);
+    (server, client(&[address]))
+}
+
+/// Waits for a span named `child` below the server's span for `method`, and returns the child.
+async fn handler_span(
+    collector: &Collector,
+    trace: &str,
+    method: &str,
+    child: &str,
+) -> ReceivedSpan {
+    let find = |spans: &[ReceivedSpan]| {
+        let request = spans.iter().find(|span| span.name.ends_with(method))?;
+        children_named(spans, &request.id, child).pop().cloned()
+    };
+    collector.until(trace, find).await.0
+}
+
+#[tokio::test]
+async fn tracing_span_joins_the_trace_and_lends_its_fields_to_the_log() {
+    let collector = Collector::start();
+    let (server, client) = start_traced(&collector, "info");
+    let (span, trace, _) = caller(1);
+    span.scope(client.split("a,b,c", ",")).await.expect("a response");
+    let child = handler_span(&collector, &trace, "/Split", "split_text").await;
+    assert_eq!((&*child.attributes["bytes"], child.node()), ("5", "1"));
+    let log = server.log();
+    let line = log.lines().find(|line| line.contains("answered a call to Split")).expect("a line");
+    let line: Value = serde_json::from_str(line).expect("JSON");
+    assert_eq!((&line["bytes"], &line["span_id"]), (&5.into(), &child.id.into()), "{line}");
+}
+
+#[tokio::test]
+async fn tracing_span_in_a_streamed_response_joins_the_trace() {
+    let collector = Collector::start();
+    let (_server, client) = start_traced(&collector, "debug");
+    let (span, trace, _) = caller(1);
+    span.scope(client.are_prime(&[7])).await.expect("a response");
+    handler_span(&collector, &trace, "/IsPrime", "test_number").await;
+}
+
+#[tokio::test]
+async fn quiet_log_leaves_no_hole_in_a_trace_and_unsampled_work_starts_none() {
+    let collector = Collector::start();
+    let (_server, client) = start_traced(&collector, "error");
+    Span::unsampled().scope(client.split("a,b", ",")).await.expect("a response");
+    let (span, trace, _) = caller(1);
+    span.scope(client.split("a,b", ",")).await.expect("a response");
+    handler_span(&collector, &trace, "/Split", "split_text").await;
+    // Spans are exported in order, so those of the first request would have arrived by now.
+    assert_eq!(collector.spans(), collector.trace(&trace));
 }
 
 #[tokio::test]

@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
+use chassis::telemetry::{Span, start_trace};
 use command::{Commands, Output};
 use page::{Json, json_response};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_stream::StreamExt as _;
+use tracing::{Instrument as _, info_span};
 
 use super::Console;
 use super::run::Browser;
@@ -77,8 +79,8 @@ fn is_due(console: &Console, system: &str) -> bool {
 async fn send(console: &Console, commands: &Commands, line: &str) {
     let text = line.trim_start_matches("ensemble ");
     let name = text.split(' ').take(2).collect::<Vec<_>>().join(" ");
-    let span = console.0.telemetry.root(name);
-    span.set_attribute(ACTION, format!("{text} (traffic)"));
+    let span = start_trace(info_span!("command", otel.name = name));
+    Span::of(&span).set_attribute(ACTION, format!("{text} (traffic)"));
     let run = async {
         let mut execution = match commands.start_example(line, Arc::new(Browser::new(console))) {
             Ok(execution) => execution,
@@ -92,7 +94,7 @@ async fn send(console: &Console, commands: &Commands, line: &str) {
         }
         failure
     };
-    if let Some(reason) = span.scope(run).await {
-        span.fail(reason);
+    if let Some(reason) = run.instrument(span.clone()).await {
+        Span::of(&span).fail(reason);
     }
 }

@@ -17,7 +17,7 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chassis::client::channel::Connector;
-use chassis::telemetry::Span;
+use chassis::telemetry::{Span, start_trace};
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use command::watch::now;
@@ -28,6 +28,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
+use tracing::{Instrument as _, info_span};
 
 use super::{Console, QUEUE_TIMEOUT};
 use crate::limits::{quote_large_integers, truncate_text};
@@ -201,7 +202,11 @@ async fn execute(
     let name = request.words.first().map_or("", |word| word);
     let name = format!("{} {name}", request.system);
     // The span omits the arguments, which may be the user's data, because it may leave the cluster.
-    let span = if request.is_quiet { Span::unsampled() } else { console.0.telemetry.root(name) };
+    let span = if request.is_quiet {
+        tracing::Span::none()
+    } else {
+        start_trace(info_span!("command", otel.name = name))
+    };
     let text = format!("{} {}", request.system, request.words.join(" "));
     let text = truncate_text(text, COMMAND_LINE_LIMIT);
     let started_at = now();
@@ -212,7 +217,7 @@ async fn execute(
     let started = Instant::now();
     let mut last = Value::Null;
     let mut failure = None;
-    let running = span.scope(async {
+    let running = async {
         while let Some(output) = execution.next().await {
             match output {
                 Output::Response(response) => {
@@ -228,15 +233,16 @@ async fn execute(
                 }
             }
         }
-    });
-    running.await;
+    };
+    // A quiet command has no span, and must not start traces in the nodes that it calls.
+    Span::unsampled().scope(running.instrument(span.clone())).await;
     let took_us = started.elapsed().as_micros() as u64;
     if request.is_quiet {
         return send(json!({ "done": { "took_us": took_us } })).await;
     }
-    let trace_id = span.ids().map(|(trace_id, _)| trace_id.to_string());
+    let trace_id = Span::of(&span).ids().map(|(trace_id, _)| trace_id.to_string());
     if let Some(reason) = &failure {
-        span.fail(reason.clone());
+        Span::of(&span).fail(reason.clone());
     }
     // The span must not include the time in which the browser reads the last line.
     drop(span);

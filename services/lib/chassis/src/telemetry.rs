@@ -7,8 +7,9 @@
 //! - `export.rs`: exports over OTLP, with backoff while the collector is down.
 //! - `http_requests.rs`: the middleware that measures and traces an HTTP API.
 //! - `log_export.rs`: sends the log to the user's collector.
+//! - `log_fields.rs`: the fields of a log line, including those of the spans around it.
 //! - `log_limit.rs`: the rate limit for frequent log lines.
-//! - `log_output.rs`: writes the log to standard output.
+//! - `log_output.rs`: installs the `tracing` subscriber, and writes the log to standard output.
 //! - `log_stream.rs`: streams the log to observers.
 //! - `requests.rs`: the span and the duration of each request that a process serves.
 //! - `resource.rs`: the attributes that identify this process to a backend.
@@ -23,6 +24,7 @@ pub(crate) mod events;
 mod export;
 mod http_requests;
 mod log_export;
+mod log_fields;
 pub mod log_limit;
 pub(crate) mod log_output;
 pub(crate) mod log_stream;
@@ -38,6 +40,7 @@ use std::time::SystemTime;
 
 use anyhow::Context as _;
 use opentelemetry::KeyValue;
+use opentelemetry::global::BoxedTracer;
 use opentelemetry::metrics::{Counter, Meter, MeterProvider as _};
 pub use opentelemetry::trace::SpanKind;
 use opentelemetry::trace::{SpanBuilder, TracerProvider as _};
@@ -57,7 +60,7 @@ pub use self::view_metrics::{Metric, view_metrics};
 pub use crate::base::names;
 use crate::base::settings::{CommonSettings, Environment};
 use crate::base::span;
-pub use crate::base::span::Span;
+pub use crate::base::span::{Span, start_trace};
 use crate::client::channel::{Connector, needs_tls};
 
 /// Returns the counter of messages that were dropped on the way to a peer.
@@ -94,7 +97,7 @@ impl Telemetry {
         let providers = Providers::start(role, common, environment, connector, metrics)?;
         if let Some(provider) = &providers.traces {
             // A process starts its telemetry only once.
-            let _ = span::TRACER.set(provider.tracer("ensemble"));
+            let _ = span::TRACER.set(BoxedTracer::new(Box::new(provider.tracer("ensemble"))));
         }
         Ok(Self {
             registry,
@@ -178,23 +181,11 @@ impl Telemetry {
         span
     }
 
-    /// Starts a trace for work that no request has caused, such as a scheduled task. It is sampled
-    /// like a request from a connection with this `rate`. The span is empty if it is not.
-    pub fn sampled_root(&self, name: &'static str, rate: &RequestRate) -> Span {
+    /// Whether to start a trace for frequent work that no request has caused, such as a scheduled
+    /// task. The work is sampled like a request from a connection with this `rate`.
+    pub fn should_sample(&self, rate: &RequestRate) -> bool {
         let now = Instant::now();
-        if self.samples_by_rate && !self.sampler.admits(rate.count(now), now) {
-            return Span::default();
-        }
-        Span::default().start(SpanBuilder::from_name(name))
-    }
-
-    /// Starts the root span of a trace. Other processes receive its context even if this process
-    /// does not export it.
-    pub fn root(&self, name: String) -> Span {
-        if !self.traces() {
-            return Span::unexported_root();
-        }
-        Span::default().start(SpanBuilder::from_name(name))
+        self.traces() && (!self.samples_by_rate || self.sampler.admits(rate.count(now), now))
     }
 
     /// Exports everything that is still queued, within a time limit.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chassis::Flow;
 use chassis::status::{Parsed, field_error};
+use chassis::telemetry::Span;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::worker_service_server::WorkerService;
 use tokio::sync::mpsc;
@@ -148,7 +149,9 @@ fn write_message(message: WorkerMessage) -> Result<pb::WorkResponse, Status> {
     let assignment = |Assignment { attempt_id, spec, parent_span }| pb::Assignment {
         attempt_id: Some(wire::write_attempt_id(attempt_id)),
         spec: Some(wire::write_spec(spec)),
-        traceparent: traces::send(&parent_span, attempt_id).traceparent().unwrap_or_default(),
+        traceparent: Span::of(&traces::send(&parent_span, attempt_id))
+            .traceparent()
+            .unwrap_or_default(),
     };
     match message {
         WorkerMessage::Assign(tasks) => {

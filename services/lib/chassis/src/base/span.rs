@@ -1,5 +1,10 @@
 //! Spans, and the propagation of their context. Within a process, each task carries the context.
 //! Between processes, the context travels as a W3C `traceparent`.
+//!
+//! Services open their spans with `tracing`, and `tracing-opentelemetry` turns them into children
+//! of the task's context. [`Span`] holds such a context as data, for what `tracing` cannot express:
+//! a span in another process, a span that began in the past, and the spans of messages and
+//! requests, which the chassis keeps in queues and tables.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -9,14 +14,17 @@ use std::time::SystemTime;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use opentelemetry::context::FutureExt as _;
+use opentelemetry::global::{BoxedSpan, BoxedTracer};
 use opentelemetry::propagation::{Extractor, Injector, TextMapPropagator as _};
+use opentelemetry::trace::noop::NoopTracer;
 use opentelemetry::trace::{
-    SpanBuilder, SpanContext, SpanId, SpanKind, Status, TraceContextExt as _, TraceFlags, TraceId,
-    TraceState, Tracer as _,
+    Span as _, SpanBuilder, SpanContext, SpanId, SpanKind, Status, TraceContextExt as _,
+    TraceFlags, TraceId, TraceState, Tracer,
 };
 use opentelemetry::{Context, ContextGuard, Key, KeyValue, Value};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
-use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator, SdkTracer};
+use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator};
+use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 use super::names;
 
@@ -25,9 +33,57 @@ const TRACEPARENT: &str = "traceparent";
 const NO_TRACE: TraceId = TraceId::from_bytes(1_u128.to_be_bytes());
 
 /// The tracer of this process. It is set only if traces are exported.
-pub(crate) static TRACER: OnceLock<SdkTracer> = OnceLock::new();
+pub(crate) static TRACER: OnceLock<BoxedTracer> = OnceLock::new();
 /// The name of this process within its system, once it is known.
 pub(crate) static NODE: OnceLock<Arc<str>> = OnceLock::new();
+
+/// Starts a span that carries the name of this process.
+fn start_with(tracer: &BoxedTracer, builder: SpanBuilder, parent: &Context) -> BoxedSpan {
+    let mut span = tracer.build_with_context(builder, parent);
+    if let Some(node) = NODE.get() {
+        span.set_attribute(KeyValue::new(names::NODE, node.clone()));
+    }
+    span
+}
+
+/// Marks the empty parent of a `tracing` span that may start a trace.
+struct NewTrace;
+
+/// The tracer behind `tracing` spans. It records a span only within a sampled trace, because the
+/// SDK would start a trace for every span in a timer or a background task. Any other span just
+/// passes on its parent's context.
+pub(crate) struct RequestTracer;
+
+impl Tracer for RequestTracer {
+    type Span = BoxedSpan;
+
+    fn build_with_context(&self, builder: SpanBuilder, parent: &Context) -> BoxedSpan {
+        let is_root = !parent.has_active_span() && parent.get::<NewTrace>().is_some();
+        match TRACER.get().filter(|_| is_root || parent.span().span_context().is_sampled()) {
+            Some(tracer) => start_with(tracer, builder, parent),
+            None => {
+                BoxedTracer::new(Box::new(NoopTracer::new())).build_with_context(builder, parent)
+            }
+        }
+    }
+}
+
+/// Makes a `tracing` span the root of a new trace, for work that no request has caused. Other
+/// processes record their part of the trace even if this process exports none. The span must not
+/// have been entered yet.
+#[must_use]
+pub fn start_trace(span: tracing::Span) -> tracing::Span {
+    let parent = match TRACER.get() {
+        Some(_) => Context::new().with_value(NewTrace),
+        None => {
+            let ids = RandomIdGenerator::default();
+            Span::remote(ids.new_trace_id(), ids.new_span_id(), TraceFlags::SAMPLED).0
+        }
+    };
+    // This fails only if the span is disabled, and then there is nothing to record.
+    let _ = span.set_parent(parent);
+    span
+}
 
 /// A span that all clones share and that ends when the last one is dropped.
 ///
@@ -37,17 +93,23 @@ pub(crate) static NODE: OnceLock<Arc<str>> = OnceLock::new();
 pub struct Span(Context);
 
 impl Span {
+    /// Returns the context of a `tracing` span, to store it or to send it to another process. The
+    /// span still ends when `tracing` closes it.
+    pub fn of(span: &tracing::Span) -> Self {
+        Self(span.context())
+    }
+
     /// Starts a span that measures a part of this one's work. If this process exports no traces, or
     /// the trace is not sampled, the result only passes on this span's context.
     #[must_use]
-    pub fn child(&self, name: impl Into<Cow<'static, str>>, kind: SpanKind) -> Self {
+    pub(crate) fn child(&self, name: impl Into<Cow<'static, str>>, kind: SpanKind) -> Self {
         if !self.is_sampled() {
             return self.clone();
         }
         self.start(SpanBuilder::from_name(name).with_kind(kind))
     }
 
-    /// Like [`Self::child`], for work that began at an earlier time, such as a wait in a queue.
+    /// Starts a child span for work that began at an earlier time, such as a wait in a queue.
     #[must_use]
     pub fn child_since(
         &self,
@@ -79,13 +141,19 @@ impl Span {
     /// Like [`Self::child`], for a one-way message between two of our processes. `kind` is
     /// `Producer` at the sender and `Consumer` at the receiver.
     #[must_use]
-    pub fn message_child(&self, name: &'static str, kind: SpanKind) -> Self {
-        let operation = if kind == SpanKind::Producer { "send" } else { "process" };
-        let span = self.child(name, kind);
-        span.set_attribute(names::MESSAGING_SYSTEM, "ensemble");
-        span.set_attribute(names::MESSAGING_OPERATION_NAME, operation);
-        span.set_attribute(names::MESSAGING_OPERATION_TYPE, operation);
+    pub(crate) fn message_child(&self, name: &'static str, kind: SpanKind) -> Self {
+        let span = self.child(name, kind.clone());
+        span.set_messaging(kind);
         span
+    }
+
+    /// Records that this span sends a message to one of our processes, if `kind` is `Producer`, or
+    /// else that it processes one.
+    pub fn set_messaging(&self, kind: SpanKind) {
+        let operation = if kind == SpanKind::Producer { "send" } else { "process" };
+        self.set_attribute(names::MESSAGING_SYSTEM, "ensemble");
+        self.set_attribute(names::MESSAGING_OPERATION_NAME, operation);
+        self.set_attribute(names::MESSAGING_OPERATION_TYPE, operation);
     }
 
     /// Starts a child span, or a new trace if this span is empty. The SDK's sampler has the last
@@ -94,11 +162,7 @@ impl Span {
         // A sampler that ignores the parent would gather all background work into one trace.
         let is_suppressed = self.0.span().span_context().trace_id() == NO_TRACE;
         let Some(tracer) = TRACER.get().filter(|_| !is_suppressed) else { return self.clone() };
-        let span = Self(Context::new().with_span(tracer.build_with_context(builder, &self.0)));
-        if let Some(node) = NODE.get() {
-            span.set_attribute(names::NODE, node.clone());
-        }
-        span
+        Self(Context::new().with_span(start_with(tracer, builder, &self.0)))
     }
 
     /// Creates a span that only propagates the context of a span elsewhere. It is empty if an id is
@@ -144,12 +208,6 @@ impl Span {
         Some(format!("00-{trace_id}-{span_id}-01"))
     }
 
-    /// Creates a root span that this process does not export.
-    pub(crate) fn unexported_root() -> Self {
-        let ids = RandomIdGenerator::default();
-        Self::remote(ids.new_trace_id(), ids.new_span_id(), TraceFlags::SAMPLED)
-    }
-
     /// Creates a span that suppresses traces of all calls in its scope. Use it for periodic
     /// background work.
     pub fn unsampled() -> Self {
@@ -177,7 +235,7 @@ impl Span {
 
     /// Whether this span is empty.
     pub fn is_none(&self) -> bool {
-        !self.0.has_active_span()
+        !self.0.span().span_context().is_valid()
     }
 
     /// Whether this span belongs to a trace that is recorded.

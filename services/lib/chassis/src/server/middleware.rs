@@ -2,14 +2,16 @@
 //! bodies.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::body::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
+use hyper::body::{Frame, Incoming};
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -232,7 +234,11 @@ impl Call {
         if self.record_status(response.headers()) {
             return response;
         }
-        response.map(|body| {
+        response.map(|mut body| {
+            if self.kind.is_long_lived && self.kind.starts_trace && self.request.span().is_sampled()
+            {
+                body = Body::new(TracedBody { body, span: self.request.span().detached() });
+            }
             Body::new(body.map_frame(move |frame| {
                 if let Some(trailers) = frame.trailers_ref() {
                     self.record_status(trailers);
@@ -270,6 +276,30 @@ impl Drop for Call {
         } else {
             self.request.end(code_name(Code::Cancelled), None);
         }
+    }
+}
+
+/// The body of a streamed response. Its handler has already returned and does its work whenever the
+/// stream is polled, so each poll needs the request's span.
+struct TracedBody {
+    body: Body,
+    span: Span,
+}
+
+impl hyper::body::Body for TracedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let _entered = self.span.enter();
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
     }
 }
 

@@ -4,9 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use opentelemetry::InstrumentationScope;
 use opentelemetry::logs::LogRecord as _;
-use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
+use opentelemetry_appender_tracing::layer::{OpenTelemetryTracingBridge, TracingSpanAttributes};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::logs::{LogProcessor, SdkLogRecord, SdkLogger, SdkLoggerProvider};
+use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
@@ -20,11 +21,20 @@ pub(super) struct LogExport(OpenTelemetryTracingBridge<SdkLoggerProvider, SdkLog
 
 impl LogExport {
     pub(super) fn new(provider: &SdkLoggerProvider) -> Self {
-        Self(OpenTelemetryTracingBridge::new(provider))
+        let bridge = OpenTelemetryTracingBridge::builder(provider);
+        Self(bridge.with_tracing_span_attributes(TracingSpanAttributes::all()).build())
     }
 }
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogExport {
+    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
+        self.0.on_new_span(attributes, id, context);
+    }
+
+    fn on_record(&self, id: &Id, values: &Record<'_>, context: Context<'_, S>) {
+        self.0.on_record(id, values, context);
+    }
+
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         if !may_leave_the_process(event.metadata()) {
             return;

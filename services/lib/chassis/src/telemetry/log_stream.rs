@@ -1,7 +1,5 @@
 //! Streams this process's log to watchers. Without watchers, a log line costs only an atomic load.
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,12 +10,13 @@ use serde_json::{Map, Value};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Interval, MissedTickBehavior};
-use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
+use tracing_subscriber::registry::LookupSpan;
 
-use crate::telemetry::{Span, names};
+use crate::telemetry::log_fields::Fields;
+use crate::telemetry::names;
 
 /// Lines buffered for a slow watcher before it misses some.
 const LINES_LIMIT: usize = 512;
@@ -84,12 +83,13 @@ impl Logs {
     }
 }
 
-impl<S: Subscriber> Layer<S> for Logs {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Logs {
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let metadata = event.metadata();
         let level = level(*metadata.level());
         if self.is_watched(level) && may_leave_the_process(metadata) {
-            let line = line(level, metadata.target(), Fields::of(event));
+            let line =
+                line(level, metadata.target(), Fields::of(event, context.event_scope(event)));
             // The last watcher may have disconnected.
             let _ = self.0.lines.send(Arc::new(line));
         }
@@ -219,60 +219,20 @@ impl LogSubscription {
     }
 }
 
-/// The fields of an event, including its message and the ids of the current span.
-#[derive(Default)]
-pub(crate) struct Fields(pub(crate) BTreeMap<&'static str, Value>);
-
-impl Fields {
-    pub(crate) fn of(event: &Event<'_>) -> Self {
-        let mut fields = Self::default();
-        event.record(&mut fields);
-        if let Some((trace_id, span_id)) = Span::current().ids() {
-            fields.0.insert("trace_id", trace_id.to_string().into());
-            fields.0.insert("span_id", span_id.to_string().into());
-        }
-        fields
-    }
-}
-
-impl Visit for Fields {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.0.insert(field.name(), format!("{value:?}").into());
-    }
-
-    fn record_str(&mut self, field: &Field, value: &str) {
-        self.0.insert(field.name(), value.into());
-    }
-
-    fn record_u64(&mut self, field: &Field, value: u64) {
-        self.0.insert(field.name(), value.into());
-    }
-
-    fn record_i64(&mut self, field: &Field, value: i64) {
-        self.0.insert(field.name(), value.into());
-    }
-
-    fn record_f64(&mut self, field: &Field, value: f64) {
-        self.0.insert(field.name(), value.into());
-    }
-
-    fn record_bool(&mut self, field: &Field, value: bool) {
-        self.0.insert(field.name(), value.into());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Instant;
 
-    use tracing::{debug, error, info, warn};
+    use tracing::{debug, error, field, info, info_span, warn};
     use tracing_subscriber::layer::SubscriberExt as _;
     use tracing_subscriber::registry;
 
     use super::*;
+    use crate::telemetry::Span;
+    use crate::telemetry::log_fields::SpanFields;
 
     fn write(logs: &Logs, write: impl FnOnce()) {
-        tracing::subscriber::with_default(registry().with(logs.clone()), write);
+        tracing::subscriber::with_default(registry().with(SpanFields).with(logs.clone()), write);
     }
 
     async fn next(subscription: &mut LogSubscription) -> Payload {
@@ -317,6 +277,19 @@ mod tests {
         span.scope(async { write(&logs, || info!("inside")) }).await;
         let ids = format!(r#"{{"span_id":"{}","trace_id":"{}"}}"#, "01".repeat(8), "01".repeat(16));
         assert_eq!(line(&mut subscription).await.fields, ids);
+    }
+
+    #[tokio::test]
+    async fn line_has_the_innermost_value_of_each_span_field() {
+        let logs = Logs::default();
+        let mut subscription = logs.watch(LogLevel::Info);
+        write(&logs, || {
+            let outer = info_span!("outer", a = 1, b = 1, c = 1, late = field::Empty).entered();
+            let _inner = info_span!("inner", b = 2, c = 2, otel.kind = "client").entered();
+            outer.record("late", true);
+            info!(c = 3, "inside");
+        });
+        assert_eq!(line(&mut subscription).await.fields, r#"{"a":1,"b":2,"c":3,"late":true}"#);
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@
 mod build;
 mod links;
 mod lists;
+mod packages;
 
 use std::fs;
 use std::path::{Path, PathBuf};
