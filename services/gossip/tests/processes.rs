@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
@@ -11,7 +11,7 @@ use chassis::client::{AnyNode, CallError};
 use gossip::client::{Client, MemberState};
 use testing::cluster::Cluster;
 use testing::commands::Shell;
-use testing::process::{Process, command, free_address};
+use testing::process::{Process, command, free_address, isolated};
 use testing::wait::{DEADLINE, until, until_ok};
 
 /// Starts the nodes 1 to `count`, which know the first one. Waits until all know each other.
@@ -75,7 +75,7 @@ async fn spread_words_as_in_the_original_spec(variables: &[(&str, &str)]) {
     fs::write(directory.join("machines.txt"), machines).expect("it is written");
     fs::write(directory.join("words.txt"), "1\nquince\n").expect("it is written");
     let start = |name: &str, arguments: &[&str], input: &str, word_ms: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_gossip-node"));
+        let mut command = isolated(env!("CARGO_BIN_EXE_gossip-node"));
         command.args(arguments).current_dir(directory).env("GOSSIP_WORD_MS", word_ms);
         command.envs(variables.iter().copied()).stdin(Stdio::piped()).stderr(Stdio::null());
         let output = File::create(directory.join(name)).expect("a file");

@@ -2,7 +2,6 @@
 //! multicast`.
 
 use std::io::Write as _;
-use std::process::Command;
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
@@ -12,7 +11,7 @@ use multicast::client::pb::get_status_response::Phase;
 use rustix::process::Signal;
 use testing::cluster::Cluster;
 use testing::commands::Shell;
-use testing::process::{Process, command, free_address};
+use testing::process::{Process, command, free_address, isolated};
 use testing::wait::{DEADLINE, until, until_logged};
 
 /// No member is removed because the machine is busy.
@@ -197,9 +196,9 @@ async fn node_generates_words() {
 
 /// Starts node `lN` as in the original spec: by its name, next to `peers.json`.
 fn start_from_file(group: &Cluster<usize>, id: usize) -> Process {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_multicast-node"));
+    let mut command = isolated(env!("CARGO_BIN_EXE_multicast-node"));
     command.arg(format!("l{id}")).current_dir(group.directory());
-    command.env_clear().envs([("ENSEMBLE_TEXTBOOK", "on"), LOG_LINKS]);
+    command.envs([("ENSEMBLE_TEXTBOOK", "on"), LOG_LINKS]);
     Process::run(&mut command)
 }
 

@@ -11,7 +11,7 @@ use rustix::process::{
 };
 use serde_json::Value;
 use tempfile::TempDir;
-use testing::process::{Process, free_port, is_free};
+use testing::process::{Process, free_port, is_free, isolated};
 pub(crate) use testing::wait::eventually;
 
 /// The services of the overlay.
@@ -63,9 +63,9 @@ pub(crate) fn send(pid: u32, signal: Signal) {
 
 /// The same command with SIGHUP ignored, as `nohup` starts it.
 pub(crate) fn nohup(command: &Command) -> Command {
-    let mut shell = Command::new("/bin/sh");
+    let mut shell = isolated("/bin/sh");
     shell.args(["-c", r#"trap '' HUP; exec "$0" "$@""#]).arg(command.get_program());
-    shell.args(command.get_args()).env_clear().stdin(Stdio::null());
+    shell.args(command.get_args()).stdin(Stdio::null());
     shell.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     shell.current_dir(command.get_current_dir().expect("the sandbox"));
     shell
@@ -127,9 +127,9 @@ impl Sandbox {
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ensemble"));
+        let mut command = isolated(env!("CARGO_BIN_EXE_ensemble"));
         command.args(&self.options).args(arguments);
-        command.current_dir(self.path()).env_clear().stdin(Stdio::null());
+        command.current_dir(self.path()).stdin(Stdio::null());
         for (name, port) in ["A", "B", "C", "D", "E", "F"].iter().zip(&self.ports) {
             command.env(format!("OVERLAY_{name}_PORT"), port.to_string());
         }

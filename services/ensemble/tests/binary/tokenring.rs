@@ -6,7 +6,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 use testing::cluster::Cluster;
-use testing::process::{Process, command, free_address};
+use testing::process::{Process, command, free_address, isolated};
 
 use crate::sandbox::{Sandbox, eventually, is_alive, nohup, send};
 
@@ -198,9 +198,9 @@ fn role_starts_with_the_variables_of_a_lock() {
 fn exit_code_is_kept_when_the_caller_ignores_sigchld() {
     let ring = Ring::start();
     let lock = ring.lock(0, &["--", "sh", "-c", "exit 7"]);
-    let mut command = Command::new("/usr/bin/env");
+    let mut command = isolated("/usr/bin/env");
     command.arg("--ignore-signal=CHLD").arg(lock.get_program()).args(lock.get_args());
-    command.env_clear().env("PATH", PATH).current_dir(ring.sandbox.path());
+    command.env("PATH", PATH).current_dir(ring.sandbox.path());
     assert_eq!(command.output().expect("started").status.code(), Some(7));
 }
 
@@ -221,8 +221,8 @@ fn command_reads_the_terminal_gets_ctrl_c_and_gives_the_terminal_back() {
     for (name, redirection) in [("direct", ""), ("redirected", "> output")] {
         let lock = format!("{ensemble} tokenring --endpoints {address} lock -- sh inner");
         let outer = format!("{lock} {redirection}; touch {name}-$?; read line; touch $line");
-        let mut command = Command::new("script");
-        command.args(["--quiet", "--command", &outer, "/dev/null"]).env_clear().env("PATH", PATH);
+        let mut command = isolated("script");
+        command.args(["--quiet", "--command", &outer, "/dev/null"]).env("PATH", PATH);
         command.current_dir(ring.sandbox.path()).stdout(std::process::Stdio::null());
         let mut terminal = Process::spawn(command.stdin(std::process::Stdio::piped()));
         let mut keyboard = terminal.child.stdin.take().expect("a pipe");

@@ -7,11 +7,15 @@ use std::net::TcpListener;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Once;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::thread;
 use std::time::Duration;
 
+use rustix::fs::Mode;
 pub use rustix::process::Signal;
-use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, umask, waitid};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::wait::{POLL_INTERVAL, eventually, retry};
 
@@ -47,11 +51,41 @@ pub fn is_free(port: u16) -> bool {
     }
 }
 
-/// Returns a command for one of our binaries. The process inherits no environment variables, and
-/// exits when its standard input closes, so it does not outlive a test that is killed.
+/// Returns a command whose process starts in the same state however the tests were started: with
+/// no environment variables, no ignored signals, and the usual umask.
+pub fn isolated(program: impl AsRef<OsStr>) -> Command {
+    static RESET: Once = Once::new();
+    RESET.call_once(|| {
+        umask(Mode::from(0o022));
+        // The caller may be inside a runtime, where it cannot drop another one.
+        thread::spawn(stop_passing_on_ignored_signals).join().expect("the handlers are installed");
+    });
+    let mut command = Command::new(program);
+    command.env_clear();
+    command
+}
+
+/// A child inherits ignored signals, and `nohup`, `&` and `$(…)` all ignore some. A signal with a
+/// handler gets its default action back in a child, so each ignored signal gets a handler that does
+/// nothing. Tokio never removes a handler.
+fn stop_passing_on_ignored_signals() {
+    use Signal as S;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+    let _entered = runtime.enter();
+    for number in [S::HUP, S::INT, S::QUIT, S::TERM, S::TSTP, S::TTIN, S::TTOU].map(S::as_raw) {
+        // A shell cannot trap a signal that was ignored when it started.
+        let probe = format!("trap 'exit 1' {number}; kill -{number} $$");
+        if Command::new("/bin/sh").args(["-c", &probe]).status().unwrap().success() {
+            drop(signal(SignalKind::from_raw(number)).unwrap());
+        }
+    }
+}
+
+/// Returns an [`isolated`] command for one of our binaries. The process exits when its standard
+/// input closes, so it does not outlive a test that is killed.
 pub fn command(binary: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(binary);
-    command.env_clear().env("ENSEMBLE_EXIT_WITH_PARENT", "on");
+    let mut command = isolated(binary);
+    command.env("ENSEMBLE_EXIT_WITH_PARENT", "on");
     command
 }
 

@@ -7,7 +7,6 @@ use std::ops::RangeBounds;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use chassis::client::channel::Connector;
@@ -19,7 +18,7 @@ use proto::ensemble::tasks::v1::worker_service_client::WorkerServiceClient;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use shim::{Cause, CommandExit, Launch, ShimRequest};
 use tasks::task::{Spec, State};
-use testing::process::free_address;
+use testing::process::{free_address, isolated};
 use testing::wait::{self, until_logged};
 use tokio_stream::StreamExt as _;
 
@@ -358,7 +357,7 @@ async fn full_disk_rejects_new_tasks_while_running_ones_continue() {
 #[test]
 fn shim_starts_no_command_whose_lease_has_ended() {
     let (mut socket, shim_end) = UnixStream::pair().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_task-worker"));
+    let mut command = isolated(env!("CARGO_BIN_EXE_task-worker"));
     let mut shim = command.arg("shim").stdin(OwnedFd::from(shim_end)).spawn().unwrap();
     let launch = Launch { arguments: vec!["/bin/sh".into()], lease_end: 1, ..Launch::default() };
     writeln!(socket, "{}", serde_json::json!(ShimRequest::Run(launch))).unwrap();
@@ -376,7 +375,7 @@ fn output_after_killed_shim(script: &str) -> String {
     let lease_end = shim::clock_ms() + 600_000;
     let launch = Launch { arguments, lease_end, ..Launch::default() };
     writeln!(socket, "{}", serde_json::json!(ShimRequest::Run(launch))).unwrap();
-    let mut shim = Command::new(env!("CARGO_BIN_EXE_task-worker"));
+    let mut shim = isolated(env!("CARGO_BIN_EXE_task-worker"));
     let output = shim.arg("shim").stdin(OwnedFd::from(shim_end)).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
 }

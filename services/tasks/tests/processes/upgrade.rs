@@ -8,7 +8,7 @@ use std::fs;
 use sqlx::{AnyConnection, Connection as _};
 use tasks::task::{Spec, State};
 use tempfile::TempDir;
-use testing::process::free_address;
+use testing::process::{free_address, isolated};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -63,7 +63,7 @@ async fn assert_is_rejected(version: i64, remedy: &str) {
     connection.close().await.unwrap();
     let before = fs::read(&database).unwrap();
 
-    let mut master = Command::new(env!("CARGO_BIN_EXE_task-master"));
+    let mut master = Command::from(isolated(env!("CARGO_BIN_EXE_task-master")));
     master.env("TASKS_DATABASE", &database).kill_on_drop(true);
     master.env("TASKS_ADDRESS", free_address()).env("TASKS_REST_ADDRESS", free_address());
     let output = timeout(DEADLINE, master.output()).await.unwrap().unwrap();
