@@ -19,26 +19,22 @@ fn messages(sandbox: &Sandbox) -> Vec<String> {
     messages
 }
 
-#[test]
-fn every_role_names_all_its_ports() {
-    for system in catalog::NAMES {
-        let mut sandbox = Sandbox::new();
-        sandbox.up(&[system]);
-        let variables = sandbox.succeed(&["env", "--json"]);
-        let variables: Value = serde_json::from_str(&variables).expect("JSON");
-        let variables = variables.as_object().expect("an object").iter();
-        let addresses = variables.filter(|(name, _)| name.ends_with("_ADDRESS"));
-        let addresses = addresses.collect::<Vec<_>>();
-        assert!(addresses.len() > 2, "{system} has only the console's ports: {addresses:?}");
-        for (name, address) in addresses {
-            let ending = format!(" on {}", address.as_str().expect("text"));
-            eventually(&format!("{name} is logged"), || {
-                let messages = messages(&sandbox);
-                let starts = messages.iter().filter(|message| message.starts_with("serving "));
-                let mut ports = starts.flat_map(|message| message.split(", "));
-                ports.any(|port| port.ends_with(&ending)).then_some(())
-            });
-        }
+/// Asserts that the services of a running system log every address that `ensemble env` prints.
+pub(crate) fn assert_all_ports_are_logged(sandbox: &Sandbox, system: &str) {
+    let variables = sandbox.succeed(&["env", "--json"]);
+    let variables: Value = serde_json::from_str(&variables).expect("JSON");
+    let variables = variables.as_object().expect("an object").iter();
+    let addresses = variables.filter(|(name, _)| name.ends_with("_ADDRESS"));
+    let addresses = addresses.collect::<Vec<_>>();
+    assert!(addresses.len() > 2, "{system} has only the console's ports: {addresses:?}");
+    for (name, address) in addresses {
+        let ending = format!(" on {}", address.as_str().expect("text"));
+        eventually(&format!("{name} is logged"), || {
+            let messages = messages(sandbox);
+            let starts = messages.iter().filter(|message| message.starts_with("serving "));
+            let mut ports = starts.flat_map(|message| message.split(", "));
+            ports.any(|port| port.ends_with(&ending)).then_some(())
+        });
     }
 }
 

@@ -221,12 +221,27 @@ impl Sandbox {
                 let output = fs::read_to_string(self.directory.path().join("output"));
                 assert!(status.is_none(), "{status:?}: {output:?}");
             }
+            if self.has_starting_service() {
+                return None;
+            }
             let ps = self.ps();
             let services = ps["services"].as_array()?;
             let serves =
                 |service: &Value| service["health"] == "SERVING" && service["state"] == "healthy";
             (!services.is_empty() && services.iter().all(serves)).then_some(())
         });
+    }
+
+    /// Whether the supervisor's state file lists a service that is not healthy yet. Reading it
+    /// costs far less than running `ps`.
+    fn has_starting_service(&self) -> bool {
+        let text = fs::read_to_string(self.home().join("state.json")).unwrap_or_default();
+        let state: Value = serde_json::from_str(&text).unwrap_or_default();
+        state["services"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(|service| service["state"] != "healthy")
     }
 
     pub(crate) fn pids(&self) -> BTreeMap<String, u32> {

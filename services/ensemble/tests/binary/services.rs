@@ -7,6 +7,7 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use testing::process::free_port;
 
+use crate::logs::assert_all_ports_are_logged;
 use crate::sandbox::{Sandbox, eventually, is_alive, send, words};
 
 /// Two overlay workers, each in its own profile.
@@ -204,11 +205,12 @@ fn up_and_ps_say_that_the_cluster_is_an_older_build() {
 }
 
 #[test]
-fn every_system_has_a_status_that_fails_without_a_node() {
-    let sandbox = Sandbox::new();
+fn every_system_logs_its_ports_and_has_a_status_that_fails_without_a_node() {
     // One system at a time, because all of them beside other tests would overload a single core.
     for system in catalog::PANELS.iter().map(|panel| panel.system) {
+        let sandbox = Sandbox::new();
         sandbox.succeed(&["up", system, "--detach", "--timeout=200"]);
+        assert_all_ports_are_logged(&sandbox, system);
         let ps = sandbox.ps();
         let services = ps["services"].as_array().expect("a list");
         let is_node = |service: &&serde_json::Value| {

@@ -12,12 +12,13 @@ use testing::process::Process;
 use crate::sandbox::Sandbox;
 
 /// A README names a lesson as `ensemble simulate SYSTEM --lesson NAME`. A `text` block before the
-/// next heading is an excerpt of its run. The README's own scripts must be valid too.
+/// next heading is an excerpt of the lesson's file, which the model's tests compare with its run.
+/// The README's own scripts must be valid too.
 #[test]
 fn experiments_in_the_readmes_are_lessons() {
     let sandbox = Sandbox::new();
     let services = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for Simulation { system, directory, .. } in catalog::simulations() {
+    for Simulation { system, directory, lessons, .. } in catalog::simulations() {
         let path = services.join(directory).join("README.md");
         let readme = fs::read_to_string(path).expect("a README");
         for example in readme.split(&format!("ensemble simulate {system} --print --run '")).skip(1)
@@ -31,16 +32,26 @@ fn experiments_in_the_readmes_are_lessons() {
         assert!(3 <= experiments.len(), "{system} has fewer than three experiments");
         for experiment in experiments {
             let lesson = experiment.split(['`', ' ', '\n']).next().expect("a name");
-            let output = sandbox.run(&["simulate", system, "--lesson", lesson, "--print"]);
-            let text = String::from_utf8_lossy(&output.stdout);
-            let expected = if text.contains("\nViolated: ") { 3 } else { 0 };
-            assert_eq!(output.status.code(), Some(expected), "{system} {lesson}: {output:?}");
+            let found = lessons.iter().find(|(name, _)| *name == lesson);
+            let (_, text) = found.unwrap_or_else(|| panic!("{system} has no lesson {lesson}"));
             let section = experiment.split("\n#").next().expect("a section");
             let excerpt = section.lines().skip_while(|line| *line != "```text").skip(1);
             for line in excerpt.take_while(|line| *line != "```") {
                 assert!(text.contains(line.trim()), "{system} {lesson} does not print: {line}");
             }
         }
+    }
+}
+
+#[test]
+fn printed_lesson_is_its_file_and_the_exit_code_reports_a_violation() {
+    let raft =
+        catalog::simulations().find(|simulation| simulation.system == "raft").expect("built");
+    for (lesson, code) in [("replicated-log", 0), ("forgotten-vote", 3)] {
+        let output = Sandbox::new().run(&["simulate", "raft", "--lesson", lesson, "--print"]);
+        let (_, file) = raft.lessons.iter().find(|(name, _)| *name == lesson).expect("a lesson");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), *file);
+        assert_eq!(output.status.code(), Some(code), "{lesson}");
     }
 }
 

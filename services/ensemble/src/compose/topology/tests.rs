@@ -1,5 +1,7 @@
 //! Tests the plans for the repository's Compose files and for invalid files.
 
+use std::sync::LazyLock;
+
 use super::*;
 use crate::compose::file::Restart;
 use crate::compose::interpolate::VariableUse;
@@ -17,7 +19,12 @@ fn repository() -> PathBuf {
 
 /// Returns the built-in topology for a user who has set these variables.
 fn built_in(variables: &[(&str, &str)]) -> Topology {
-    Topology::load(None, Path::new(CLUSTER), &environment(variables)).expect("well formed")
+    // Parsing the files takes far longer than the rest of a test.
+    static LOADED: LazyLock<Topology> = LazyLock::new(|| {
+        Topology::load(None, Path::new(CLUSTER), &environment(&[])).expect("well formed")
+    });
+    let topology = Topology { caller: environment(variables), ..LOADED.clone() };
+    topology.interpolated().expect("well formed")
 }
 
 fn parse(text: &str) -> Topology {

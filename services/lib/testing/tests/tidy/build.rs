@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::{PACKAGES, SYSTEMS, assert_none, cargo, text};
+use crate::{PACKAGES, SYSTEMS, assert_none, cargo, dependencies, text};
 
 /// Each crate that a build compiles, with its features.
 fn crates(selection: &[&str]) -> BTreeSet<String> {
@@ -47,6 +47,14 @@ fn build_has_all_systems_or_only_the_chosen_one() {
     assert_eq!(systems(&["--no-default-features", &feature]), [SYSTEMS[0]]);
 }
 
+/// Whether a package needs another one of this workspace, directly or not, outside its tests.
+fn depends_on(package: &Value, other: &str) -> bool {
+    let needed = dependencies(package).filter(|entry| entry["kind"] != "dev");
+    let mut ours =
+        needed.filter_map(|entry| PACKAGES.iter().find(|it| it["name"] == entry["name"]));
+    ours.any(|package| package["name"] == other || depends_on(package, other))
+}
+
 /// The console is the exception, because it runs the commands and the simulations of all systems.
 #[test]
 fn roles_contain_no_tools() {
@@ -57,10 +65,7 @@ fn roles_contain_no_tools() {
         if !package["targets"].as_array().expect("a list").iter().any(is_role) {
             continue;
         }
-        let crates = crates(&["--edges=normal", "--package", name]);
-        let is_built =
-            |tool: &&str| crates.iter().any(|line| line.starts_with(&format!("{tool} v")));
-        for tool in TOOLS.into_iter().filter(is_built) {
+        for tool in TOOLS.into_iter().filter(|tool| depends_on(package, tool)) {
             violations
                 .push(format!("{name} depends on {tool}: move the code that uses it to tools/"));
         }
