@@ -34,6 +34,21 @@ fn tests_reuse_the_build_of_cargo_run() {
     assert_none(&run.difference(&test).map(describe).collect::<Vec<_>>());
 }
 
+/// Cargo compiles a crate twice if a build script needs other features of it than the program does,
+/// and then it does the same with every crate that depends on that one.
+#[test]
+fn build_scripts_and_the_program_share_their_crates() {
+    /// Small crates whose features may differ, because no large crate that both use needs them.
+    const EXEMPT: [&str; 2] = ["either ", "log "];
+    let crates = Vec::from_iter(crates(&["--edges=normal,build"]));
+    let name = |line: &str| line.split_once(" [").expect("the format above").0.to_owned();
+    let twice = crates.windows(2).filter(|pair| name(&pair[0]) == name(&pair[1]));
+    let twice = twice.filter(|pair| !EXEMPT.iter().any(|exempt| pair[0].starts_with(exempt)));
+    let describe =
+        |pair| format!("{pair:?}: make the features equal in services/ensemble/Cargo.toml");
+    assert_none(&twice.map(describe).collect::<Vec<_>>());
+}
+
 #[test]
 fn build_has_all_systems_or_only_the_chosen_one() {
     let systems = |selection: &[&str]| {
