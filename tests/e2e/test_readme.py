@@ -265,6 +265,8 @@ def test_compose_starts_the_overlay_and_grpcurl_calls_it(containers):
     terminal.run_block(start)
     # On a busy machine, healthy processes may still be connecting to each other.
     wait_until("the response is complete", lambda: terminal.run("ensemble overlay forward hello"))
+    # The build trims the descriptors, but must keep their comments.
+    assert "// " in terminal.run("grpcurl -plaintext 127.0.0.1:50051 describe OverlayNode")
     for block in blocks:
         terminal.run_block(block)
     assert topology.leftovers("overlay") == []

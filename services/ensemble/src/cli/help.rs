@@ -41,7 +41,7 @@ pub(super) fn with_groups(root: Command) -> Command {
         let _ = writeln!(template, "\n{header}{title}:{header:#}");
         for command in group.iter().filter_map(|name| root.find_subcommand(name)) {
             let name = command.get_name();
-            let about = command.get_about().unwrap_or_default();
+            let about = command.get_about().unwrap_or_default().ansi();
             let _ = writeln!(template, "  {literal}{name:width$}{literal:#}  {about}");
         }
     }

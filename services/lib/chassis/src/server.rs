@@ -15,6 +15,7 @@
 //! - `fault_service.rs`: fault injection.
 //! - `health.rs`: readiness.
 //! - `observe.rs`: the view, events, traffic and log for observers.
+//! - `reflection.rs`: describes the services to clients such as grpcurl.
 //!
 //! The other files:
 //!
@@ -39,6 +40,7 @@ mod metrics_port;
 pub(crate) mod middleware;
 mod observe;
 mod overload;
+mod reflection;
 mod rights;
 pub(crate) mod routes;
 pub(crate) mod services;

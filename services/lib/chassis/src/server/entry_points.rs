@@ -33,8 +33,9 @@ use crate::server::health::{self, report_health};
 use crate::server::listener::{listen, watch_address};
 use crate::server::middleware::Calls;
 use crate::server::observe::{Observer, ViewRequest};
+use crate::server::reflection::with_reflection;
 use crate::server::routes::{Routes, metrics_router};
-use crate::server::services::{Services, with_reflection};
+use crate::server::services::Services;
 
 /// How often metrics are refreshed if they are pushed to a collector.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -243,7 +244,7 @@ impl Chassis {
         health::report_not_serving(&health, &names).await;
         let ready = services.ready.clone();
         let calls = Arc::new(Calls::new(&self.telemetry, self.traffic.clients())?);
-        let mut services = with_reflection(services.with(health_server))?;
+        let mut services = with_reflection(services.with(health_server));
         let second = services.second_listener.take();
         let pages = services.pages.clone();
         let metrics = metrics_router(&self.telemetry, refresh.clone());

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use axum::Router;
 use tokio::sync::watch;
 
@@ -161,20 +160,4 @@ impl Services {
             "gRPC"
         }
     }
-}
-
-/// Adds both versions of the reflection service.
-pub(super) fn with_reflection(services: Services) -> anyhow::Result<Services> {
-    let builder = || {
-        let builder = tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
-            // The details of errors, which a client such as grpcurl otherwise prints as base64.
-            .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
-        services.names.iter().fold(builder, |builder, name| builder.with_service_name(*name))
-    };
-    let context = "building the reflection service";
-    let v1 = builder().build_v1().context(context)?;
-    let v1alpha = builder().build_v1alpha().context(context)?;
-    Ok(services.with(v1).with(v1alpha))
 }
