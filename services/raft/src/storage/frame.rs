@@ -18,6 +18,8 @@ pub(super) const FRAME_HEADER: usize = 20;
 pub(super) const ALIGNMENT: usize = 4;
 /// The most bytes that are allocated for a frame before they are read.
 const RESERVE_LIMIT: usize = 4 << 20;
+/// A segment is padded with megabytes of zeros, so they are written and compared in blocks.
+pub(super) static ZEROS: [u8; 8 << 10] = [0; _];
 
 /// The node that wrote a file, and the identity of its directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -142,7 +144,7 @@ impl Header {
 
     fn tail(&self, bytes: &[u8], end: usize) -> Tail {
         let tail = bytes.get(end..).unwrap_or_default();
-        let Some(last) = tail.iter().rposition(|&byte| byte != 0) else { return Tail::Zeros };
+        let Some(last) = last_nonzero(tail) else { return Tail::Zeros };
         let last = end + last;
         // Frames are written one at a time, so data after this frame means that it was once
         // durable.
@@ -157,6 +159,14 @@ impl Header {
         }
         Tail::Torn { until: last as u64 + 1 }
     }
+}
+
+/// Returns the position of the last byte that is not zero.
+fn last_nonzero(mut bytes: &[u8]) -> Option<usize> {
+    while let Some(rest) = bytes.strip_suffix(&ZEROS) {
+        bytes = rest;
+    }
+    bytes.iter().rposition(|&byte| byte != 0)
 }
 
 pub(super) struct Frame {

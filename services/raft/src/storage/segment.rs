@@ -4,13 +4,13 @@
 //! metadata, and any nonzero bytes after the last frame must belong to an incomplete frame.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write};
 
 use bytes::Bytes;
 use chassis::disk::File;
 
 use super::directory::Directory;
-use super::frame::{ALIGNMENT, Header, Origin};
+use super::frame::{ALIGNMENT, Header, Origin, ZEROS};
 
 const KIND: [u8; 8] = *b"ENSRLOG\0";
 /// The size of the first segment, small for a fast start.
@@ -42,7 +42,7 @@ impl Segment {
             file.write_all(&header.encode())?;
             file.write_all(frame)?;
             let padding = size.saturating_sub((Header::LENGTH + frame.len()) as u64);
-            io::copy(&mut io::repeat(0).take(padding), file).map(drop)
+            write_zeros(file, padding)
         })?;
         let end = (Header::LENGTH + frame.len()) as u64;
         Ok(Self { sequence, header, file, size: size.max(end), end })
@@ -62,7 +62,7 @@ impl Segment {
         let end = valid.len() as u64;
         let mut file = File::new(file);
         file.write_all(valid)?;
-        io::copy(&mut io::repeat(0).take(size.saturating_sub(end)), &mut file)?;
+        write_zeros(&mut file, size.saturating_sub(end))?;
         file.sync_data()?;
         Ok(Self { sequence, header, file, size, end })
     }
@@ -105,4 +105,13 @@ pub(super) fn read(directory: &Directory, sequence: u64) -> anyhow::Result<(Head
         return Err(directory.damage_error(&name, &reason));
     }
     Ok((header, bytes.into()))
+}
+
+fn write_zeros(file: &mut impl Write, mut count: u64) -> io::Result<()> {
+    while 0 < count {
+        let length = count.min(ZEROS.len() as u64);
+        file.write_all(&ZEROS[..length as usize])?;
+        count -= length;
+    }
+    Ok(())
 }

@@ -9,6 +9,7 @@
 pub(in crate::service) mod fuzz;
 
 use std::convert::Infallible;
+use std::pin::Pin;
 use std::sync::LazyLock;
 
 use axum::Router;
@@ -71,7 +72,9 @@ static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 pub(in crate::service) fn routes(service: Service) -> Router {
     macro_rules! unary {
         ($name:literal, $call:path) => {
-            unary_route(&service, $name, |node, input| async move { $call(&node, input).await })
+            unary_route(&service, $name, |node, request| {
+                Box::pin(async move { Ok($call(&node, typed(request)?).await?.map(erased)) })
+            })
         };
     }
     let watch = streaming_route(&service, "Watch", |service, metadata, requests| {
@@ -167,27 +170,36 @@ async fn reject_browsers(request: Request, next: Next) -> Response {
     next.run(request).await
 }
 
-fn unary_route<I, O, F>(
-    service: &Service,
-    name: &'static str,
-    call: fn(Service, tonic::Request<I>) -> F,
-) -> MethodRouter
-where
-    I: Message + Default + 'static,
-    O: Message + 'static,
-    F: Future<Output = Result<tonic::Response<O>, Status>> + Send + 'static,
-{
+/// A unary method without its message types, so that [`unary_route`] is compiled once, rather than
+/// for each of thirty methods.
+type UnaryMethod = fn(Service, tonic::Request<DynamicMessage>) -> UnaryCall;
+type UnaryCall = Pin<Box<dyn Future<Output = Result<tonic::Response<ToJson>, Status>> + Send>>;
+/// A response, which converts itself to JSON when it is given its descriptor.
+type ToJson = Box<dyn FnOnce(MessageDescriptor) -> String + Send>;
+
+fn typed<I: Message + Default>(
+    request: tonic::Request<DynamicMessage>,
+) -> Result<tonic::Request<I>, Status> {
+    let (metadata, extensions, message) = request.into_parts();
+    Ok(tonic::Request::from_parts(metadata, extensions, transcode(message)?))
+}
+
+fn erased(response: impl Message + 'static) -> ToJson {
+    Box::new(move |descriptor| to_json(&response, descriptor))
+}
+
+fn unary_route(service: &Service, name: &'static str, call: UnaryMethod) -> MethodRouter {
     let service = service.clone();
     post(move |request: Request| async move {
         let response = async {
             let method = method(name);
-            let (metadata, mut requests) = read(request, &method, 1).await?;
-            let message = requests.pop().unwrap_or_default();
+            let (metadata, mut requests) = read(request, &method, 1, Ok).await?;
+            let message = requests.pop().unwrap_or_else(|| DynamicMessage::new(method.input()));
             let mut request = tonic::Request::from_parts(metadata, Extensions::new(), message);
             request.extensions_mut().insert(JSON_COST);
-            let (_, response, extensions) = call(service, request).await?.into_parts();
+            let (_, to_json, extensions) = call(service, request).await?.into_parts();
             let is_large = extensions.get::<LargeResponse>().is_some();
-            let convert = move || (extensions, JSON, to_json(&response, method.output()));
+            let convert = move || (extensions, JSON, to_json(method.output()));
             if !is_large {
                 return Ok(convert());
             }
@@ -214,7 +226,7 @@ where
     let service = service.clone();
     post(move |request: Request| async move {
         let method = method(name);
-        let mut responses = match read(request, &method, REQUESTS_LIMIT).await {
+        let mut responses = match read(request, &method, REQUESTS_LIMIT, transcode).await {
             Ok((metadata, requests)) => call(&service, &metadata, requests),
             Err(status) => return error_response(&status),
         };
@@ -241,20 +253,22 @@ fn method(name: &str) -> MethodDescriptor {
 }
 
 /// Returns the metadata of a request, and the 1 to `limit` messages in its body.
-async fn read<I: Message + Default>(
+async fn read<I>(
     request: Request,
     method: &MethodDescriptor,
     limit: usize,
+    convert: fn(DynamicMessage) -> Result<I, Status>,
 ) -> Result<(MetadataMap, Vec<I>), Status> {
     let (head, body) = request.into_parts();
     let body = read_body(body).await?;
-    Ok((metadata(&head.headers), parse(&body, method, limit)?))
+    Ok((metadata(&head.headers), parse(&body, method, limit, convert)?))
 }
 
-fn parse<I: Message + Default>(
+fn parse<I>(
     body: &[u8],
     method: &MethodDescriptor,
     limit: usize,
+    convert: fn(DynamicMessage) -> Result<I, Status>,
 ) -> Result<Vec<I>, Status> {
     let malformed = |error: &dyn std::error::Error| Status::invalid_argument(error.to_string());
     let options = DeserializeOptions::new().deny_unknown_fields(false);
@@ -267,10 +281,13 @@ fn parse<I: Message + Default>(
             return Err(Status::invalid_argument(message));
         }
         let parsed = DynamicMessage::deserialize_with_options(method.input(), object, &options);
-        let message = parsed.map_err(|error| malformed(&error))?.transcode_to();
-        messages.push(message.map_err(|error| malformed(&error))?);
+        messages.push(convert(parsed.map_err(|error| malformed(&error))?)?);
     }
     Ok(messages)
+}
+
+fn transcode<I: Message + Default>(message: DynamicMessage) -> Result<I, Status> {
+    message.transcode_to().map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 async fn read_body(body: Body) -> Result<Bytes, Status> {

@@ -6,7 +6,7 @@ use proto::etcdserverpb::request_op::Request;
 use raft_protocol::{Index, StateMachine as _, Time};
 use raft_store::{Query, Store};
 
-use super::{REQUESTS_LIMIT, method, parse, to_json};
+use super::{REQUESTS_LIMIT, method, parse, to_json, transcode};
 use crate::service::etcd::convert;
 
 /// Executes the requests in these parts. Returns `None` if one is rejected.
@@ -39,5 +39,5 @@ pub fn run(parts: &[&[u8]]) -> Option<()> {
 }
 
 fn last<I: prost::Message + Default>(name: &str, body: &[u8]) -> Option<I> {
-    parse(body, &method(name), REQUESTS_LIMIT).ok()?.pop()
+    parse(body, &method(name), REQUESTS_LIMIT, transcode).ok()?.pop()
 }
