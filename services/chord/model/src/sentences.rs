@@ -29,6 +29,10 @@ pub(crate) struct Narrator {
 impl Narrator {
     /// The last clause that is not routine gives the sentence its rule.
     pub(crate) fn explain(&mut self, step: &Step<'_>) -> Sentence {
+        // The elections during the warm-up are not narrated.
+        if let Some(interval) = step.before.view.ready {
+            self.intervals.entry(step.node).or_insert(interval);
+        }
         match step.trigger {
             Trigger::Request(_) => _ = self.retrying.remove(&step.node),
             Trigger::Restart => _ = self.intervals.remove(&step.node),

@@ -283,7 +283,7 @@ impl Model for GossipModel {
     }
 
     fn act(run: &mut Run<Self>, words: &[&str]) -> Result<String, Stop> {
-        figures::act(run, words)
+        run.fast_forward(|run| figures::act(run, words))
     }
 
     fn on_down(&mut self, node: NodeId, now: Duration) {

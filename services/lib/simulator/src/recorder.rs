@@ -189,6 +189,11 @@ impl<M: Model> Recorder<M> {
         }
     }
 
+    /// Adds a node's new state to the next event.
+    pub(crate) fn change_state(&mut self, node: NodeId, state: M::State) {
+        self.changes.states.insert(node, state);
+    }
+
     /// Adds an event that is not a step.
     pub(crate) fn add_action(&mut self, now: Duration, journal: Journal<M>, text: String) {
         journal.into_iter().for_each(|(at, change)| self.collect(at, change));

@@ -148,6 +148,24 @@ impl<M: Model> Run<M> {
         Ok(())
     }
 
+    /// Does some work inside [`Model::act`] without describing each step, which takes longer than
+    /// the steps themselves. The page still gets the final state of each running node, but
+    /// [`Model::extend_state`] is not called.
+    pub fn fast_forward<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        self.host.borrow_mut().is_fast_forwarding = true;
+        let result = work(self);
+        let mut host = self.host.borrow_mut();
+        host.is_fast_forwarding = false;
+        if let Some(recorder) = &mut self.recorder {
+            for (node, protocol) in self.cluster.nodes() {
+                if let Some(state) = host.missed_state(node, protocol) {
+                    recorder.change_state(node, state);
+                }
+            }
+        }
+        result
+    }
+
     /// The notifications during the last [`Self::run_for`], with their nodes.
     pub fn notifications(&self) -> &[(NodeId, Notification<M>)] {
         &self.notifications
@@ -302,11 +320,13 @@ impl<M: Model> Run<M> {
             (_, false) => "have started, and have had time to find each other",
         };
         self.as_one_event(|run| {
-            for node in &nodes {
-                run.start_node(*node);
-                run.advance(warm_up.between_starts)?;
-            }
-            run.advance(warm_up.after_starts)?;
+            run.fast_forward(|run| {
+                for node in &nodes {
+                    run.start_node(*node);
+                    run.advance(warm_up.between_starts)?;
+                }
+                run.advance(warm_up.after_starts)
+            })?;
             if nodes.is_empty() {
                 return Ok("No nodes are running yet".to_owned());
             }

@@ -1,6 +1,7 @@
 //! Executes a node's step: injects the bug, checks the transition, and describes the step. All
 //! three happen here because the input and the effects are only available during the step.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{Effect, Input, NodeId, Outbox, Protocol};
@@ -9,7 +10,8 @@ use crate::bug::Mutation;
 use crate::cluster::PendingStep;
 use crate::invariant::{Transition, Violation};
 use crate::recorder::Narration;
-use crate::sentence::{NarratedStep, Trigger};
+use crate::rule::Rule;
+use crate::sentence::{NarratedStep, Sentence, Trigger};
 use crate::{Model, Record};
 
 type NewMutation<P> = fn() -> Box<dyn Mutation<P>>;
@@ -22,6 +24,8 @@ pub(super) struct Host<M: Model> {
     started: BTreeSet<NodeId>,
     /// Whether steps are described. That takes longer than the steps themselves.
     is_narrated: bool,
+    /// Suspends the descriptions: see [`Run::fast_forward`](super::Run::fast_forward).
+    pub(super) is_fast_forwarding: bool,
     pub(super) shows_effects: bool,
     /// The number of the next step.
     pub(super) step_number: usize,
@@ -41,6 +45,7 @@ impl<M: Model> Host<M> {
             mutations: BTreeMap::new(),
             started: BTreeSet::new(),
             is_narrated,
+            is_fast_forwarding: false,
             shows_effects: false,
             step_number: 0,
             states: BTreeMap::new(),
@@ -87,6 +92,16 @@ impl<M: Model> Host<M> {
         self.violation = self.model.check_transition(&transition).err();
     }
 
+    /// Returns a node's state if its last step was not described.
+    pub(super) fn missed_state(
+        &mut self,
+        node: NodeId,
+        protocol: &M::Protocol,
+    ) -> Option<M::State> {
+        let Entry::Vacant(entry) = self.states.entry(node) else { return None };
+        Some(entry.insert(M::state(protocol)).clone())
+    }
+
     fn trigger(
         &mut self,
         node: NodeId,
@@ -114,6 +129,10 @@ impl<M: Model> Host<M> {
         bug: Option<String>,
     ) -> Narration<M> {
         let Transition { now, node, trigger, protocol, effects, .. } = *transition;
+        if self.is_fast_forwarding {
+            self.states.remove(&node);
+            return Narration { bug, ..Sentence::routine("The nodes continue", Rule::NONE).into() };
+        }
         let mut after = M::state(protocol);
         self.model.extend_state(transition, &mut after);
         let known = self.states.get(&node);
