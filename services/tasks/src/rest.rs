@@ -2,8 +2,10 @@
 //! also offers everything that the gRPC service does. `/openapi.json` describes it.
 
 mod body;
+#[cfg(test)]
 mod constraints;
 mod handlers;
+#[cfg(test)]
 mod openapi;
 mod problem;
 mod schedules;
@@ -25,6 +27,9 @@ use crate::access::{Access, Denial, Right, check_user};
 use crate::master::Master;
 use crate::task::SPEC_LIMIT;
 
+const JSON: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json")];
+/// The test in `openapi.rs` generates this file.
+const OPENAPI: &str = include_str!("../openapi.json");
 const SEE_OPENAPI: &str = "see /openapi.json for the available requests";
 
 /// The state that all handlers share.
@@ -70,7 +75,7 @@ pub(crate) fn routes(
         .route("/schedules/{name}/resume", post(schedules::resume))
         .route("/schedules/{name}/run", post(schedules::run))
         .route("/schedules/{name}/runs", get(schedules::runs))
-        .route("/openapi.json", get(async || json_response(&openapi::document())))
+        .route("/openapi.json", get((JSON, OPENAPI)))
         .route_layer(middleware::from_fn(reject_query))
         .route_layer(middleware::from_fn_with_state(api.clone(), guard));
     record_http_requests(routes, telemetry)
@@ -116,7 +121,7 @@ fn is_read(request: &Request) -> bool {
 
 fn json_response(value: &impl serde::Serialize) -> Response {
     let json = serde_json::to_vec(value).expect("responses serialize to JSON");
-    ([(header::CONTENT_TYPE, "application/json")], json).into_response()
+    (JSON, json).into_response()
 }
 
 /// Rejects requests whose token lacks the right, and cross-site requests from browsers (CSRF).

@@ -10,7 +10,6 @@ use chassis::status::{Parsed, field_error};
 use clap::ValueEnum;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 pub use self::timetable::Timetable;
 use crate::task::{DURATION_LIMIT_MS, Spec, check_limits, check_name, is_default};
@@ -28,9 +27,8 @@ const HOUR_MS: i64 = 60 * 60 * 1_000;
 
 /// What to do when a schedule is due while one of its tasks is unfinished. A schedule never runs
 /// two tasks at once.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, ValueEnum,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Overlap {
     /// Skip the new run.
@@ -43,9 +41,8 @@ pub enum Overlap {
 }
 
 /// What to do about runs that were missed because no master was running.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, ValueEnum,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Missed {
     /// Record them as skipped.
@@ -58,7 +55,8 @@ pub enum Missed {
 }
 
 /// A step of a chain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Step {
     /// Its name within the chain.
@@ -68,7 +66,8 @@ pub struct Step {
 }
 
 /// Creates a task, or a chain of tasks, at the times of a cron expression.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
     /// The name of the schedule.
@@ -76,7 +75,7 @@ pub struct Schedule {
     pub name: String,
     /// A cron expression with five fields, or six if the first is the seconds, or a shorthand such
     /// as `@midnight` or `@every 90s`. It may start with `CRON_TZ=ZONE`.
-    #[schema(example = "0 3 * * MON-FRI")]
+    #[cfg_attr(test, schema(example = "0 3 * * MON-FRI"))]
     pub cron: String,
     /// The expression's time zone, such as `Europe/Berlin`. The default is UTC.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -90,7 +89,7 @@ pub struct Schedule {
     /// The schedule is late if it has not succeeded this long after a planned time. The default is
     /// the time until its next run, clamped to between 1 and 24 hours.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schema(maximum = 31_622_400_000_u64)]
+    #[cfg_attr(test, schema(maximum = 31_622_400_000_u64))]
     pub deadline_ms: u64,
     /// A paused schedule creates no tasks.
     #[serde(default)]
@@ -103,21 +102,22 @@ pub struct Schedule {
     pub steps: Vec<Step>,
     /// When it is due next. Set by the master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(read_only)]
+    #[cfg_attr(test, schema(read_only))]
     pub next_at: Option<Timestamp>,
     /// The id of its latest task. Set by the master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(read_only)]
+    #[cfg_attr(test, schema(read_only))]
     pub last: Option<i64>,
     /// The states of its last 20 runs, oldest first. Set by the master.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schema(read_only)]
+    #[cfg_attr(test, schema(read_only))]
     pub results: Vec<RunState>,
 }
 
 /// The state of a run.
 // The database and `ensemble.tasks.v1.RunState` have the same numbers, which are those of tasks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum RunState {
     /// A task of the run is queued or running.
@@ -148,7 +148,8 @@ impl Display for RunState {
 }
 
 /// What happened at one of a schedule's planned times.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Run {
     /// Its number within the schedule.
     pub number: i64,

@@ -12,7 +12,6 @@ pub(crate) use proto::ensemble::tasks::v1::AttemptResult;
 use serde::{Deserialize, Serialize};
 pub(crate) use tasks_protocol::AttemptId;
 use tasks_protocol::Semantics;
-use utoipa::ToSchema;
 
 /// The maximum size of a specification, in bytes.
 pub const SPEC_LIMIT: usize = 1 << 20;
@@ -51,12 +50,13 @@ pub(crate) const NOT_FOR_LEGACY: [&str; 8] = [
 pub type Labels = BTreeMap<String, String>;
 
 /// The specification of a task: what to run, and how. Either `cmd` or `argv` is required.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct Spec {
     /// A command line for the shell.
     #[serde(skip_serializing_if = "String::is_empty")]
-    #[schema(example = "echo hello world")]
+    #[cfg_attr(test, schema(example = "echo hello world"))]
     pub cmd: String,
     /// A program and its arguments, run without a shell.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -73,7 +73,7 @@ pub struct Spec {
     pub input: String,
     /// How long the command may run before it is stopped. The default is the worker's own limit.
     #[serde(skip_serializing_if = "is_default")]
-    #[schema(maximum = 31_622_400_000_u64)]
+    #[cfg_attr(test, schema(maximum = 31_622_400_000_u64))]
     pub time_limit_ms: u64,
     /// Tasks with a higher priority run first.
     #[serde(skip_serializing_if = "is_default")]
@@ -83,11 +83,11 @@ pub struct Spec {
     pub labels: Labels,
     /// The maximum number of failed attempts. The default is 1.
     #[serde(skip_serializing_if = "is_default")]
-    #[schema(maximum = 1_000)]
+    #[cfg_attr(test, schema(maximum = 1_000))]
     pub attempts: u32,
     /// The delay before the second attempt. It doubles with each further attempt.
     #[serde(skip_serializing_if = "is_default")]
-    #[schema(maximum = 31_622_400_000_u64)]
+    #[cfg_attr(test, schema(maximum = 31_622_400_000_u64))]
     pub backoff_ms: u64,
     /// The earliest time at which the task may start.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,7 +110,7 @@ pub struct Spec {
     pub concurrency_key: String,
     /// How many tasks with that key may run at once. The default is 1.
     #[serde(skip_serializing_if = "is_default")]
-    #[schema(maximum = 256)]
+    #[cfg_attr(test, schema(maximum = 256))]
     pub concurrency: u32,
     /// Names of secrets on the worker. Each becomes an environment variable with the same name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -118,7 +118,8 @@ pub struct Spec {
 }
 
 /// The workers that may run a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Target {
     /// Any one worker. A master with `ENSEMBLE_TEXTBOOK=on` treats this as `all`.
@@ -303,7 +304,8 @@ pub(crate) fn check_name(field: &str, name: &str) -> Parsed<()> {
 
 /// The state of a task.
 // The database and `ensemble.tasks.v1.State` have the same numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum State {
     /// The task is waiting for its start time, for other tasks or for a worker.
@@ -340,7 +342,8 @@ impl Display for State {
 }
 
 /// A task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Task {
     /// The id of the task.
     pub id: i64,
@@ -385,7 +388,8 @@ pub struct Task {
 }
 
 /// An earlier attempt of a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Attempt {
     /// The number of the attempt, from 1.
     pub number: u32,
@@ -403,7 +407,8 @@ pub struct Attempt {
 }
 
 /// A task with its earlier attempts and its subtasks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Details {
     /// The task.
     #[serde(flatten)]
@@ -417,7 +422,8 @@ pub struct Details {
 }
 
 /// Selects tasks that have all of these properties.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct Filter {
     /// The task has one of these ids. An empty list matches any id.
@@ -442,7 +448,8 @@ impl Filter {
 }
 
 /// A worker.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Worker {
     /// The name of the worker.
     pub name: String,

@@ -12,18 +12,20 @@ use axum::response::sse::{Event as SseEvent, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use serde::{Deserialize, Serialize};
 use tokio_stream::StreamExt as _;
-use utoipa::{IntoParams, ToSchema};
 
 use super::body::parse;
 use super::problem::Problem;
 use super::{Api, json_response};
 use crate::queue::{Action, Error};
-use crate::task::{Details, Event, Filter, Labels, Spec, State as TaskState, Task, Worker};
+#[cfg(test)]
+use crate::task::{Details, Task, Worker};
+use crate::task::{Event, Filter, Labels, Spec, State as TaskState};
 
 pub(super) type HandlerResult = Result<Response, Problem>;
 
 /// The response to a submission.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct Accepted {
     /// Always `ok`.
     status: &'static str,
@@ -34,21 +36,23 @@ pub(crate) struct Accepted {
 }
 
 /// The number of changed tasks.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct Changed {
     /// The number of tasks.
     count: u64,
 }
 
 /// The query parameters that select tasks.
-#[derive(Debug, Default, Deserialize, IntoParams)]
+#[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
 #[serde(default, deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct Page {
     /// Only tasks in this state.
     state: Option<TaskState>,
     /// Only tasks with all of these labels, such as `team=web,kind=backup`.
-    #[param(pattern = "^([^,]*=[^,]*)?(,([^,]*=[^,]*)?)*$")]
+    #[cfg_attr(test, param(pattern = "^([^,]*=[^,]*)?(,([^,]*=[^,]*)?)*$"))]
     labels: String,
     /// Only tasks whose latest attempt ran on this worker.
     worker: String,
@@ -59,14 +63,15 @@ pub(crate) struct Page {
     /// Only tasks with a smaller id. To get the next page, pass the smallest id on this one.
     before: i64,
     /// The maximum number of tasks to return. The default is 100.
-    #[param(maximum = 1_000)]
+    #[cfg_attr(test, param(maximum = 1_000))]
     limit: u32,
 }
 
 /// The query parameters that select output.
-#[derive(Debug, Default, Deserialize, IntoParams)]
+#[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
 #[serde(default, deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct Follow {
     /// Only this attempt. The default is the latest attempt and any later ones.
     attempt: u32,
@@ -85,14 +90,15 @@ pub(super) async fn accepted(api: &Api, id: i64, has_key: bool) -> HandlerResult
 }
 
 /// Submit a task
-#[utoipa::path(post, path = "/tasks", operation_id = "submit_task", tag = "tasks",
+#[cfg_attr(test, utoipa::path(post, path = "/tasks",
+    operation_id = "submit_task", tag = "tasks",
     request_body = Spec,
     responses(
         (status = 202, description = "The task is stored.", body = Accepted,
             headers(("Location" = String, description = "The path of the task."))),
         (status = 409, description = "The key belongs to another specification, or a task in \
             `after` does not exist or did not succeed."),
-    ))]
+    )))]
 pub(super) async fn submit(
     State(api): State<Api>,
     headers: HeaderMap,
@@ -104,9 +110,10 @@ pub(super) async fn submit(
 }
 
 /// List tasks, newest first
-#[utoipa::path(get, path = "/tasks", operation_id = "list_tasks", tag = "tasks",
+#[cfg_attr(test, utoipa::path(get, path = "/tasks",
+    operation_id = "list_tasks", tag = "tasks",
     params(Page),
-    responses((status = 200, description = "One page of tasks.", body = Vec<Task>)))]
+    responses((status = 200, description = "One page of tasks.", body = Vec<Task>))))]
 pub(super) async fn list(State(api): State<Api>, Query(page): Query<Page>) -> HandlerResult {
     let pairs = page.labels.split(',').filter(|pair| !pair.is_empty());
     let labels = pairs.map(|pair| {
@@ -122,12 +129,13 @@ pub(super) async fn list(State(api): State<Api>, Query(page): Query<Page>) -> Ha
 }
 
 /// Show a task
-#[utoipa::path(get, path = "/tasks/{id}", operation_id = "show_task", tag = "tasks",
+#[cfg_attr(test, utoipa::path(get, path = "/tasks/{id}",
+    operation_id = "show_task", tag = "tasks",
     params(("id" = i64, Path, description = "The id of the task.")),
     responses(
         (status = 200, description = "The task with its attempts and subtasks.", body = Details),
         (status = 404, description = "There is no such task."),
-    ))]
+    )))]
 pub(super) async fn show(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
     Ok(json_response(&api.master.reader().details(parse_id(&task)?).await?))
 }
@@ -137,13 +145,14 @@ pub(super) async fn show(State(api): State<Api>, Path(task): Path<String>) -> Ha
 /// With `Accept: text/event-stream`, this streams `output`, `error` (standard error) and `task`
 /// events until the task finishes. Each event's `data` is a JSON string or the task. Otherwise, it
 /// returns the raw output so far.
-#[utoipa::path(get, path = "/tasks/{id}/output", operation_id = "read_output", tag = "tasks",
+#[cfg_attr(test, utoipa::path(get, path = "/tasks/{id}/output",
+    operation_id = "read_output", tag = "tasks",
     params(("id" = i64, Path, description = "The id of the task."), Follow),
     responses(
         (status = 200, description = "The output.",
             content((String = "text/plain"), (String = "text/event-stream"))),
         (status = 404, description = "There is no such task or attempt."),
-    ))]
+    )))]
 pub(super) async fn output(
     State(api): State<Api>,
     Path(task): Path<String>,
@@ -204,35 +213,38 @@ async fn change_all(api: &Api, filter: Filter, action: Action) -> HandlerResult 
 }
 
 /// Cancel a task
-#[utoipa::path(post, path = "/tasks/{id}/cancel", operation_id = "cancel_task", tag = "tasks",
+#[cfg_attr(test, utoipa::path(post, path = "/tasks/{id}/cancel",
+    operation_id = "cancel_task", tag = "tasks",
     params(("id" = i64, Path, description = "The id of the task.")),
     responses(
         (status = 200, description = "The count is 0 if the task had finished.", body = Changed),
         (status = 404, description = "There is no such task."),
-    ))]
+    )))]
 pub(super) async fn cancel_one(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
     change_all(&api, Filter::of_task(parse_id(&task)?), Action::Cancel).await
 }
 
 /// Retry a finished task
-#[utoipa::path(post, path = "/tasks/{id}/retry", operation_id = "retry_task", tag = "tasks",
+#[cfg_attr(test, utoipa::path(post, path = "/tasks/{id}/retry",
+    operation_id = "retry_task", tag = "tasks",
     params(("id" = i64, Path, description = "The id of the task.")),
     responses(
         (status = 200, description = "The count is 0 if the task is unfinished.", body = Changed),
         (status = 404, description = "There is no such task."),
         (status = 409, description = "The task runs at most once, or must wait for another."),
-    ))]
+    )))]
 pub(super) async fn retry_one(State(api): State<Api>, Path(task): Path<String>) -> HandlerResult {
     change_all(&api, Filter::of_task(parse_id(&task)?), Action::Retry).await
 }
 
 /// Cancel all tasks that match a filter
-#[utoipa::path(post, path = "/tasks/cancel", operation_id = "cancel_tasks", tag = "tasks",
+#[cfg_attr(test, utoipa::path(post, path = "/tasks/cancel",
+    operation_id = "cancel_tasks", tag = "tasks",
     request_body = Filter,
     responses(
         (status = 200, description = "The tasks are cancelled.", body = Changed),
         (status = 404, description = "No task was changed, and one of the ids is unknown."),
-    ))]
+    )))]
 pub(super) async fn cancel(
     State(api): State<Api>,
     headers: HeaderMap,
@@ -242,13 +254,14 @@ pub(super) async fn cancel(
 }
 
 /// Retry all tasks that match a filter and have not succeeded
-#[utoipa::path(post, path = "/tasks/retry", operation_id = "retry_tasks", tag = "tasks",
+#[cfg_attr(test, utoipa::path(post, path = "/tasks/retry",
+    operation_id = "retry_tasks", tag = "tasks",
     request_body = Filter,
     responses(
         (status = 200, description = "The tasks are queued again.", body = Changed),
         (status = 404, description = "No task was changed, and one of the ids is unknown."),
         (status = 409, description = "No task was changed, and one cannot be retried."),
-    ))]
+    )))]
 pub(super) async fn retry(
     State(api): State<Api>,
     headers: HeaderMap,
@@ -258,32 +271,34 @@ pub(super) async fn retry(
 }
 
 /// List the workers
-#[utoipa::path(get, path = "/workers", operation_id = "list_workers", tag = "workers",
-    responses((status = 200, description = "The workers, by name.", body = Vec<Worker>)))]
+#[cfg_attr(test, utoipa::path(get, path = "/workers",
+    operation_id = "list_workers", tag = "workers",
+    responses((status = 200, description = "The workers, by name.", body = Vec<Worker>))))]
 pub(super) async fn workers(State(api): State<Api>) -> HandlerResult {
     Ok(json_response(&api.master.reader().workers().await?))
 }
 
 /// Stop assigning tasks to a worker
-#[utoipa::path(post, path = "/workers/{name}/drain", operation_id = "drain_worker", tag = "workers",
+#[cfg_attr(test, utoipa::path(post, path = "/workers/{name}/drain",
+    operation_id = "drain_worker", tag = "workers",
     params(("name" = String, Path, description = "The name of the worker.")),
     responses(
         (status = 204, description = "The worker gets no new tasks."),
         (status = 404, description = "There is no such worker."),
-    ))]
+    )))]
 pub(super) async fn drain(State(api): State<Api>, Path(name): Path<String>) -> HandlerResult {
     api.master.change(name, |txn, name| Box::pin(txn.drain(name, true))).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// Resume assigning tasks to a worker
-#[utoipa::path(post, path = "/workers/{name}/resume", operation_id = "resume_worker",
-    tag = "workers",
+#[cfg_attr(test, utoipa::path(post, path = "/workers/{name}/resume",
+    operation_id = "resume_worker", tag = "workers",
     params(("name" = String, Path, description = "The name of the worker.")),
     responses(
         (status = 204, description = "The worker gets tasks again."),
         (status = 404, description = "There is no such worker."),
-    ))]
+    )))]
 pub(super) async fn resume(State(api): State<Api>, Path(name): Path<String>) -> HandlerResult {
     api.master.change(name, |txn, name| Box::pin(txn.drain(name, false))).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -1,11 +1,14 @@
-//! The OpenAPI document. The handlers describe their own responses, and this module adds the
+//! Generates `openapi.json`. The handlers describe their own responses, and this module adds the
 //! errors that every request can have.
+//!
+//! The document is the same for every master, so a test generates it and the master serves the
+//! file. That keeps utoipa out of `cargo run` and the images, and shows API changes in the diff.
 
 use serde_json::{Value, json};
 use utoipa::OpenApi;
 
 use super::problem::{self, Problem};
-use super::{constraints, handlers, schedules};
+use super::{OPENAPI, constraints, handlers, schedules};
 
 const COMMON_ERRORS: [(&str, &str); 4] = [
     ("400", "The request is invalid."),
@@ -45,8 +48,19 @@ const BODY_ERRORS: [(&str, &str); 2] =
 )]
 struct Description;
 
-/// The content of `/openapi.json`.
-pub(super) fn document() -> Value {
+#[test]
+fn served_document_matches_the_handlers() {
+    let generated = format!("{:#}\n", document());
+    #[expect(clippy::disallowed_methods, reason = "a switch for this test, not a role's setting")]
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json"), generated).unwrap();
+        return;
+    }
+    let update = "UPDATE_GOLDENFILES=1 cargo test --workspace --lib openapi";
+    assert!(generated == OPENAPI, "openapi.json is out of date; run `{update}`");
+}
+
+fn document() -> Value {
     let mut document = json!(Description::openapi());
     let bearer = json!({ "type": "http", "scheme": "bearer" });
     document["components"]["securitySchemes"]["token"] = bearer;

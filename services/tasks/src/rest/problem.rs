@@ -3,7 +3,6 @@
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use crate::queue::Error;
 
@@ -12,7 +11,8 @@ pub(super) const CONTENT_TYPE: &str = "application/problem+json";
 const DETAIL_LIMIT: usize = 4_096;
 
 /// The details of a failed request.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub(crate) struct Problem {
     /// The status code.
     status: u16,

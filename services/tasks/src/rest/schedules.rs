@@ -7,50 +7,60 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
 use serde::Deserialize;
-use utoipa::IntoParams;
 
 use super::body::parse;
-use super::handlers::{Accepted, HandlerResult, accepted};
+#[cfg(test)]
+use super::handlers::Accepted;
+use super::handlers::{HandlerResult, accepted};
 use super::{Api, json_response};
 use crate::access::Right;
 use crate::queue::{Error, no_schedule};
-use crate::schedule::{Run, Schedule};
+#[cfg(test)]
+use crate::schedule::Run;
+use crate::schedule::Schedule;
 
 /// The path parameter that selects a schedule.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Path)]
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Path))]
 pub(crate) struct Name {
     /// The name of the schedule.
-    #[param(min_length = 1, max_length = 200, pattern = r"^[^=,*\x00-\x1f\x7f-\x9f]+$")]
-    #[param(example = "nightly")]
+    #[cfg_attr(
+        test,
+        param(min_length = 1, max_length = 200, pattern = r"^[^=,*\x00-\x1f\x7f-\x9f]+$")
+    )]
+    #[cfg_attr(test, param(example = "nightly"))]
     name: String,
 }
 
 /// The query parameters of a run that a client starts.
-#[derive(Debug, Default, Deserialize, IntoParams)]
+#[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
 #[serde(default, deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct RunOptions {
     /// An idempotency key: a second request with this key returns the task of the first.
-    #[param(max_length = 200, pattern = r"^[^=,*\x00-\x1f\x7f-\x9f]*$")]
+    #[cfg_attr(test, param(max_length = 200, pattern = r"^[^=,*\x00-\x1f\x7f-\x9f]*$"))]
     key: String,
 }
 
 /// The query parameters that select runs.
-#[derive(Debug, Default, Deserialize, IntoParams)]
+#[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
 #[serde(default, deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 pub(crate) struct RunsPage {
     /// The maximum number of runs to return. The default is 100.
-    #[param(maximum = 1_000)]
+    #[cfg_attr(test, param(maximum = 1_000))]
     limit: u32,
 }
 
 /// List the schedules
 ///
 /// With the read-only token, the values of environment variables are hidden.
-#[utoipa::path(get, path = "/schedules", operation_id = "list_schedules", tag = "schedules",
-    responses((status = 200, description = "The schedules, by name.", body = Vec<Schedule>)))]
+#[cfg_attr(test, utoipa::path(get, path = "/schedules",
+    operation_id = "list_schedules", tag = "schedules",
+    responses((status = 200, description = "The schedules, by name.", body = Vec<Schedule>))))]
 pub(super) async fn list(State(api): State<Api>, headers: HeaderMap) -> HandlerResult {
     let may_submit = api.authorize(&headers, Right::Submit).is_ok();
     Ok(json_response(&api.master.schedules(may_submit).await?))
@@ -59,12 +69,13 @@ pub(super) async fn list(State(api): State<Api>, headers: HeaderMap) -> HandlerR
 /// Show a schedule
 ///
 /// With the read-only token, the values of environment variables are hidden.
-#[utoipa::path(get, path = "/schedules/{name}", operation_id = "show_schedule", tag = "schedules",
+#[cfg_attr(test, utoipa::path(get, path = "/schedules/{name}",
+    operation_id = "show_schedule", tag = "schedules",
     params(Name),
     responses(
         (status = 200, description = "The schedule.", body = Schedule),
         (status = 404, description = "There is no such schedule."),
-    ))]
+    )))]
 pub(super) async fn show(
     State(api): State<Api>,
     Path(Name { name }): Path<Name>,
@@ -76,10 +87,11 @@ pub(super) async fn show(
 }
 
 /// Add a schedule, or replace the one with this name
-#[utoipa::path(put, path = "/schedules/{name}", operation_id = "put_schedule", tag = "schedules",
+#[cfg_attr(test, utoipa::path(put, path = "/schedules/{name}",
+    operation_id = "put_schedule", tag = "schedules",
     params(Name),
     request_body = Schedule,
-    responses((status = 200, description = "The schedule is stored.", body = Schedule)))]
+    responses((status = 200, description = "The schedule is stored.", body = Schedule))))]
 pub(super) async fn put(
     State(api): State<Api>,
     Path(Name { name }): Path<Name>,
@@ -95,13 +107,13 @@ pub(super) async fn put(
 }
 
 /// Remove a schedule, but keep its tasks
-#[utoipa::path(delete, path = "/schedules/{name}", operation_id = "remove_schedule",
-    tag = "schedules",
+#[cfg_attr(test, utoipa::path(delete, path = "/schedules/{name}",
+    operation_id = "remove_schedule", tag = "schedules",
     params(Name),
     responses(
         (status = 204, description = "The schedule is removed."),
         (status = 404, description = "There is no such schedule."),
-    ))]
+    )))]
 pub(super) async fn remove(
     State(api): State<Api>,
     Path(Name { name }): Path<Name>,
@@ -111,13 +123,13 @@ pub(super) async fn remove(
 }
 
 /// Pause a schedule
-#[utoipa::path(post, path = "/schedules/{name}/pause", operation_id = "pause_schedule",
-    tag = "schedules",
+#[cfg_attr(test, utoipa::path(post, path = "/schedules/{name}/pause",
+    operation_id = "pause_schedule", tag = "schedules",
     params(Name),
     responses(
         (status = 200, description = "The schedule creates no more tasks.", body = Schedule),
         (status = 404, description = "There is no such schedule."),
-    ))]
+    )))]
 pub(super) async fn pause(
     State(api): State<Api>,
     Path(Name { name }): Path<Name>,
@@ -126,13 +138,13 @@ pub(super) async fn pause(
 }
 
 /// Resume a paused schedule
-#[utoipa::path(post, path = "/schedules/{name}/resume", operation_id = "resume_schedule",
-    tag = "schedules",
+#[cfg_attr(test, utoipa::path(post, path = "/schedules/{name}/resume",
+    operation_id = "resume_schedule", tag = "schedules",
     params(Name),
     responses(
         (status = 200, description = "The schedule creates tasks again.", body = Schedule),
         (status = 404, description = "There is no such schedule."),
-    ))]
+    )))]
 pub(super) async fn resume(
     State(api): State<Api>,
     Path(Name { name }): Path<Name>,
@@ -141,15 +153,15 @@ pub(super) async fn resume(
 }
 
 /// Run a schedule now, even if it is paused
-#[utoipa::path(post, path = "/schedules/{name}/run", operation_id = "run_schedule",
-    tag = "schedules",
+#[cfg_attr(test, utoipa::path(post, path = "/schedules/{name}/run",
+    operation_id = "run_schedule", tag = "schedules",
     params(Name, RunOptions),
     responses(
         (status = 202, description = "The first task of the run.", body = Accepted,
             headers(("Location" = String, description = "The path of the task."))),
         (status = 404, description = "There is no such schedule."),
         (status = 409, description = "One of its tasks is unfinished, and its overlap is `skip`."),
-    ))]
+    )))]
 pub(super) async fn run(
     State(api): State<Api>,
     Path(Name { name }): Path<Name>,
@@ -160,12 +172,13 @@ pub(super) async fn run(
 }
 
 /// List a schedule's runs, newest first
-#[utoipa::path(get, path = "/schedules/{name}/runs", operation_id = "list_runs", tag = "schedules",
+#[cfg_attr(test, utoipa::path(get, path = "/schedules/{name}/runs",
+    operation_id = "list_runs", tag = "schedules",
     params(Name, RunsPage),
     responses(
         (status = 200, description = "The runs, including skipped ones.", body = Vec<Run>),
         (status = 404, description = "There is no such schedule."),
-    ))]
+    )))]
 pub(super) async fn runs(
     State(api): State<Api>,
     Path(Name { name }): Path<Name>,
