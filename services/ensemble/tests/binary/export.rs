@@ -120,6 +120,19 @@ fn hosted_backend_receives_all_signals_over_https() {
 }
 
 #[test]
+fn exported_log_line_has_the_fields_of_its_span() {
+    let backend = HttpCollector::start(200, None);
+    let mut sandbox = Sandbox::new();
+    sandbox.set("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://127.0.0.1:{}", backend.port));
+    sandbox.set("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf");
+    sandbox.up(&["text"]);
+    sandbox.succeed(&["text", "--timeout=60", "split", "--delimiter=,", "a,b"]);
+    let is_split = |line: &LogRecord| format!("{:?}", line.body).contains("a call to Split");
+    let line = eventually("the line arrives", || backend.log_records().into_iter().find(is_split));
+    assert!(line.attributes.iter().any(|field| field.key == "bytes"), "{line:?}");
+}
+
+#[test]
 fn headers_reach_the_collector_but_not_the_console() {
     let (_runtime, [own, console]) = collectors();
     let mut sandbox = Sandbox::new();

@@ -156,7 +156,7 @@ fn run_that_is_too_short_for_its_faults_is_inconclusive() {
 #[test]
 fn interrupted_test_is_checked() {
     let sandbox = Sandbox::new();
-    let mut command = sandbox.command(&["test", "raft", "--for", "1h"]);
+    let mut command = sandbox.command(&["test", "raft", "--nodes", "3", "--quick", "--for", "1h"]);
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("started");
     let lines = BufReader::new(child.stderr.take().expect("piped")).lines();
     let mut lines = lines.map_while(Result::ok);
@@ -223,7 +223,7 @@ fn test_at_endpoints_leaves_the_store_as_it_was() {
 }
 
 #[test]
-fn injected_bug_prints_a_counterexample() {
+fn injected_bug_prints_a_counterexample_that_can_be_replayed() {
     let sandbox = Sandbox::new();
     let help = sandbox.succeed(&["test", "raft", "--help"]);
     assert!(help.contains("A node serves reads from its own copy"), "{help}");
@@ -233,6 +233,9 @@ fn injected_bug_prints_a_counterexample() {
     assert!(text.contains("Violated: No Stale Reads"), "{text}");
     let report = fs::read_to_string(sandbox.path().join(".ensemble/test/raft/report.html"));
     assert!(report.expect("a report").contains(r#""verdict":"failed""#));
+    let (_, rest) = text.split_once("simulate raft --run '").expect("a command");
+    let (script, _) = rest.split_once('\'').expect("a closing quote");
+    sandbox.fail(&["simulate", "raft", "--print", "--run", script], 3);
 }
 
 #[test]

@@ -2,13 +2,15 @@
 
 use serde_json::Value;
 
-use crate::sandbox::Sandbox;
+use crate::sandbox::{Sandbox, words};
 
 #[test]
 fn stores_have_the_same_verbs_and_exit_codes() {
-    for (system, services) in [("raft", "raft"), ("chord", "chord-3"), ("gossip", "gossip-1")] {
+    for (system, services) in
+        [("raft", "raft --nodes 1"), ("chord", "chord-3"), ("gossip", "gossip-1")]
+    {
         let mut sandbox = Sandbox::new();
-        sandbox.up(&[services]);
+        sandbox.up(&words(services));
         let words = |line: &'static str| {
             [system, "--timeout=60"].into_iter().chain(line.split(' ')).collect::<Vec<_>>()
         };

@@ -87,7 +87,7 @@ fn peer_that_has_not_started_is_not_reported_as_lost() {
 #[test]
 fn raft_logs_votes_and_keys_but_no_values() {
     let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft"]);
+    sandbox.up(&["raft", "--nodes", "2"]);
     sandbox.succeed(&["raft", "--timeout=60", "put", "password", "swordfish"]);
     sandbox.wait_for_output("voted for node");
     let output = sandbox.wait_for_output(r#"put "password""#);

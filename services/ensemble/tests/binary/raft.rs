@@ -11,13 +11,11 @@ use testing::http::request;
 use crate::raft_cluster::RaftCluster;
 use crate::sandbox::{Sandbox, eventually, send};
 
-/// Starts a cluster in which a busy machine causes no election, which would leave the outcome of a
-/// write unknown.
+/// Starts a single node, so that a busy machine causes no election, which would leave the outcome
+/// of a write unknown.
 fn start() -> Sandbox {
     let mut sandbox = Sandbox::new();
-    sandbox.set("RAFT_ELECTION_MIN_MS", "4000");
-    sandbox.set("RAFT_ELECTION_MAX_MS", "5000");
-    sandbox.up(&["raft"]);
+    sandbox.up(&["raft", "--nodes", "1"]);
     sandbox
 }
 
@@ -101,14 +99,14 @@ fn shell_runs_the_commands_of_the_legacy_client() {
 #[test]
 fn node_without_a_leader_is_not_healthy() {
     let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft"]);
+    sandbox.up(&["raft", "--nodes", "2"]);
     let address = sandbox.address("RAFT_1");
     let status = |path| request(&address, "GET", path, None).expect("a response").0;
     eventually("200", || (status("/health") == 200).then_some(()));
     for path in ["/", "/healthz", "/health/x", "/no.Such/Method"] {
         assert_eq!(status(path), 404, "{path}");
     }
-    sandbox.succeed(&["stop", "raft-2", "raft-3", "raft-4", "raft-5"]);
+    sandbox.succeed(&["stop", "raft-2"]);
     eventually("503", || (status("/health") == 503).then_some(()));
     sandbox.fail(&["health", "raft-1"], 1);
 }
@@ -117,12 +115,12 @@ fn node_without_a_leader_is_not_healthy() {
 fn setting_that_running_nodes_lack_is_an_error() {
     let mut sandbox = Sandbox::new();
     sandbox.set("RAFT_STORE_MIB", "7");
-    sandbox.up(&["raft"]);
+    sandbox.up(&["raft", "--nodes", "2"]);
     assert!(sandbox.succeed(&["up", "raft"]).contains("already running"));
     sandbox.set("RAFT_STORE_MIB", "8");
     let expected = "raft-1 is running with a different value for RAFT_STORE_MIB";
     sandbox.fail_with(&["up", "raft"], 1, expected);
-    sandbox.succeed(&["stop", "raft-1", "raft-2", "raft-3", "raft-4", "raft-5"]);
+    sandbox.succeed(&["stop", "raft-1", "raft-2"]);
     sandbox.succeed(&["up", "raft", "--detach"]);
     assert!(sandbox.succeed(&["up", "raft"]).contains("already running"));
 }

@@ -18,8 +18,7 @@ pub(crate) struct RaftCluster {
 
 impl RaftCluster {
     pub(crate) fn new(size: usize) -> Self {
-        let mut sandbox = Sandbox::new();
-        sandbox.set("PATH", "/usr/bin:/bin");
+        let sandbox = Sandbox::new();
         let directory = sandbox.path().to_owned();
         let nodes = Cluster::new(move |nodes, id: usize| {
             let mut node = command(env!("CARGO_BIN_EXE_ensemble"));

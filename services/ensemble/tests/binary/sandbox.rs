@@ -18,6 +18,10 @@ pub(crate) use testing::wait::eventually;
 pub(crate) const SERVICES: [&str; 6] =
     ["overlay-a", "overlay-b", "overlay-c", "overlay-d", "overlay-e", "overlay-f"];
 
+/// Where the commands look for programs. The first directory has a stand-in for `docker`.
+pub(crate) const PATH: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/binary/path:/usr/bin:/bin");
+
 /// The directory and its processes. They are stopped on drop.
 pub(crate) struct Sandbox {
     // Declared before the directory so that they are killed before it is deleted.
@@ -136,8 +140,7 @@ impl Sandbox {
         let [page, traces] = self.console.map(|port| port.to_string());
         command.env("CONSOLE_PORT", page).env("CONSOLE_TRACES_PORT", traces);
         command.env("ENSEMBLE_HOME", self.home());
-        // Hides the containers of this machine.
-        command.env("DOCKER_HOST", "unix:///nowhere");
+        command.env("PATH", PATH);
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command
     }

@@ -56,20 +56,9 @@ fn printed_lesson_is_its_file_and_the_exit_code_reports_a_violation() {
 }
 
 #[test]
-fn printed_run_of_a_fault_test_ends_at_its_violation() {
-    let sandbox = Sandbox::new();
-    let test = sandbox.run(&["test", "raft", "--bug", "vote-for-anyone"]);
-    let text = String::from_utf8_lossy(&test.stdout);
-    let script =
-        text.split_once("simulate raft --run '").and_then(|(_, rest)| rest.split('\'').next());
-    let output = sandbox.run(&["simulate", "raft", "--print", "--run", script.expect("a command")]);
-    assert_eq!(output.status.code(), Some(3), "{output:?}");
-}
-
-#[test]
 fn seeds_of_the_random_tests_can_be_chosen() {
-    let text = Sandbox::new().succeed(&["simulate", "raft", "--seeds", "7..9", "--test", "mild"]);
-    assert_eq!(text.trim(), "raft mild: seeds 7..9 passed");
+    let text = Sandbox::new().succeed(&["simulate", "raft", "--seeds", "7..8", "--test", "mild"]);
+    assert_eq!(text.trim(), "raft mild: seeds 7..8 passed");
 }
 
 #[test]

@@ -8,9 +8,8 @@ use rustix::process::Signal;
 use testing::cluster::Cluster;
 use testing::process::{Process, command, free_address, isolated};
 
-use crate::sandbox::{Sandbox, eventually, is_alive, nohup, send};
+use crate::sandbox::{PATH, Sandbox, eventually, is_alive, nohup, send};
 
-const PATH: &str = "/usr/bin:/bin";
 /// Longer than the default, so that a busy machine costs no command its lock.
 const TOKEN_TIMEOUT_MS: &str = "9000";
 /// Ignores SIGTERM and SIGHUP, and so does its child. It writes both process ids into a file.
@@ -27,8 +26,7 @@ struct Ring {
 
 impl Ring {
     fn start() -> Self {
-        let mut sandbox = Sandbox::new();
-        sandbox.set("PATH", PATH);
+        let sandbox = Sandbox::new();
         let mut nodes = Cluster::new(|nodes, id: usize| {
             let mut node = command(env!("CARGO_BIN_EXE_ensemble"));
             node.args(["role", "tokenring-node", &format!("l{id}")]).current_dir(nodes.directory());

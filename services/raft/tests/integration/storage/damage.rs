@@ -38,7 +38,7 @@ async fn fill(directory: &Path) {
 #[tokio::test]
 async fn damaged_snapshot_is_rejected() {
     let original = tempfile::tempdir().unwrap();
-    fill(original.path()).await;
+    store(original.path(), [Record::Install(snapshot(5, 1)), append(6, b"value")]).await;
     let file = &files(original.path(), "snapshot-")[0];
     let length = fs::read(file).unwrap().len();
     for at in (0..length).step_by(3) {
