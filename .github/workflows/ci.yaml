@@ -31,6 +31,7 @@ jobs:
         include:
           - { name: test, command: cargo test --workspace --locked }
           - { name: check, command: scripts/check --without-tests }
+          - { name: simulations, command: scripts/simulations }
           - { name: ignored, command: cargo test --workspace --locked --tests -- --ignored }
           - name: containers
             command: scripts/e2e ${{ inputs.e2e-options }} -m "not kubernetes"

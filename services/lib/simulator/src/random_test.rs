@@ -21,7 +21,7 @@ use crate::{Model, Notification};
 pub struct RandomTest<M: Model> {
     /// The name, such as `harsh`.
     pub name: &'static str,
-    /// `cargo test` runs the seeds from 0 up to this one.
+    /// `scripts/simulations` runs this many seeds, from 0 up. `cargo test` runs only the first few.
     pub seeds: u64,
     /// Draws the words after `setup`, except the seed.
     pub setup: fn(&mut StdRng) -> String,

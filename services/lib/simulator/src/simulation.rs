@@ -60,7 +60,7 @@ pub struct BugSummary {
 pub struct TestSummary {
     /// Its name.
     pub name: &'static str,
-    /// The number of seeds in `cargo test`.
+    /// [`RandomTest::seeds`](crate::RandomTest::seeds).
     pub seeds: u64,
     /// The events that those seeds must cause, with a minimum count for each.
     pub covers: &'static [(&'static str, u64)],
@@ -226,7 +226,7 @@ impl Simulation {
     }
 
     /// Runs the random test of a bug until one of the model's invariants is violated. Without a
-    /// seed, it tries those of `cargo test`, and shrinks the earliest of the first few violations.
+    /// seed, it tries all of the test's, and shrinks the earliest of the first few violations.
     ///
     /// # Errors
     ///
@@ -263,12 +263,14 @@ impl Simulation {
         }
     }
 
-    /// The traces of one run of a test, and of the script that it has written.
-    pub(crate) fn traces(&self, test: TestSummary, seed: u64) -> Result<[String; 2]> {
-        let options = Options { is_traced: true, ..Options::default() };
-        let attempt = self.attempt(test, seed, None, options)?;
-        let replayed = self.engine.trace(&attempt.plan.script());
-        Ok([attempt.trace, replayed])
+    /// One run of a test, with its trace.
+    pub(crate) fn traced(&self, test: TestSummary, seed: u64) -> Result<Attempt> {
+        self.attempt(test, seed, None, Options { is_traced: true, ..Options::default() })
+    }
+
+    /// The trace of a script's run.
+    pub(crate) fn trace(&self, script: &str) -> String {
+        self.engine.trace(script)
     }
 
     /// The setup of a script.

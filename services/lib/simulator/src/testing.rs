@@ -2,6 +2,8 @@
 //!
 //! This is the only part of the crate that reads files or the environment, or starts threads.
 
+use std::ops::Range;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::{fs, thread};
 
@@ -13,6 +15,21 @@ use crate::simulation::{Counterexample, Simulation, TestSummary};
 
 /// A challenge must stay unsolved for this many events if the reader does nothing.
 const CHALLENGE_EVENTS: usize = 3_000;
+/// By default, a test runs one out of this many of its seeds.
+const SAMPLE_ONE_IN: u64 = 40;
+
+/// Whether `ALL_SEEDS` is set. `scripts/simulations` sets it, and optimizes the build.
+#[expect(clippy::disallowed_methods, reason = "only tests call this function")]
+pub fn runs_all_seeds() -> bool {
+    std::env::var("ALL_SEEDS").is_ok()
+}
+
+/// Returns the seeds for a test that deserves `count` runs: all of `0..count` if
+/// [`runs_all_seeds`], and otherwise the first few, because most of the default build is not
+/// optimized.
+pub fn seeds(count: u64) -> Range<u64> {
+    if runs_all_seeds() { 0..count } else { 0..count.div_ceil(SAMPLE_ONE_IN) }
+}
 
 /// Defines the tests of a [`Simulation`]: `simulator::model_tests!(raft_model::SIMULATION);`. If
 /// the package has several models, the second argument is this one's directory.
@@ -24,7 +41,7 @@ macro_rules! model_tests {
 
         #[test]
         fn random_tests_pass() {
-            $crate::testing::assert_random_tests_pass(&$simulation);
+            $crate::testing::assert_random_tests_pass(&$simulation, $crate::testing::seeds);
         }
 
         #[test]
@@ -59,22 +76,34 @@ macro_rules! model_tests {
     };
 }
 
-/// Asserts that all seeds of all random tests pass, and that they cause the events that they must.
+/// Maps each item on a thread of its own, so that one long test doesn't leave cores idle.
+fn in_parallel<T: Send, U: Send>(
+    items: impl IntoIterator<Item = T>,
+    map: impl Fn(T) -> U + Sync,
+) -> Vec<U> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(|| map(item))).collect();
+        let results = threads.into_iter().map(|thread| thread.join());
+        results.map(|result| result.unwrap_or_else(|panic| resume_unwind(panic))).collect()
+    })
+}
+
+/// Asserts that all random tests pass. `choose` picks each test's seeds, as [`seeds`] does. If it
+/// picks all of them, they must also cause the events that the test is meant to cover.
 ///
 /// # Panics
 ///
 /// They do not. The message has the shrunk script, and the command that opens it.
-pub fn assert_random_tests_pass(simulation: &Simulation) {
-    let failures: Vec<_> = thread::scope(|scope| {
-        let start = |test| scope.spawn(move || failure(simulation, test));
-        let threads: Vec<_> = simulation.tests().into_iter().map(start).collect();
-        threads.into_iter().filter_map(|thread| thread.join().expect("no panic")).collect()
-    });
+pub fn assert_random_tests_pass(simulation: &Simulation, choose: fn(u64) -> Range<u64>) {
+    let run = |test: TestSummary| failure(simulation, test, choose(test.seeds));
+    let failures: Vec<_> = in_parallel(simulation.tests(), run).into_iter().flatten().collect();
     assert!(failures.is_empty(), "\n{}\n", failures.join("\n\n"));
 }
 
-fn failure(simulation: &Simulation, test: TestSummary) -> Option<String> {
-    match simulation.test(test.name, 0..test.seeds) {
+fn failure(simulation: &Simulation, test: TestSummary, seeds: Range<u64>) -> Option<String> {
+    let is_sample = seeds != (0..test.seeds);
+    match simulation.test(test.name, seeds) {
+        Ok(Ok(_)) if is_sample => None,
         Ok(Ok(counts)) => {
             println!("{}: {counts:?}", test.name);
             let (event, min) = test.covers.iter().find(|(event, min)| counts.of(event) < *min)?;
@@ -89,14 +118,14 @@ fn describe(found: &Counterexample) -> String {
     format!("{found} To step through it:\n  cargo run -- {}", found.open_arguments())
 }
 
-/// Asserts that the seeds of `cargo test` catch each injected bug with one of the model's
-/// invariants, and that the shrunk script shows the violation.
+/// Asserts that the random tests catch each injected bug with one of the model's invariants, and
+/// that the shrunk script shows the violation.
 ///
 /// # Panics
 ///
 /// They do not.
 pub fn assert_bugs_are_caught(simulation: &Simulation) {
-    for bug in simulation.bugs() {
+    in_parallel(simulation.bugs(), |bug| {
         let found =
             simulation.catch_bug(bug.name, None).unwrap_or_else(|error| panic!("{error:#}"));
         let script = &found.script;
@@ -104,7 +133,7 @@ pub fn assert_bugs_are_caught(simulation: &Simulation) {
         assert!(!found.events.is_empty(), "the page cannot open {script}");
         let shows_bug = found.events.iter().any(|(_, sentence)| sentence.contains(" Bug: "));
         assert!(shows_bug, "no event shows what the bug {} did:\n{found}", bug.name);
-    }
+    });
 }
 
 /// Asserts that a seed always gives the same run, that the next seed gives a different one, and
@@ -114,14 +143,16 @@ pub fn assert_bugs_are_caught(simulation: &Simulation) {
 ///
 /// The model or a test is not deterministic, or a test changes a run without a command.
 pub fn assert_runs_repeat(simulation: &Simulation) {
-    for test in simulation.tests() {
-        let traces =
-            |seed| simulation.traces(test, seed).unwrap_or_else(|error| panic!("{error:#}"));
-        let [first, replayed] = traces(0);
+    // Tracing makes a run several times as slow, so by default one test stands for the model.
+    let count = if runs_all_seeds() { usize::MAX } else { 1 };
+    for test in simulation.tests().into_iter().take(count) {
+        let run = |seed| simulation.traced(test, seed).unwrap_or_else(|error| panic!("{error:#}"));
+        let first = run(0);
+        let replayed = simulation.trace(&first.plan.script());
         let name = test.name;
-        assert!(first == replayed, "replaying the script of {name} gives a different run");
-        assert!(first == traces(0)[0], "{name} gives different runs for the same seed");
-        assert!(first != traces(1)[0], "{name} does not depend on its seed");
+        assert!(first.trace == replayed, "replaying the script of {name} gives a different run");
+        assert!(first.trace == run(0).trace, "{name} gives different runs for the same seed");
+        assert!(first.trace != run(1).trace, "{name} does not depend on its seed");
     }
 }
 
@@ -141,7 +172,7 @@ pub fn assert_transcripts_match(simulation: &Simulation, package: &str) {
     assert_eq!(files("lessons").count(), simulation.lessons.len(), "list each lesson in LESSONS");
     #[expect(clippy::disallowed_methods, reason = "only tests call this function")]
     let is_update = std::env::var("UPDATE_GOLDENFILES").is_ok();
-    for path in files("lessons").chain(files("scripts")) {
+    in_parallel(files("lessons").chain(files("scripts")), |path| {
         let name = path.display();
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
         let lesson = Lesson::parse("", &text);
@@ -155,7 +186,7 @@ pub fn assert_transcripts_match(simulation: &Simulation, package: &str) {
             is_update || text == transcript,
             "{name} differs from its run; set UPDATE_GOLDENFILES=1 to accept this:\n{transcript}"
         );
-    }
+    });
 }
 
 fn checked_transcript(simulation: &Simulation, run: &Lesson) -> Result<String> {

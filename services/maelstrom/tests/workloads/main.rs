@@ -1,5 +1,5 @@
 //! Checks that each workload passes a correct node in all 50 runs, and catches each typical mistake
-//! in at least 9 runs out of 10.
+//! in at least 9 runs out of 10. Without `ALL_SEEDS`, each node gets only the first of those runs.
 //!
 //! The tests use the challenges' flags but send fewer requests, so mistakes are harder to catch.
 
@@ -13,6 +13,7 @@ mod stores;
 
 use fault_test::{TestRun, Verdict};
 use serde_json::{Value, json};
+use simulator::testing::{runs_all_seeds, seeds};
 
 use self::machines::{
     Machine, add, counter, echo, kafka, lin_kv, list, lists, registers, set, unique_ids,
@@ -51,7 +52,7 @@ fn describe(run: &TestRun) -> String {
 
 #[track_caller]
 fn assert_passes_in(runs: u64, flags: &str, node: fn() -> Node) {
-    for seed in 0..runs {
+    for seed in seeds(runs) {
         let run = simulate(flags, node, seed).result;
         assert_eq!(run.verdict(), Verdict::Passed, "seed {seed}: {}", describe(&run));
         assert_eq!(seen(&run), "", "seed {seed}");
@@ -76,7 +77,9 @@ fn assert_passes(flags: &str, node: fn() -> Node) {
 
 #[track_caller]
 fn assert_fails(check: &str, flags: &str, node: fn() -> Node) {
-    let escapes = (0..10).filter_map(|seed| {
+    // One run may miss the mistake, so it takes at least two for this check to fail.
+    let runs = if runs_all_seeds() { 10 } else { 2 };
+    let escapes = (0..runs).filter_map(|seed| {
         let run = simulate(flags, node, seed).result;
         let is_caught =
             run.results.iter().any(|result| result.id == check && result.violation.is_some());

@@ -31,7 +31,7 @@ pub type Snapshot = raft_protocol::Snapshot<Store>;
 /// A chunk of a snapshot.
 pub type SnapshotChunk = raft_protocol::SnapshotChunk<Store>;
 
-/// Compiles Raft for the store in this crate, which is optimized even in debug builds. Other crates
+/// Compiles Raft for the store once, in this crate. In the default build, the other crates
 /// reuse that code, because `step` is never inlined.
 #[used]
 static STEP: fn(&mut Raft, Duration, Input<Raft>, &mut Outbox<Raft>) = Raft::step;

@@ -2,6 +2,7 @@
 //! fail.
 
 use simulator::Lesson;
+use simulator::testing::seeds;
 use tokenring_model::SIMULATION;
 
 simulator::model_tests!(SIMULATION);
@@ -85,7 +86,7 @@ fn violation_after_the_loss_of_all_disks_is_explained() {
 #[test]
 fn random_tests_stay_within_the_limits() {
     for test in SIMULATION.tests() {
-        let counts = SIMULATION.test(test.name, 0..20).unwrap().unwrap();
+        let counts = SIMULATION.test(test.name, seeds(20)).unwrap().unwrap();
         assert_eq!(counts.of("runs beyond the limits"), 0, "{}", test.name);
     }
 }

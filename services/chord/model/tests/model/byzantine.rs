@@ -15,6 +15,7 @@ use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
+use simulator::testing::seeds;
 use simulator::{FaultProfile, Simulator, Step};
 
 use crate::{ms, operation, peer};
@@ -476,7 +477,7 @@ impl MixedRing {
 
 #[test]
 fn byzantine_nodes_do_not_block_honest_ones() {
-    for seed in 0..40 {
+    for seed in seeds(40) {
         let mut mixed = MixedRing::new(seed);
         mixed.run(ms(3_000));
         let before = mixed.steps;

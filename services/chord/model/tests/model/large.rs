@@ -12,6 +12,7 @@ use protocol::{NodeId, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
+use simulator::testing::{runs_all_seeds, seeds};
 use simulator::{FaultProfile, Simulator};
 
 use crate::{ms, operation, peer};
@@ -199,12 +200,13 @@ fn keys(count: usize) -> Vec<Vec<u8>> {
     (0..count).map(|number| format!("key {number}").into_bytes()).collect()
 }
 
-/// The ring doubles until it has a thousand nodes, and then loses a tenth of them at once.
+/// The ring doubles until it has its full size, and then loses a tenth of them at once.
 #[test]
-fn ring_of_a_thousand_survives_the_loss_of_a_tenth() {
+fn large_ring_survives_the_loss_of_a_tenth() {
+    let size = if runs_all_seeds() { 1_000 } else { 200 };
     let mut cluster = Cluster::new(7, 3);
-    while cluster.up.len() < 1_000 {
-        let wave = cluster.up.len().max(7).min(1_000 - cluster.up.len());
+    while cluster.up.len() < size {
+        let wave = cluster.up.len().max(7).min(size - cluster.up.len());
         cluster.join(wave);
         cluster.settle(ms(30_000));
     }
@@ -212,7 +214,7 @@ fn ring_of_a_thousand_survives_the_loss_of_a_tenth() {
     cluster.save(&keys);
     let hops = cluster.find(&keys, 15);
     // Section V-C of the paper: half of log₂ N.
-    let expected = 1_000_f64.log2() / 2.0;
+    let expected = (size as f64).log2() / 2.0;
     assert!((0.9..1.1).contains(&(hops / expected)), "{hops} hops, not {expected}");
     cluster.kill_a_tenth();
     cluster.settle(ms(30_000));
@@ -264,7 +266,7 @@ fn joining_node_receives_several_pages_of_keys() {
 
 #[test]
 fn nodes_that_leave_together_lose_no_keys() {
-    for seed in 0..60 {
+    for seed in seeds(60) {
         let mut cluster = Cluster::stable(seed, 8);
         let keys = keys(20);
         cluster.save(&keys);
@@ -283,7 +285,7 @@ fn nodes_that_leave_together_lose_no_keys() {
 /// Fewer than r nodes are cut off in one direction or both, and still reach each other.
 #[test]
 fn others_serve_all_keys_during_a_partition() {
-    for seed in 0..90 {
+    for seed in seeds(90) {
         let mut cluster = Cluster::new(seed, 3);
         let others = cluster.random.random_range(4..10);
         cluster.join(others);
@@ -311,7 +313,7 @@ fn others_serve_all_keys_during_a_partition() {
 /// The second node has no predecessor then, because the first is alive for all others.
 #[test]
 fn others_serve_all_keys_while_two_neighbors_cannot_reach_each_other() {
-    for seed in 0..30 {
+    for seed in seeds(30) {
         let mut cluster = Cluster::stable(seed, 7);
         cluster.up.sort();
         let at = cluster.random.random_range(0..6);
@@ -330,7 +332,7 @@ fn others_serve_all_keys_while_two_neighbors_cannot_reach_each_other() {
 
 #[test]
 fn restart_of_one_ready_node_after_another_loses_no_keys() {
-    for seed in 0..20 {
+    for seed in seeds(20) {
         let mut cluster = Cluster::stable(seed, 6);
         let keys = keys(20);
         cluster.save(&keys);

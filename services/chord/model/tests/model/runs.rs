@@ -9,6 +9,7 @@ use protocol::NodeId;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
+use simulator::testing::seeds;
 use simulator::{Model as _, Run, Stop};
 
 /// The name of the invariant that a script violates.
@@ -60,7 +61,7 @@ fn survivor_of_a_replaced_group_waits_for_the_nodes_behind_a_partition() {
 /// Unlike the random tests, a user kills and removes any number of nodes.
 #[test]
 fn any_faults_cause_no_false_alarm() {
-    for seed in 0..40 {
+    for seed in seeds(40) {
         let random = &mut StdRng::seed_from_u64(seed);
         let nodes = &[1, 8, 14, 21, 32][..random.random_range(1..=5)];
         let setup = format!("nodes={} seed={seed} loss=2 check_elections=1", nodes.len());
@@ -144,7 +145,7 @@ fn replication_without_the_robust_ring_is_an_error() {
 /// `ensemble down` stops the nodes at nearly the same time.
 #[test]
 fn textbook_nodes_that_all_leave_do_not_wait_for_each_other() {
-    for seed in 0..30 {
+    for seed in seeds(30) {
         let random = &mut StdRng::seed_from_u64(seed);
         let mut run = Run::<ChordModel>::start(&format!("textbook nodes=5 seed={seed}")).unwrap();
         let mut nodes = [1, 8, 14, 21, 32];

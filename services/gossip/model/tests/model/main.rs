@@ -8,6 +8,7 @@ use std::time::Duration;
 use gossip_model::{GossipModel, SIMULATION};
 use gossip_protocol::{Gossip, MAP_LIMIT, Notification, Rejection, STORE_LIMIT, State};
 use protocol::{NodeId, Protocol as _};
+use simulator::testing::seeds;
 use simulator::{Run, Stop};
 
 simulator::model_tests!(SIMULATION);
@@ -73,7 +74,7 @@ fn each_bug_violates_an_invariant_that_the_correct_algorithm_keeps() -> Result<(
 
 #[test]
 fn all_members_detect_a_crash_in_seconds() -> Result<(), Stop> {
-    for seed in 0..50 {
+    for seed in seeds(50) {
         // The connections of a killed process break, unlike those of a machine that loses power.
         for (hints, limit_s) in [(100, 2), (0, 5)] {
             let mut group = joined_group(&format!("nodes=5 hints={hints} seed={seed}"))?;
@@ -166,4 +167,16 @@ fn events_of_200_nodes_stay_small() {
     let recording = SIMULATION.record(script, 1..1_501, || false).unwrap();
     let bytes = serde_json::to_string(&recording.events).unwrap().len();
     assert!(recording.events.len() == 1_500 && bytes < 1_500 * 800, "{bytes} bytes");
+}
+
+#[test]
+fn measurement_leaves_the_page_with_the_same_states_as_a_narrated_run() {
+    let states = |command| {
+        let script = format!("setup textbook nodes=9; request n1 send hi; {command}");
+        let recording = SIMULATION.record(&script, 2..3, || false).unwrap();
+        serde_json::to_value(&recording.events[0]).unwrap()["states"].to_string()
+    };
+    let narrated = states("skip 60s");
+    assert!(narrated.contains("hi"), "{narrated}");
+    assert_eq!(states("measure"), narrated);
 }

@@ -4,6 +4,7 @@ use history::linearizability::register::{self, Input, Register};
 use history::linearizability::{self, Operation, Outcome};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use simulator::testing::{runs_all_seeds, seeds};
 
 type History = Vec<Operation<Input, Option<u64>>>;
 
@@ -64,7 +65,8 @@ fn has_valid_order(left: &History, value: u64) -> bool {
 #[test]
 fn short_histories_match_a_brute_force_search() {
     let mut counts = [0; 2];
-    for seed in 0..20_000 {
+    let seeds = seeds(20_000);
+    for seed in seeds.clone() {
         let random = &mut StdRng::seed_from_u64(seed);
         let mut history = history(random, 1 + seed % 9, 1 + seed % 4, 3, 0.3);
         for operation in &mut history {
@@ -81,7 +83,7 @@ fn short_histories_match_a_brute_force_search() {
         assert_eq!(matches!(outcome, Outcome::Linearizable { .. }), expected, "{history:#?}");
         counts[usize::from(expected)] += 1;
     }
-    assert!(counts.iter().all(|count| *count > 2_000), "{counts:?}");
+    assert!(counts.iter().all(|count| *count > seeds.end / 10), "{counts:?}");
 }
 
 #[test]
@@ -129,8 +131,9 @@ fn explanation_lists_at_most_sixteen_states() {
 
 #[test]
 fn stale_read_is_found_in_a_long_history() {
+    let length = if runs_all_seeds() { 4_000 } else { 400 };
     for (values, unknown) in [(5, 0.0), (1 << 40, 0.02)] {
-        let mut history = history(&mut StdRng::seed_from_u64(1), 4_000, 5, values, unknown);
+        let mut history = history(&mut StdRng::seed_from_u64(1), length, 5, values, unknown);
         assert!(matches!(register::check(&history), Outcome::Linearizable { .. }));
         let stale = history.iter().find_map(|call| call.response?.1.filter(|value| *value > 0));
         history.push(operation(30_000, Input::Write(0), None));
@@ -138,7 +141,7 @@ fn stale_read_is_found_in_a_long_history() {
         let Outcome::Violated { operations, .. } = register::check(&history) else {
             panic!("the stale read is not found");
         };
-        assert_eq!(operations.last(), Some(&4_001));
+        assert_eq!(operations.last(), Some(&(history.len() - 1)));
     }
 }
 

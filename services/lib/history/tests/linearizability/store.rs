@@ -10,6 +10,7 @@ use history::linearizability::{Operation, Outcome};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
+use simulator::testing::{runs_all_seeds, seeds};
 
 /// Returns how many unknown operations took effect, or the operations and the explanation of a
 /// violation.
@@ -343,7 +344,9 @@ fn correct_histories_pass_and_corrupted_ones_fail() {
     let mut took_effect = 0;
     let mut corrupted = 0;
     let mut failed = 0;
-    for seed in 0..2_000 {
+    // The shares below vary too much in a smaller sample.
+    let runs = seeds(2_000).count().max(400);
+    for seed in 0..runs as u64 {
         let random = &mut StdRng::seed_from_u64(seed);
         let parameters = Parameters {
             clients: random.random_range(1..8),
@@ -362,8 +365,8 @@ fn correct_histories_pass_and_corrupted_ones_fail() {
             failed += usize::from(check(&operations).is_err());
         }
     }
-    assert!(100 < took_effect, "{took_effect} unknown operations took effect");
-    assert!(1_000 < corrupted, "{corrupted} histories were corrupted");
+    assert!(runs / 20 < took_effect, "{took_effect} unknown operations took effect");
+    assert!(runs / 2 < corrupted, "{corrupted} histories were corrupted");
     // The rest are still valid: concurrent operations allow several responses.
     assert!(corrupted * 9 < failed * 10, "{failed} of {corrupted} failed");
 }
@@ -457,12 +460,13 @@ fn short_histories_match_a_brute_force_search() {
 
 #[test]
 fn long_history_with_unknown_operations_is_checked() {
+    let length = if runs_all_seeds() { 20_000 } else { 2_000 };
     let random = &mut StdRng::seed_from_u64(1);
     let parameters =
-        Parameters { clients: 16, keys: 1, values: 1_000, operations: 20_000, given_up: 0.02 };
+        Parameters { clients: 16, keys: 1, values: 1_000, operations: length, given_up: 0.02 };
     let mut operations = simulate(random, &parameters);
     let took_effect = check(&operations).expect("the history is linearizable");
-    assert!(50 < took_effect, "{took_effect} unknown operations took effect");
+    assert!(length / 400 < took_effect, "{took_effect} unknown operations took effect");
     while !corrupt(random, &mut operations) {}
     check(&operations).expect_err("the history is corrupted");
 }

@@ -44,7 +44,7 @@ fn violation_after_a_broken_assumption_is_explained_and_fails_no_random_test() {
 
 #[test]
 fn failed_test_prints_the_command_that_opens_it_and_the_events_that_are_missing() {
-    let test = AssertUnwindSafe(|| testing::assert_random_tests_pass(&SIMULATION));
+    let test = AssertUnwindSafe(|| testing::assert_random_tests_pass(&SIMULATION, |all| 0..all));
     let message = catch_unwind(test).unwrap_err().downcast::<String>().unwrap();
     assert!(message.contains("cargo run -- simulate relay --run 'setup "), "{message}");
     assert!(message.contains("lucky must cause `torn records` at least 1 times"), "{message}");

@@ -6,6 +6,7 @@ use raft_store::{Bounds, Delete, Field, Sort, Value, check};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
+use simulator::testing::{runs_all_seeds, seeds};
 
 use super::reference::Reference;
 use super::*;
@@ -250,7 +251,9 @@ fn run(seed: u64, steps: u64) -> BTreeSet<String> {
 
 #[test]
 fn store_matches_the_reference_implementation() {
-    let covered = (0..12).flat_map(|seed| run(seed, 3_000)).collect::<BTreeSet<_>>();
-    // Seven kinds of results, seven errors and four limits.
-    assert_eq!(covered.len(), 7 + 7 + 4, "covered only {covered:?}");
+    let covered = seeds(12).flat_map(|seed| run(seed, 3_000)).collect::<BTreeSet<_>>();
+    if runs_all_seeds() {
+        // Seven kinds of results, seven errors and four limits.
+        assert_eq!(covered.len(), 7 + 7 + 4, "covered only {covered:?}");
+    }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use protocol::{NodeId, Protocol as _};
+use simulator::testing::runs_all_seeds;
 use simulator::{Model as _, Run};
 use transfer_model::TransferModel;
 use transfer_protocol::View;
@@ -11,6 +12,11 @@ const SERVER: NodeId = NodeId(1);
 const CLIENTS: [NodeId; 2] = [NodeId(2), NodeId(3)];
 /// The rate in kB/s, the latency in ms, and the loss in %.
 const LINKS: [(u64, u64, u64); 3] = [(5_000, 50, 5), (20_000, 5, 0), (20_000, 25, 1)];
+
+/// The fast links carry four times as many datagrams, so they are left to `scripts/simulations`.
+fn links() -> impl Iterator<Item = (u64, u64, u64)> {
+    LINKS.into_iter().take(if runs_all_seeds() { LINKS.len() } else { 1 })
+}
 
 fn start(setup: &str, commands: &str) -> Run<TransferModel> {
     let mut run = Run::start(&format!("size=0 size_limit=100000 overhead=30 latency=1 {setup}"))
@@ -74,7 +80,7 @@ fn start_behind_bottleneck(link: (u64, u64, u64), clients: &[NodeId]) -> Run<Tra
 
 #[test]
 fn bottleneck_is_utilized_despite_losses() {
-    for link in LINKS {
+    for link in links() {
         let utilization = 3.0 / finish(&mut start_behind_bottleneck(link, &CLIENTS[..1]));
         assert!(0.75 < utilization && utilization < 1.0, "{link:?}: {utilization:.2} is used");
     }
@@ -82,7 +88,7 @@ fn bottleneck_is_utilized_despite_losses() {
 
 #[test]
 fn two_transfers_share_a_bottleneck() {
-    for link in LINKS {
+    for link in links() {
         let mut run = start_behind_bottleneck(link, &CLIENTS);
         finish(&mut run);
         // The faster transfer is complete, so half of the slower one is a third of the total.
