@@ -19,13 +19,10 @@
 //! The storage cannot detect a disk that loses synced data at the end of the log, because a damaged
 //! last frame looks like an unfinished write.
 
-mod directory;
-mod frame;
 pub(crate) mod fuzz;
 mod meta;
 mod recovery;
 mod replay;
-mod segment;
 mod snapshot;
 mod terms;
 mod writer;
@@ -41,17 +38,20 @@ use protocol::NodeId;
 use raft_protocol::Index;
 use raft_store::replicated::Record;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use wal::{Advice, Directory, Log, Origin, segment};
 
-use self::directory::Directory;
-use self::frame::Origin;
 use self::meta::Meta;
 pub use self::recovery::{Recovered, recover};
-use self::replay::{LogState, ReplayedLog};
-use self::segment::Segment;
+use self::replay::LogState;
 use self::writer::{Job, Progress, Reply, Writer};
 
 /// The maximum number of jobs that wait for the writer thread.
 const JOBS_LIMIT: usize = 64;
+const ADVICE: Advice = Advice {
+    setting: "RAFT_DIRECTORY",
+    replacement: "if the other nodes have the data, remove this member and add it again with an \
+                  empty directory",
+};
 
 /// The owner of a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,7 +89,7 @@ impl Storage {
     /// Another process uses the directory, it has another owner, it is damaged, or the disk fails.
     /// The error says which, and what to do.
     pub fn open(directory: &Path, owner: &Owner) -> anyhow::Result<(Self, Vec<Record>)> {
-        let directory = Directory::open(directory)?;
+        let directory = Directory::open(directory, ADVICE)?;
         let meta = match Meta::read(&directory)? {
             Some(meta) => meta,
             None => initialize(&directory, owner)?,
@@ -100,26 +100,21 @@ impl Storage {
 
     /// Reads the log and the snapshot, and starts the writer.
     fn load(directory: Directory, mut meta: Meta) -> anyhow::Result<(Self, Vec<Record>)> {
+        let directory = Arc::new(directory);
         let failed = |error| directory.io_error("clean up unfinished work", &error);
         directory.clear_unfinished(is_data_file).map_err(failed)?;
         let origin = Origin { node: meta.node.0, identity: meta.identity };
-        let mut replayed = replay::read(&directory, origin)?;
-        let torn_bytes = replayed.torn;
-        if torn_bytes > 0 {
-            let path = directory.path.display();
-            tracing::warn!(
-                bytes = torn_bytes, directory = %path,
-                "truncated an incomplete write at the end of the log"
-            );
-        }
-        let records = recovered_records(&directory, origin, &mut replayed)?;
-        remove_obsolete_files(&directory, &mut replayed)?;
-        recovery::resolve(&directory, &mut meta, replayed.state.snapshot).map_err(failed)?;
+        let (mut state, replay) = replay::read(&directory, origin)?;
+        let torn_bytes = replay.torn_bytes();
+        let records = recovered_records(&directory, origin, &state)?;
+        let wal = replay.into_log()?;
+        remove_obsolete_files(&directory, &mut state)?;
+        recovery::resolve(&directory, &mut meta, state.snapshot).map_err(failed)?;
 
-        let snapshot = replayed.state.snapshot.index;
+        let snapshot = state.snapshot.index;
         let (progress_sender, progress) = watch::channel(Progress { snapshot, failure: None });
         let (jobs, job_receiver) = mpsc::channel(JOBS_LIMIT);
-        let writer = Writer::new(Arc::new(directory), replayed, progress_sender, jobs.downgrade());
+        let writer = Writer::new(directory, origin, state, wal, progress_sender, jobs.downgrade());
         let thread = thread::Builder::new().name("raft-storage".into());
         thread.spawn(move || writer.run(job_receiver)).context("cannot start the writer thread")?;
         let identity = meta.recovered_identity.unwrap_or(meta.identity);
@@ -232,26 +227,13 @@ fn writer_stopped() -> anyhow::Error {
 fn initialize(directory: &Directory, owner: &Owner) -> anyhow::Result<Meta> {
     let failed = |error| directory.io_error("create the log", &error);
     let names = directory.names().map_err(failed)?;
-    for name in names {
-        let sequence = segment::sequence(&name);
-        if snapshot::is_snapshot(&name) || sequence.is_some_and(|sequence| sequence > 1) {
-            return Err(directory.damage_error(meta::NAME, "it is missing, but there is a log"));
-        }
-        if sequence == Some(1) {
-            // A crash may have interrupted the initialization before `meta` was written.
-            let (header, bytes) = segment::read(directory, 1)?;
-            if header.scan(&bytes).frames.len() > 1 {
-                return Err(directory.damage_error(meta::NAME, "it is missing, but there is a log"));
-            }
-            directory.remove(&name).map_err(failed)?;
-        }
+    // An unused log means that a crash interrupted the initialization before `meta` was written.
+    if names.iter().any(|name| snapshot::is_snapshot(name)) || Log::is_used(directory)? {
+        return Err(directory.damage_error(meta::NAME, "it is missing, but there is a log"));
     }
     let meta = Meta::new(owner);
     let origin = Origin { node: owner.node.0, identity: meta.identity };
-    let mut frame = vec![0; frame::FRAME_HEADER];
-    frame.extend_from_slice(&replay::encode_last(<_>::default()));
-    segment::header(origin, 1).seal(frame::Header::LENGTH as u64, 1, &mut frame);
-    Segment::create(directory, origin, 1, segment::MIN_BYTES, &frame).map_err(failed)?;
+    Log::create(directory, origin, &replay::encode_last(<_>::default()))?;
     meta.write(directory).map_err(|error| directory.io_error("write meta", &error))?;
     Ok(meta)
 }
@@ -260,9 +242,9 @@ fn initialize(directory: &Directory, owner: &Owner) -> anyhow::Result<Meta> {
 fn recovered_records(
     directory: &Directory,
     origin: Origin,
-    replayed: &mut ReplayedLog,
+    state: &LogState,
 ) -> anyhow::Result<Vec<Record>> {
-    let LogState { hard_state, snapshot, entries, .. } = &mut replayed.state;
+    let LogState { hard_state, snapshot, entries, .. } = state;
     let mut records = Vec::new();
     if snapshot.index > Index(0) {
         let snapshot = snapshot::read(directory, origin, *snapshot)?;
@@ -279,9 +261,9 @@ fn recovered_records(
 
 /// Removes files that a crash has left behind: segments that the snapshot replaces, and snapshots
 /// that the log does not name.
-fn remove_obsolete_files(directory: &Directory, replayed: &mut ReplayedLog) -> anyhow::Result<()> {
+fn remove_obsolete_files(directory: &Directory, state: &mut LogState) -> anyhow::Result<()> {
     let failed = |error| directory.io_error("remove an old file", &error);
-    let LogState { snapshot, segments, .. } = &mut replayed.state;
+    let LogState { snapshot, segments, .. } = state;
     while let Some(segment) = segments.pop_front_if(|segment| segment.last_index <= snapshot.index)
     {
         directory.remove(&segment::name(segment.sequence)).map_err(failed)?;

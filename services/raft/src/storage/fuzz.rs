@@ -11,10 +11,10 @@ use raft_store::replicated::{Raft, Record};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tempfile::TempDir;
+use wal::frame::{FRAME_HEADER, Header};
+use wal::{Directory, Origin, segment};
 
-use super::directory::Directory;
-use super::frame::{FRAME_HEADER, Header, Origin};
-use super::{recovered_records, replay, segment, snapshot};
+use super::{ADVICE, recovered_records, replay, snapshot};
 
 const ORIGIN: Origin = Origin { node: 1, identity: 1 };
 
@@ -23,8 +23,8 @@ pub fn log(parts: &[&[u8]]) -> Option<()> {
     let (tail, payloads) = parts.split_last()?;
     let frames = (1..).zip(payloads.iter().copied());
     let (_guard, directory) = write(&segment::name(1), segment::header(ORIGIN, 1), frames, tail);
-    let mut replayed = replay::read(&directory, ORIGIN).ok()?;
-    apply(recovered_records(&directory, ORIGIN, &mut replayed).ok()?);
+    let (state, _) = replay::read(&directory, ORIGIN).ok()?;
+    apply(recovered_records(&directory, ORIGIN, &state).ok()?);
     Some(())
 }
 
@@ -46,7 +46,7 @@ fn write<'a>(
     header: Header,
     frames: impl Iterator<Item = (u64, &'a [u8])>,
     tail: &[u8],
-) -> (TempDir, Directory) {
+) -> (TempDir, Arc<Directory>) {
     let mut file = header.encode().to_vec();
     for (number, payload) in frames {
         let mut frame = [&[0; FRAME_HEADER], payload].concat();
@@ -56,8 +56,8 @@ fn write<'a>(
     file.extend(tail);
     let guard = tempfile::tempdir().expect("there is a directory for temporary files");
     fs::write(guard.path().join(name), file).expect("the disk has room");
-    let directory = Directory::open(guard.path()).expect("the directory is new");
-    (guard, directory)
+    let directory = Directory::open(guard.path(), ADVICE).expect("the directory is new");
+    (guard, Arc::new(directory))
 }
 
 /// Applies all entries, writes a key, expires all leases and sessions, and takes a snapshot.

@@ -8,9 +8,9 @@ use anyhow::{Context as _, bail};
 use protocol::NodeId;
 use raft_protocol::EntryId;
 use serde::{Deserialize, Serialize};
+use wal::Directory;
 
 use super::Owner;
-use super::directory::Directory;
 
 pub(super) const NAME: &str = "meta";
 const KIND: &str = "ensemble-raft";

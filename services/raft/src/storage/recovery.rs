@@ -19,10 +19,10 @@ use raft_protocol::{Config, Configuration, EntryId, Member, MemberRole, StateMac
 use raft_store::replicated::{Raft, Record, Snapshot};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use wal::Directory;
 
-use super::Storage;
-use super::directory::Directory;
 use super::meta::{self, Meta};
+use super::{ADVICE, Storage};
 
 /// The address of a node whose log does not name it. The node replaces it with the address in its
 /// settings.
@@ -64,7 +64,7 @@ fn read_whole_log(path: &Path) -> anyhow::Result<(Storage, NodeId, Term, Snapsho
     ensure!(path.is_dir(), "data directory {} does not exist", path.display());
     // Opening the directory would create a file in it.
     ensure!(path.join(meta::NAME).exists(), no_data(path));
-    let directory = Directory::open(path)?;
+    let directory = Directory::open(path, ADVICE)?;
     let meta = Meta::read(&directory)?.ok_or_else(|| no_data(path))?;
     let node = meta.node;
     let (storage, records) = Storage::load(directory, meta)

@@ -3,12 +3,8 @@
 //! The first frame of every segment repeats the last entry's index and term, the hard state and the
 //! name of the snapshot. Earlier segments can therefore be removed once a snapshot contains their
 //! entries. Installing a snapshot over the log also starts a new segment.
-//!
-//! An incomplete frame at the very end means that a crash interrupted a write. That write was never
-//! acknowledged, so the frame is discarded. Any other mismatch is reported as damage.
 
 use std::collections::VecDeque;
-use std::fmt::Display;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
@@ -18,10 +14,9 @@ use proto::ensemble::raft::v1 as pb;
 use protocol::NodeId;
 use raft_protocol::{EntryId, Index, Term};
 use raft_store::replicated::Entry;
+use wal::frame::u64_at;
+use wal::{Directory, Origin, Position, Replay, segment};
 
-use super::directory::Directory;
-use super::frame::{Frame, Header, Origin, Tail, u64_at};
-use super::segment::{self, Segment};
 use crate::wire;
 use crate::wire::entry::decode_entries;
 
@@ -55,7 +50,6 @@ pub(super) struct LogState {
     /// The entry before the first of `entries`.
     base: EntryId,
     pub(super) entries: VecDeque<Arc<Entry>>,
-    pub(super) frame_number: u64,
     pub(super) segments: VecDeque<ClosedSegment>,
 }
 
@@ -64,14 +58,11 @@ impl LogState {
         self.entries.back().map_or(self.base, |entry| entry.id())
     }
 
-    /// Applies the next frame. `first` is true for the first frame of a segment.
-    fn apply_frame(&mut self, frame: &Frame, first: bool) -> anyhow::Result<()> {
-        if self.frame_number > 0 && frame.number != self.frame_number + 1 {
-            bail!("frame {} follows frame {}", frame.number, self.frame_number);
-        }
-        self.frame_number = frame.number;
-        let mut payload = frame.payload.clone();
-        let last = if first {
+    /// Applies the next frame.
+    fn apply_frame(&mut self, position: Position, mut payload: Bytes) -> anyhow::Result<()> {
+        let Position { sequence, is_first } = position;
+        let last = if is_first {
+            self.segments.push_back(ClosedSegment { sequence, last_index: Index(0) });
             if payload.len() < LAST_BYTES {
                 bail!("it is too short");
             }
@@ -178,199 +169,16 @@ impl LogState {
     }
 }
 
-/// The replayed state, and the segment for further writes.
-#[derive(Debug)]
-pub(super) struct ReplayedLog {
-    pub(super) state: LogState,
-    pub(super) origin: Origin,
-    pub(super) current: Segment,
-    /// The size of the incomplete frame that was truncated.
-    pub(super) torn: u64,
-}
-
-#[derive(Clone, Copy)]
-struct TornFrame {
-    sequence: u64,
-    from: usize,
-    until: u64,
-}
-
-struct Reader<'a> {
-    directory: &'a Directory,
+/// Reads the log of a directory.
+pub(super) fn read(
+    directory: &Arc<Directory>,
     origin: Origin,
-    state: LogState,
-    /// The last segment with frames, and its content up to the end of the last one.
-    current: Option<(Header, Bytes)>,
-    /// Later segments, which were prepared in advance.
-    unused: Vec<u64>,
-    torn: Option<TornFrame>,
-}
-
-impl Reader<'_> {
-    fn damage_error(&self, sequence: u64, offset: usize, reason: impl Display) -> anyhow::Error {
-        let reason = format!("the frame at offset {offset} is invalid: {reason:#}");
-        self.directory.damage_error(&segment::name(sequence), &reason)
-    }
-
-    fn read(&mut self, sequence: u64) -> anyhow::Result<()> {
-        let (header, bytes) = segment::read(self.directory, sequence)?;
-        if header.origin != self.origin {
-            let reason = "it belongs to another node or directory";
-            return Err(self.directory.damage_error(&segment::name(sequence), reason));
-        }
-        let scan = header.scan(&bytes);
-        let mismatch = "it is corrupt, but later frames exist";
-        if scan.tail == Tail::Damaged {
-            return Err(self.damage_error(sequence, scan.end, mismatch));
-        }
-        let is_empty = scan.frames.is_empty();
-        if self.current.is_none() && is_empty {
-            return Err(self.damage_error(sequence, scan.end, "it is corrupt"));
-        }
-        if let Some(torn) = self.torn
-            && !(is_empty && scan.tail == Tail::Zeros)
-        {
-            return Err(self.damage_error(torn.sequence, torn.from, mismatch));
-        }
-        if let Tail::Torn { until } = scan.tail {
-            self.torn = Some(TornFrame { sequence, from: scan.end, until });
-        }
-        if is_empty {
-            self.unused.push(sequence);
-            return Ok(());
-        }
-        if let Some(&unused) = self.unused.first() {
-            return Err(self.damage_error(
-                unused,
-                Header::LENGTH,
-                "it is missing, but later frames exist",
-            ));
-        }
-        self.state.segments.push_back(ClosedSegment { sequence, last_index: Index(0) });
-        for (number, frame) in scan.frames.iter().enumerate() {
-            let applied = self.state.apply_frame(frame, number == 0);
-            applied.map_err(|reason| self.damage_error(sequence, frame.offset, &reason))?;
-        }
-        self.current = Some((header, bytes.slice(..scan.end)));
-        Ok(())
-    }
-
-    /// Opens the current segment, truncates an incomplete frame, and removes unneeded segments.
-    fn finish(mut self, stale: Vec<u64>) -> anyhow::Result<ReplayedLog> {
-        let Some((header, valid)) = self.current.take() else {
-            return Err(self.directory.damage_error(&segment::name(1), "it is missing"));
-        };
-        let name = segment::name(header.name[0]);
-        self.state
-            .apply_snapshot()
-            .map_err(|reason| self.directory.damage_error(&name, &reason))?;
-        let failed = |error| self.directory.io_error("open the log", &error);
-        let current = Segment::open(self.directory, header, &valid).map_err(failed)?;
-        let unneeded = self.unused.iter().rev().chain(&stale);
-        for &sequence in unneeded {
-            self.directory.remove(&segment::name(sequence)).map_err(failed)?;
-        }
-        self.directory.sync().map_err(failed)?;
-        let Self { origin, mut state, torn, .. } = self;
-        state.segments.pop_back_if(|segment| segment.sequence == current.sequence);
-        let torn = torn.map_or(0, |torn| torn.until - torn.from as u64);
-        Ok(ReplayedLog { state, origin, current, torn })
-    }
-}
-
-/// Reads the log of a directory, and truncates an incomplete frame at its end.
-pub(super) fn read(directory: &Directory, origin: Origin) -> anyhow::Result<ReplayedLog> {
-    let names = directory.names().map_err(|error| directory.io_error("list the log", &error))?;
-    let mut sequences = names.iter().filter_map(|name| segment::sequence(name)).collect::<Vec<_>>();
-    sequences.sort_unstable();
-    // A crash interrupted the removal of the segments before a gap.
-    let gap = sequences.windows(2).rposition(|pair| pair[1] != pair[0] + 1);
-    let stale = sequences.drain(..gap.map_or(0, |gap| gap + 1)).collect();
-    let state = LogState::default();
-    let mut reader =
-        Reader { directory, origin, state, current: None, unused: Vec::new(), torn: None };
-    for sequence in sequences {
-        reader.read(sequence)?;
-    }
-    reader.finish(stale)
-}
-
-#[cfg(test)]
-mod tests {
-    use raft_protocol::Time;
-    use raft_store::replicated::Payload;
-
-    use super::super::frame::{FRAME_HEADER, Scan};
-    use super::*;
-    use crate::wire::entry::encode_entries;
-
-    const ORIGIN: Origin = Origin { node: 2, identity: 77 };
-    const FRAMES: usize = 12;
-
-    /// A segment with one entry in each frame but the first, and the end of each frame.
-    fn segment() -> (Header, Vec<u8>, Vec<usize>) {
-        let header = segment::header(ORIGIN, 1);
-        let mut bytes = header.encode().to_vec();
-        let mut ends = Vec::new();
-        for number in 1..=FRAMES as u64 {
-            let mut frame = vec![0; FRAME_HEADER];
-            let mut records = Vec::new();
-            if number == 1 {
-                frame.extend_from_slice(&encode_last(<_>::default()));
-            } else {
-                let index = Index(number - 1);
-                let term = Term(1);
-                // The length of the time varies, so that some frames need padding.
-                let time = Time(1 << (3 * number));
-                let entry = Entry { index, term, time, forwarded_by: None, payload: Payload::Noop };
-                let entries = pb::Entries { entries: encode_entries(&[Arc::new(entry)]) };
-                let record = Some(pb::record::Record::Append(entries));
-                records.push(pb::Record { record });
-            }
-            pb::Records { records }.encode(&mut frame).unwrap();
-            header.seal(bytes.len() as u64, number, &mut frame);
-            bytes.extend_from_slice(&frame);
-            ends.push(bytes.len());
-        }
-        bytes.resize(bytes.len() + 300, 0);
-        (header, bytes, ends)
-    }
-
-    fn scan(header: &Header, bytes: Vec<u8>) -> Scan {
-        header.scan(&Bytes::from(bytes))
-    }
-
-    #[test]
-    fn flipped_bit_before_the_last_frame_is_detected() {
-        let (header, bytes, ends) = segment();
-        for at in Header::LENGTH..ends[FRAMES - 2] {
-            for bit in 0..8 {
-                let mut flipped = bytes.clone();
-                flipped[at] ^= 1 << bit;
-                assert_eq!(scan(&header, flipped).tail, Tail::Damaged, "bit {bit} of byte {at}");
-            }
-        }
-        for at in 0..Header::LENGTH {
-            for bit in 0..8 {
-                let mut flipped = bytes.clone();
-                flipped[at] ^= 1 << bit;
-                assert!(Header::decode(header.kind, &flipped).is_err(), "bit {bit} of byte {at}");
-            }
-        }
-    }
-
-    #[test]
-    fn frame_of_another_file_or_offset_is_invalid() {
-        let (header, bytes, ends) = segment();
-        for other in
-            [segment::header(ORIGIN, 2), segment::header(Origin { identity: 78, ..ORIGIN }, 1)]
-        {
-            let read = scan(&other, bytes.clone());
-            assert!(read.frames.is_empty() && matches!(read.tail, Tail::Torn { .. }));
-        }
-        // The second frame is repeated in place of the third.
-        let mut moved = bytes[..ends[1]].to_vec();
-        moved.extend_from_slice(&bytes[ends[0]..ends[1]]);
-        assert_eq!(scan(&header, moved).frames.len(), 2);
-    }
+) -> anyhow::Result<(LogState, Replay)> {
+    let mut state = LogState::default();
+    let mut apply = |position, payload| state.apply_frame(position, payload);
+    let replay = Replay::read(directory.clone(), origin, &mut apply)?;
+    let current = state.segments.pop_back().expect("a log has a frame");
+    let name = segment::name(current.sequence);
+    state.apply_snapshot().map_err(|reason| directory.damage_error(&name, &reason))?;
+    Ok((state, replay))
 }

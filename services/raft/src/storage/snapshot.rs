@@ -7,9 +7,9 @@ use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use raft_protocol::EntryId;
 use raft_store::replicated::Snapshot;
+use wal::frame::{FRAME_HEADER, Header};
+use wal::{Directory, Origin};
 
-use super::directory::Directory;
-use super::frame::{FRAME_HEADER, Header, Origin};
 use crate::wire::snapshot::{SnapshotDecoder, encode_chunks};
 
 const KIND: [u8; 8] = *b"ENSRSNAP";

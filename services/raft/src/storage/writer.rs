@@ -6,8 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
-use std::{io, mem};
+use std::{io, mem, thread};
 
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
@@ -15,12 +14,11 @@ use protocol::NodeId;
 use raft_protocol::{EntryId, Index, Term};
 use raft_store::replicated::{Record, Snapshot};
 use tokio::sync::{mpsc, oneshot, watch};
+use wal::frame::{ALIGNMENT, FRAME_HEADER};
+use wal::{Directory, Log, Origin, segment};
 
-use super::directory::Directory;
-use super::frame::{ALIGNMENT, FRAME_HEADER, Origin};
 use super::meta::Meta;
-use super::replay::{ClosedSegment, ReplayedLog, encode_last};
-use super::segment::{self, MAX_BYTES, Segment};
+use super::replay::{ClosedSegment, LogState, encode_last};
 use super::snapshot;
 use super::terms::LogTerms;
 use crate::wire::entry::{ENTRIES_LIMIT, encode_entries};
@@ -47,17 +45,15 @@ pub(super) struct Progress {
 pub(super) struct Writer {
     directory: Arc<Directory>,
     origin: Origin,
-    frame_number: u64,
     hard_state: Option<(Term, Option<NodeId>)>,
     snapshot: EntryId,
     log: LogTerms,
     /// The last entry that is on disk.
     durable: EntryId,
-    current: Segment,
+    wal: Log,
     /// The last entry in the current segment.
     last_index: Index,
     closed_segments: VecDeque<ClosedSegment>,
-    next_segment: Option<JoinHandle<io::Result<Segment>>>,
     /// Whether a snapshot is being written in the background.
     writing_snapshot: bool,
     next_snapshot: Option<Arc<Snapshot>>,
@@ -71,34 +67,31 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(
         directory: Arc<Directory>,
-        replayed: ReplayedLog,
+        origin: Origin,
+        mut state: LogState,
+        wal: Log,
         progress: watch::Sender<Progress>,
         jobs: mpsc::WeakSender<Job>,
     ) -> Self {
-        let ReplayedLog { mut state, origin, current, .. } = replayed;
         let mut log = LogTerms::after(state.snapshot);
         log.append(state.entries.make_contiguous());
         let durable = log.last();
-        let mut writer = Self {
+        Self {
             directory,
             origin,
-            frame_number: state.frame_number,
             hard_state: state.hard_state,
             snapshot: state.snapshot,
             log,
             durable,
             last_index: durable.index,
-            current,
+            wal,
             closed_segments: state.segments,
-            next_segment: None,
             writing_snapshot: false,
             next_snapshot: None,
             progress,
             jobs,
             closing: None,
-        };
-        writer.prepare_next_segment();
-        writer
+        }
     }
 
     /// Executes jobs until the storage is closed or dropped.
@@ -137,10 +130,6 @@ impl Writer {
 
     fn stop(mut self) {
         let failure = self.progress.borrow().failure.clone();
-        if let Some(next) = self.next_segment.take() {
-            // The next segment is not needed any more, so its result does not matter.
-            let _ = next.join();
-        }
         let closing = self.closing.take();
         // This unlocks the directory before the caller of `close` continues.
         drop(self);
@@ -199,7 +188,7 @@ impl Writer {
         }
         let records = pb::Records { records: batch };
         let frame = encode_frame(&[], &records);
-        if self.current.has_room(frame.len()) {
+        if self.wal.has_room(frame.len()) {
             self.append(frame)
         } else {
             self.start_next_segment(records.records)
@@ -208,20 +197,10 @@ impl Writer {
 
     /// Starts the next segment with the current state and these records.
     fn start_next_segment(&mut self, mut batch: Vec<pb::Record>) -> anyhow::Result<()> {
-        let sequence = self.current.sequence + 1;
-        let name = segment::name(sequence);
-        let ready = self.next_segment.take().and_then(|next| next.join().ok()).and_then(Result::ok);
-        let next = match ready {
-            Some(next) => next,
-            // The background thread failed, but the disk may have space again.
-            None => self.segment_creator(sequence)()
-                .map_err(|error| self.directory.io_error(&format!("create {name}"), &error))?,
-        };
-        let before = mem::replace(&mut self.current, next);
-        self.closed_segments
-            .push_back(ClosedSegment { sequence: before.sequence, last_index: self.last_index });
+        let sequence = self.wal.sequence();
+        self.wal.start_next_segment()?;
+        self.closed_segments.push_back(ClosedSegment { sequence, last_index: self.last_index });
         self.last_index = Index(0);
-        self.prepare_next_segment();
 
         let is_append =
             |record: &pb::Record| matches!(record.record, Some(pb::record::Record::Append(_)));
@@ -238,31 +217,10 @@ impl Writer {
         self.append(encode_frame(&encode_last(self.durable), &pb::Records { records }))
     }
 
-    fn append(&mut self, mut frame: Vec<u8>) -> anyhow::Result<()> {
-        self.frame_number += 1;
-        self.current.header.seal(self.current.end, self.frame_number, &mut frame);
-        self.current.append(&frame).map_err(|error| {
-            let name = segment::name(self.current.sequence);
-            self.directory.io_error(&format!("write {name}"), &error)
-        })?;
+    fn append(&mut self, frame: Vec<u8>) -> anyhow::Result<()> {
+        self.wal.append(frame)?;
         self.durable = self.log.last();
         Ok(())
-    }
-
-    /// Returns a function that creates a segment of twice the current size.
-    fn segment_creator(&self, sequence: u64) -> impl FnOnce() -> io::Result<Segment> + use<> {
-        let directory = self.directory.clone();
-        let origin = self.origin;
-        let size = (2 * self.current.size).clamp(segment::MIN_BYTES, MAX_BYTES);
-        move || Segment::create(&directory, origin, sequence, size, &[])
-    }
-
-    /// Creates the next segment in the background.
-    fn prepare_next_segment(&mut self) {
-        let create_segment = self.segment_creator(self.current.sequence + 1);
-        let thread = thread::Builder::new().name("raft-segment".into());
-        // Without the thread, the segment is created when it is needed.
-        self.next_segment = thread.spawn(create_segment).ok();
     }
 
     /// Writes a snapshot in the background, after the one that is being written.

@@ -13,35 +13,41 @@ use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 
 /// The size of a frame before its payload.
-pub(super) const FRAME_HEADER: usize = 20;
+pub const FRAME_HEADER: usize = 20;
 /// Frames start at multiples of this.
-pub(super) const ALIGNMENT: usize = 4;
+pub const ALIGNMENT: usize = 4;
 /// The most bytes that are allocated for a frame before they are read.
 const RESERVE_LIMIT: usize = 4 << 20;
 /// A segment is padded with megabytes of zeros, so they are written and compared in blocks.
-pub(super) static ZEROS: [u8; 8 << 10] = [0; _];
+pub(crate) static ZEROS: [u8; 8 << 10] = [0; _];
 
 /// The node that wrote a file, and the identity of its directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Origin {
-    pub(super) node: u64,
-    pub(super) identity: u64,
+pub struct Origin {
+    /// The node's id.
+    pub node: u64,
+    /// A random number, chosen when the directory was created.
+    pub identity: u64,
 }
 
 /// The header of a file. The name distinguishes files of the same kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Header {
-    pub(super) kind: [u8; 8],
-    pub(super) origin: Origin,
-    pub(super) name: [u64; 2],
+pub struct Header {
+    /// The kind of file.
+    pub kind: [u8; 8],
+    /// Who wrote it.
+    pub origin: Origin,
+    /// The numbers in the file's name.
+    pub name: [u64; 2],
 }
 
 impl Header {
     /// The size of a header. The first frame follows it.
-    pub(super) const LENGTH: usize = 48;
+    pub const LENGTH: usize = 48;
     const FORMAT: u32 = 1;
 
-    pub(super) fn encode(&self) -> [u8; Self::LENGTH] {
+    /// Returns the first bytes of the file.
+    pub fn encode(&self) -> [u8; Self::LENGTH] {
         let mut bytes = [0; Self::LENGTH];
         bytes[..8].copy_from_slice(&self.kind);
         bytes[8..12].copy_from_slice(&Self::FORMAT.to_le_bytes());
@@ -54,7 +60,8 @@ impl Header {
         bytes
     }
 
-    pub(super) fn decode(kind: [u8; 8], bytes: &[u8]) -> anyhow::Result<Self> {
+    /// Reads the first bytes of a file, which must be of this kind.
+    pub fn decode(kind: [u8; 8], bytes: &[u8]) -> anyhow::Result<Self> {
         let bytes = bytes.get(..Self::LENGTH).context("its header is incomplete")?;
         if crc32c(&bytes[..44]) != u32_at(bytes, 44) {
             bail!("its header has the wrong checksum");
@@ -77,7 +84,7 @@ impl Header {
     }
 
     /// Fills in the first [`FRAME_HEADER`] bytes of a frame for this offset, and pads it.
-    pub(super) fn seal(&self, offset: u64, number: u64, frame: &mut Vec<u8>) {
+    pub fn seal(&self, offset: u64, number: u64, frame: &mut Vec<u8>) {
         let length = frame.len() - FRAME_HEADER;
         let length = u32::try_from(length).expect("a frame is smaller than 4 GiB");
         let seed = self.seed(offset);
@@ -117,11 +124,7 @@ impl Header {
 
     /// Reads the next frame of a file that is at this offset. Returns none if the frame is invalid
     /// or incomplete.
-    pub(super) fn read_frame(
-        &self,
-        file: &mut impl Read,
-        offset: usize,
-    ) -> io::Result<Option<Frame>> {
+    pub fn read_frame(&self, file: &mut impl Read, offset: usize) -> io::Result<Option<Frame>> {
         let mut bytes = Vec::new();
         file.take(FRAME_HEADER as u64).read_to_end(&mut bytes)?;
         let Some((_, range)) = self.frame_header(&bytes, offset) else { return Ok(None) };
@@ -132,7 +135,7 @@ impl Header {
     }
 
     /// Reads the frames of a file from its complete content.
-    pub(super) fn scan(&self, bytes: &Bytes) -> Scan {
+    pub(crate) fn scan(&self, bytes: &Bytes) -> Scan {
         let mut scan = Scan { frames: Vec::new(), end: Self::LENGTH, tail: Tail::Zeros };
         while let Some(frame) = self.frame(&bytes.slice(scan.end..), scan.end) {
             scan.end = frame.end;
@@ -169,23 +172,27 @@ fn last_nonzero(mut bytes: &[u8]) -> Option<usize> {
     bytes.iter().rposition(|&byte| byte != 0)
 }
 
-pub(super) struct Frame {
-    pub(super) number: u64,
-    pub(super) offset: usize,
-    pub(super) payload: Bytes,
-    pub(super) end: usize,
+/// A frame whose checksums are valid.
+pub struct Frame {
+    /// Its place in the sequence of frames, from 1.
+    pub number: u64,
+    pub(crate) offset: usize,
+    /// Its content.
+    pub payload: Bytes,
+    /// The offset of the next frame.
+    pub end: usize,
 }
 
-pub(super) struct Scan {
+pub(crate) struct Scan {
     /// The frames before the first invalid one.
-    pub(super) frames: Vec<Frame>,
-    pub(super) end: usize,
-    pub(super) tail: Tail,
+    pub(crate) frames: Vec<Frame>,
+    pub(crate) end: usize,
+    pub(crate) tail: Tail,
 }
 
 /// The bytes after the last valid frame.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Tail {
+pub(crate) enum Tail {
     /// Only zeros, which later frames overwrite.
     Zeros,
     /// An incomplete frame at the end of the data.
@@ -201,6 +208,71 @@ fn u32_at(bytes: &[u8], offset: usize) -> u32 {
     u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("the slice has four bytes"))
 }
 
-pub(super) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
+/// Reads a little-endian number.
+pub fn u64_at(bytes: &[u8], offset: usize) -> u64 {
     u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("the slice has eight bytes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::segment;
+
+    const ORIGIN: Origin = Origin { node: 2, identity: 77 };
+    const FRAMES: usize = 12;
+
+    /// A segment, and the end of each frame.
+    fn segment() -> (Header, Vec<u8>, Vec<usize>) {
+        let header = segment::header(ORIGIN, 1);
+        let mut bytes = header.encode().to_vec();
+        let mut ends = Vec::new();
+        for number in 1..=FRAMES as u64 {
+            let mut frame = vec![0; FRAME_HEADER];
+            // The length varies, so that some frames need padding.
+            frame.resize(FRAME_HEADER + number as usize, 7);
+            header.seal(bytes.len() as u64, number, &mut frame);
+            bytes.extend_from_slice(&frame);
+            ends.push(bytes.len());
+        }
+        bytes.resize(bytes.len() + 300, 0);
+        (header, bytes, ends)
+    }
+
+    fn scan(header: &Header, bytes: Vec<u8>) -> Scan {
+        header.scan(&Bytes::from(bytes))
+    }
+
+    #[test]
+    fn flipped_bit_before_the_last_frame_is_detected() {
+        let (header, bytes, ends) = segment();
+        for at in Header::LENGTH..ends[FRAMES - 2] {
+            for bit in 0..8 {
+                let mut flipped = bytes.clone();
+                flipped[at] ^= 1 << bit;
+                assert_eq!(scan(&header, flipped).tail, Tail::Damaged, "bit {bit} of byte {at}");
+            }
+        }
+        for at in 0..Header::LENGTH {
+            for bit in 0..8 {
+                let mut flipped = bytes.clone();
+                flipped[at] ^= 1 << bit;
+                assert!(Header::decode(header.kind, &flipped).is_err(), "bit {bit} of byte {at}");
+            }
+        }
+    }
+
+    #[test]
+    fn frame_of_another_file_or_offset_is_invalid() {
+        let (header, bytes, ends) = segment();
+        for other in
+            [segment::header(ORIGIN, 2), segment::header(Origin { identity: 78, ..ORIGIN }, 1)]
+        {
+            let read = scan(&other, bytes.clone());
+            assert!(read.frames.is_empty() && matches!(read.tail, Tail::Torn { .. }));
+        }
+        // The second frame is repeated in place of the third.
+        let mut moved = bytes[..ends[1]].to_vec();
+        moved.extend_from_slice(&bytes[ends[0]..ends[1]]);
+        assert_eq!(scan(&header, moved).frames.len(), 2);
+    }
 }

@@ -9,28 +9,28 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use chassis::disk::File;
 
-use super::directory::Directory;
-use super::frame::{ALIGNMENT, Header, Origin, ZEROS};
+use crate::directory::Directory;
+use crate::frame::{ALIGNMENT, Header, Origin, ZEROS};
 
 const KIND: [u8; 8] = *b"ENSRLOG\0";
 /// The size of the first segment, small for a fast start.
-pub(super) const MIN_BYTES: u64 = 256 << 10;
+pub(crate) const MIN_BYTES: u64 = 256 << 10;
 /// The largest size, which segments reach by doubling.
-pub(super) const MAX_BYTES: u64 = 8 << 20;
+pub(crate) const MAX_BYTES: u64 = 8 << 20;
 
 /// A segment that is open for writing.
 #[derive(Debug)]
-pub(super) struct Segment {
-    pub(super) sequence: u64,
-    pub(super) header: Header,
-    pub(super) file: File,
-    pub(super) size: u64,
-    pub(super) end: u64,
+pub(crate) struct Segment {
+    pub(crate) sequence: u64,
+    pub(crate) header: Header,
+    pub(crate) file: File,
+    pub(crate) size: u64,
+    pub(crate) end: u64,
 }
 
 impl Segment {
     /// Creates a segment with this first frame, which may be empty.
-    pub(super) fn create(
+    pub(crate) fn create(
         directory: &Directory,
         origin: Origin,
         sequence: u64,
@@ -54,7 +54,7 @@ impl Segment {
     /// does not fix that. After a failed sync, Linux keeps the pages but marks them as clean
     /// (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020). The next reboot
     /// would then leave a hole in front of acknowledged frames, so we write every page again.
-    pub(super) fn open(directory: &Directory, header: Header, valid: &[u8]) -> io::Result<Self> {
+    pub(crate) fn open(directory: &Directory, header: Header, valid: &[u8]) -> io::Result<Self> {
         let sequence = header.name[0];
         let path = directory.path.join(name(sequence));
         let file = OpenOptions::new().read(true).write(true).open(path)?;
@@ -67,11 +67,11 @@ impl Segment {
         Ok(Self { sequence, header, file, size, end })
     }
 
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
         self.end + bytes.next_multiple_of(ALIGNMENT) as u64 <= self.size
     }
 
-    pub(super) fn append(&mut self, frame: &[u8]) -> io::Result<()> {
+    pub(crate) fn append(&mut self, frame: &[u8]) -> io::Result<()> {
         self.file.write_all_at(frame, self.end)?;
         self.file.sync_data()?;
         self.end += frame.len() as u64;
@@ -80,21 +80,32 @@ impl Segment {
     }
 }
 
-pub(super) fn header(origin: Origin, sequence: u64) -> Header {
+/// The header of the segment with this sequence number.
+pub fn header(origin: Origin, sequence: u64) -> Header {
     Header { kind: KIND, origin, name: [sequence, 0] }
 }
 
-pub(super) fn name(sequence: u64) -> String {
+/// A segment's file name.
+pub fn name(sequence: u64) -> String {
     format!("log-{sequence:020}")
 }
 
-pub(super) fn sequence(name: &str) -> Option<u64> {
+/// The sequence number in a segment's file name.
+pub fn sequence(name: &str) -> Option<u64> {
     let sequence = name.strip_prefix("log-")?.parse().ok()?;
     // A file such as `log-2` belongs to the user.
     (self::name(sequence) == name).then_some(sequence)
 }
 
-pub(super) fn read(directory: &Directory, sequence: u64) -> anyhow::Result<(Header, Bytes)> {
+/// The sequence numbers of a directory's segments, in order.
+pub(crate) fn list(directory: &Directory) -> anyhow::Result<Vec<u64>> {
+    let names = directory.names().map_err(|error| directory.io_error("list the log", &error))?;
+    let mut sequences: Vec<_> = names.iter().filter_map(|name| sequence(name)).collect();
+    sequences.sort_unstable();
+    Ok(sequences)
+}
+
+pub(crate) fn read(directory: &Directory, sequence: u64) -> anyhow::Result<(Header, Bytes)> {
     let name = name(sequence);
     let bytes = fs::read(directory.path.join(&name));
     let bytes = bytes.map_err(|error| directory.io_error(&format!("read {name}"), &error))?;

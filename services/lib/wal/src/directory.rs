@@ -12,42 +12,56 @@ use chassis::platform::OpenOptionsExt as _;
 const UNFINISHED_SUFFIX: &str = ".new";
 const LOCK_FILE: &str = "LOCK";
 
+/// What a system's errors tell the user to do.
+#[derive(Clone, Copy, Debug)]
+pub struct Advice {
+    /// The variable that selects the directory.
+    pub setting: &'static str,
+    /// How to replace a node whose files are damaged.
+    pub replacement: &'static str,
+}
+
 /// A data directory, locked until this is dropped.
 #[derive(Debug)]
-pub(super) struct Directory {
-    pub(super) path: PathBuf,
+pub struct Directory {
+    /// Where it is.
+    pub path: PathBuf,
     /// Renames files, and makes the list of files durable.
     entries: disk::Directory,
+    advice: Advice,
     _lock: disk::FileLock,
 }
 
 impl Directory {
-    pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
+    /// Opens or creates a directory, and locks it.
+    pub fn open(path: &Path, advice: Advice) -> anyhow::Result<Self> {
         let failed = || format!("cannot open data directory {}", path.display());
         let entries = disk::Directory::create(path).with_context(failed)?;
         let lock = disk::FileLock::try_acquire(&path.join(LOCK_FILE)).with_context(failed)?;
         let Some(lock) = lock else {
             bail!(
-                "another process is using data directory {}; stop that process, or set \
-                 RAFT_DIRECTORY to another directory",
-                path.display()
+                "another process is using data directory {}; stop that process, or set {} to \
+                 another directory",
+                path.display(),
+                advice.setting
             );
         };
-        Ok(Self { path: path.to_owned(), entries, _lock: lock })
+        Ok(Self { path: path.to_owned(), entries, advice, _lock: lock })
     }
 
-    pub(super) fn sync(&self) -> io::Result<()> {
+    pub(crate) fn sync(&self) -> io::Result<()> {
         self.entries.sync()
     }
 
-    pub(super) fn names(&self) -> io::Result<Vec<String>> {
+    /// The names of its files.
+    pub fn names(&self) -> io::Result<Vec<String>> {
         let names = fs::read_dir(&self.path)?.map(|entry| Ok(entry?.file_name().into_string()));
         // Files of this program have UTF-8 names.
         names.filter_map(|name| name.map(Result::ok).transpose()).collect()
     }
 
     /// Removes the files that [`Self::create`] did not finish. Other files belong to the user.
-    pub(super) fn clear_unfinished(&self, is_data_file: fn(&str) -> bool) -> io::Result<()> {
+    pub fn clear_unfinished(&self, is_data_file: fn(&str) -> bool) -> io::Result<()> {
         for name in self.names()? {
             if name.strip_suffix(UNFINISHED_SUFFIX).is_some_and(is_data_file) {
                 self.remove(&name)?;
@@ -56,7 +70,8 @@ impl Directory {
         Ok(())
     }
 
-    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
+    /// Removes a file, if it exists.
+    pub fn remove(&self, name: &str) -> io::Result<()> {
         match fs::remove_file(self.path.join(name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             outcome => outcome,
@@ -64,7 +79,7 @@ impl Directory {
     }
 
     /// Creates a file atomically: it gets its name only when its content is durable.
-    pub(super) fn create(
+    pub fn create(
         &self,
         name: &str,
         fill: impl FnOnce(&mut disk::File) -> io::Result<()>,
@@ -90,7 +105,7 @@ impl Directory {
     }
 
     /// An error about a failed operation, with the directory, the reason and the remedy.
-    pub(super) fn io_error(&self, operation: &str, error: &io::Error) -> anyhow::Error {
+    pub fn io_error(&self, operation: &str, error: &io::Error) -> anyhow::Error {
         let full = [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::FileTooLarge];
         let remedy = if full.contains(&error.kind()) {
             "free space or raise the limit, then restart the node; no acknowledged data is lost"
@@ -101,11 +116,11 @@ impl Directory {
     }
 
     /// An error about a damaged file.
-    pub(super) fn damage_error(&self, name: &str, reason: impl Display) -> anyhow::Error {
+    pub fn damage_error(&self, name: &str, reason: impl Display) -> anyhow::Error {
         anyhow!(
-            "cannot use {}: {reason:#}; this node's state is damaged, so if the other nodes have \
-             the data, remove this member and add it again with an empty directory",
-            self.path.join(name).display()
+            "cannot use {}: {reason:#}; this node's state is damaged, so {}",
+            self.path.join(name).display(),
+            self.advice.replacement
         )
     }
 }
