@@ -5,6 +5,7 @@
 //! | `LOCK` | locked while a process uses the directory |
 //! | `meta` | the cluster, node and initial members, and the directory's and peers' identities |
 //! | `log-…` | a segment of the log: frames of records, each made durable with one sync |
+//! | `watermark` | how far the log has been synced, which reveals damage to its end |
 //! | `snapshot-…` | the store and the members after some entry |
 //! | `….new` | an unfinished file, which is removed at the next start |
 //!
@@ -13,11 +14,6 @@
 //! order. A file gets its name only once it is durable. The log refers to a snapshot only once the
 //! snapshot's file exists. Entries are removed only once the log refers to a snapshot that covers
 //! them.
-//!
-//! All writes go through [`chassis::disk`], so that the `power-loss` fault reveals a missing sync.
-//!
-//! The storage cannot detect a disk that loses synced data at the end of the log, because a damaged
-//! last frame looks like an unfinished write.
 
 pub(crate) mod fuzz;
 mod meta;
@@ -33,7 +29,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
 use protocol::NodeId;
 use raft_protocol::Index;
 use raft_store::replicated::Record;
@@ -49,8 +45,9 @@ use self::writer::{Job, Progress, Reply, Writer};
 const JOBS_LIMIT: usize = 64;
 const ADVICE: Advice = Advice {
     setting: "RAFT_DIRECTORY",
-    replacement: "if the other nodes have the data, remove this member and add it again with an \
-                  empty directory",
+    replacement: "remove this member with `ensemble raft member remove ID` and start it with an \
+                  empty directory; if no other node has the data, see `ensemble raft recover \
+                  --help`",
 };
 
 /// The owner of a data directory.
@@ -64,10 +61,16 @@ pub struct Owner {
     pub initial_members: BTreeSet<NodeId>,
 }
 
+/// Why a directory is opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Restart,
+    /// An operator has chosen to continue with whatever the log still has.
+    Recovery,
+}
+
 /// The data directory of one node. Only one process can use it at a time.
 pub struct Storage {
-    /// The size of the incomplete write that was truncated when it was opened.
-    torn_bytes: u64,
     identity: u64,
     meta: Mutex<Meta>,
     jobs: mpsc::Sender<Job>,
@@ -95,21 +98,32 @@ impl Storage {
             None => initialize(&directory, owner)?,
         };
         meta.check_owner(&directory, owner)?;
-        Self::load(directory, meta)
+        Self::load(directory, meta, Purpose::Restart)
     }
 
     /// Reads the log and the snapshot, and starts the writer.
-    fn load(directory: Directory, mut meta: Meta) -> anyhow::Result<(Self, Vec<Record>)> {
+    fn load(
+        directory: Directory,
+        mut meta: Meta,
+        purpose: Purpose,
+    ) -> anyhow::Result<(Self, Vec<Record>)> {
         let directory = Arc::new(directory);
         let failed = |error| directory.io_error("clean up unfinished work", &error);
         directory.clear_unfinished(is_data_file).map_err(failed)?;
         let origin = Origin { node: meta.node.0, identity: meta.identity };
-        let (mut state, replay) = replay::read(&directory, origin)?;
-        let torn_bytes = replay.torn_bytes();
+        let (mut state, mut replay) = replay::read(&directory, origin)?;
         let records = recovered_records(&directory, origin, &state)?;
+        if purpose == Purpose::Recovery && replay.accept_loss() {
+            meta.has_lost_writes = true;
+            meta.write(&directory).map_err(failed)?;
+        }
         let wal = replay.into_log()?;
-        remove_obsolete_files(&directory, &mut state)?;
         recovery::resolve(&directory, &mut meta, state.snapshot).map_err(failed)?;
+        if purpose == Purpose::Restart && meta.has_lost_writes {
+            let path = directory.path.display();
+            bail!("the recovery of {path} was interrupted; run `ensemble raft recover` again");
+        }
+        remove_obsolete_files(&directory, &mut state)?;
 
         let snapshot = state.snapshot.index;
         let (progress_sender, progress) = watch::channel(Progress { snapshot, failure: None });
@@ -118,7 +132,7 @@ impl Storage {
         let thread = thread::Builder::new().name("raft-storage".into());
         thread.spawn(move || writer.run(job_receiver)).context("cannot start the writer thread")?;
         let identity = meta.recovered_identity.unwrap_or(meta.identity);
-        let storage = Self { torn_bytes, identity, meta: Mutex::new(meta), jobs, progress };
+        let storage = Self { identity, meta: Mutex::new(meta), jobs, progress };
         Ok((storage, records))
     }
 

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `log.rs` | creates a log, and appends to it |
 //! | `replay.rs` | reads a log after a restart, and tells an interrupted write from damage |
+//! | `watermark.rs` | reveals that the log has lost its end |
 //! | `segment.rs`, `frame.rs` | the log's files, and the checksummed frames inside them |
 //! | `directory.rs` | the locked data directory, and the errors that involve it |
 
@@ -17,6 +18,7 @@ pub mod frame;
 mod log;
 mod replay;
 pub mod segment;
+mod watermark;
 
 pub use self::directory::{Advice, Directory};
 pub use self::frame::Origin;

@@ -6,6 +6,7 @@ use std::thread::{self, JoinHandle};
 
 use crate::frame::{FRAME_HEADER, Header};
 use crate::segment::{self, MAX_BYTES, MIN_BYTES, Segment};
+use crate::watermark::{self, Watermark};
 use crate::{Directory, Origin};
 
 /// A log that is open for writing. After an error, the disk's state is unknown, so the owner must
@@ -14,6 +15,7 @@ use crate::{Directory, Origin};
 pub struct Log {
     directory: Arc<Directory>,
     frame_number: u64,
+    watermark: Watermark,
     current: Segment,
     next_segment: Option<JoinHandle<io::Result<Segment>>>,
 }
@@ -34,13 +36,19 @@ impl Log {
     /// Creates a log whose first frame has this payload, which must not be empty.
     pub fn create(directory: &Directory, origin: Origin, payload: &[u8]) -> anyhow::Result<()> {
         let failed = |error| directory.io_error("create the log", &error);
+        directory.remove(watermark::NAME).map_err(failed)?;
         let mut frame = [&[0; FRAME_HEADER], payload].concat();
         segment::header(origin, 1).seal(Header::LENGTH as u64, 1, &mut frame);
         Segment::create(directory, origin, 1, MIN_BYTES, &frame).map(drop).map_err(failed)
     }
 
-    pub(crate) fn new(directory: Arc<Directory>, current: Segment, frame_number: u64) -> Self {
-        let mut log = Self { directory, frame_number, current, next_segment: None };
+    pub(crate) fn new(
+        directory: Arc<Directory>,
+        current: Segment,
+        frame_number: u64,
+        watermark: Watermark,
+    ) -> Self {
+        let mut log = Self { directory, frame_number, watermark, current, next_segment: None };
         log.prepare_next_segment();
         log
     }
@@ -63,7 +71,9 @@ impl Log {
         self.current.append(&frame).map_err(|error| {
             let name = segment::name(self.current.sequence);
             self.directory.io_error(&format!("write {name}"), &error)
-        })
+        })?;
+        let advanced = self.watermark.advance(self.frame_number);
+        advanced.map_err(|error| self.directory.io_error("write the watermark", &error))
     }
 
     /// Makes the next frame the first one of a new segment.

@@ -1,7 +1,7 @@
 //! Reads a log from the beginning.
 //!
-//! An incomplete frame at the very end means that a crash interrupted a write. That write was never
-//! acknowledged, so the frame is discarded. Any other mismatch is reported as damage.
+//! An incomplete frame at the very end, above the watermark, means that a crash interrupted a
+//! write. It was never acknowledged, so the frame is discarded. Any other mismatch is damage.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use crate::frame::{Header, Tail};
 use crate::segment::{self, Segment};
+use crate::watermark::{self, Watermark};
 use crate::{Directory, Log, Origin};
 
 /// Where a frame is.
@@ -30,6 +31,8 @@ pub struct Replay {
     directory: Arc<Directory>,
     origin: Origin,
     frame_number: u64,
+    /// `None` if its file is damaged.
+    watermark: Option<u64>,
     /// The last segment with frames, and its content up to the end of the last one.
     current: Option<(Header, Bytes)>,
     /// Earlier segments, whose removal was interrupted.
@@ -65,39 +68,61 @@ impl Replay {
             return Err(directory.damage_error(&segment::name(1), "it is missing"));
         }
         let unused = Vec::new();
-        let mut replay =
-            Self { directory, origin, frame_number: 0, current: None, stale, unused, torn: None };
+        let mut replay = Self {
+            directory,
+            origin,
+            frame_number: 0,
+            watermark: None,
+            current: None,
+            stale,
+            unused,
+            torn: None,
+        };
         for sequence in sequences {
             replay.read_segment(sequence, apply)?;
         }
+        replay.watermark = Watermark::read(&replay.directory, origin)?;
         Ok(replay)
     }
 
-    /// The size of the incomplete frame at the end of the log, in bytes.
-    pub fn torn_bytes(&self) -> u64 {
-        self.torn.map_or(0, |torn| torn.until - torn.from as u64)
+    /// Accepts that the log may have lost its end, and returns whether that is the case. Only
+    /// an operator can decide this, because the lost frames may have been acknowledged.
+    pub fn accept_loss(&mut self) -> bool {
+        self.watermark.replace(0).is_none_or(|watermark| self.frame_number < watermark)
     }
 
     /// Truncates an incomplete frame, removes unneeded segments, and opens the log for writing.
     ///
     /// # Errors
     ///
-    /// The disk fails.
+    /// The log has lost frames that were durable, or the disk fails.
     pub fn into_log(self) -> anyhow::Result<Log> {
         let (header, valid) = self.current.as_ref().expect("the first segment has a frame");
+        let Some(watermark) = self.watermark else {
+            return Err(self.directory.damage_error(watermark::NAME, "it has the wrong checksum"));
+        };
+        if self.frame_number < watermark {
+            let reason = format!(
+                "the log is intact only up to frame {}, but {watermark} frames were written",
+                self.frame_number
+            );
+            return Err(self.directory.damage_error(&segment::name(header.name[0]), reason));
+        }
         let failed = |error| self.directory.io_error("open the log", &error);
         let current = Segment::open(&self.directory, *header, valid).map_err(failed)?;
-        if self.torn.is_some() {
+        if let Some(TornFrame { from, until, .. }) = self.torn {
             tracing::warn!(
-                bytes = self.torn_bytes(), directory = %self.directory.path.display(),
+                bytes = until - from as u64, directory = %self.directory.path.display(),
                 "truncated an incomplete write at the end of the log"
             );
         }
         for &sequence in self.unused.iter().rev().chain(&self.stale) {
             self.directory.remove(&segment::name(sequence)).map_err(failed)?;
         }
-        self.directory.sync().map_err(failed)?;
-        Ok(Log::new(self.directory, current, self.frame_number))
+        // This also makes the removals durable.
+        let watermark =
+            Watermark::create(&self.directory, self.origin, self.frame_number).map_err(failed)?;
+        Ok(Log::new(self.directory, current, self.frame_number, watermark))
     }
 
     fn read_segment(&mut self, sequence: u64, apply: Apply<'_>) -> anyhow::Result<()> {

@@ -29,6 +29,10 @@ pub(super) struct Meta {
     /// The last entry of the snapshot that a recovery was about to install.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) pending_recovery: Option<EntryId>,
+    /// Whether an unfinished recovery has dropped the damaged end of the log. The node must not
+    /// vote in its old cluster again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_lost_writes: bool,
     pub(super) initial_members: BTreeSet<NodeId>,
     pub(super) peers: BTreeMap<NodeId, u64>,
     /// Whether this node may form a new cluster; none until that is decided.
@@ -47,6 +51,7 @@ impl Meta {
             identity: chassis::seed(),
             recovered_identity: None,
             pending_recovery: None,
+            has_lost_writes: false,
             initial_members: owner.initial_members.clone(),
             peers: BTreeMap::new(),
             bootstrap: None,

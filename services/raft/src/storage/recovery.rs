@@ -22,7 +22,7 @@ use rand::rngs::StdRng;
 use wal::Directory;
 
 use super::meta::{self, Meta};
-use super::{ADVICE, Storage};
+use super::{ADVICE, Purpose, Storage};
 
 /// The address of a node whose log does not name it. The node replaces it with the address in its
 /// settings.
@@ -37,8 +37,8 @@ pub struct Recovered {
     pub revision: i64,
     /// The number of keys.
     pub keys: u64,
-    /// The size of an incomplete or damaged write at the end of the log, which was dropped.
-    pub dropped_bytes: u64,
+    /// Whether the end of the log was damaged, and has been dropped.
+    pub has_lost_writes: bool,
 }
 
 /// Makes the stopped node of this directory the only member of its cluster.
@@ -67,7 +67,7 @@ fn read_whole_log(path: &Path) -> anyhow::Result<(Storage, NodeId, Term, Snapsho
     let directory = Directory::open(path, ADVICE)?;
     let meta = Meta::read(&directory)?.ok_or_else(|| no_data(path))?;
     let node = meta.node;
-    let (storage, records) = Storage::load(directory, meta)
+    let (storage, records) = Storage::load(directory, meta, Purpose::Recovery)
         .context("this directory cannot be recovered; use another survivor, or restore a backup")?;
     let random = StdRng::seed_from_u64(0);
     let raft: Raft = Raft::new(Config::new(node), Configuration::default(), records, random);
@@ -85,7 +85,7 @@ async fn replace_log(
         node,
         revision: state.revision(),
         keys: state.summary().keys,
-        dropped_bytes: storage.torn_bytes,
+        has_lost_writes: storage.meta.lock().await.has_lost_writes,
     };
     let known = configuration.members.get(&node).map(|member| member.address.clone());
     let address = known.unwrap_or_else(|| UNKNOWN_ADDRESS.into());
@@ -105,6 +105,7 @@ pub(super) fn resolve(directory: &Directory, meta: &mut Meta, snapshot: EntryId)
     let Some(expected) = meta.pending_recovery.take() else { return Ok(()) };
     if snapshot == expected {
         meta.recovered_identity = Some(chassis::seed());
+        meta.has_lost_writes = false;
         meta.peers.clear();
         meta.announced_address = None;
     }

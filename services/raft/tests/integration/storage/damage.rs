@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use raft::storage::{Storage, recover};
 use raft_protocol::Index;
 use raft_store::replicated::Record;
 
-use super::model::{append, copy, files, open_error, reopen, snapshot, store, written};
+use super::model::{append, copy, files, open_error, owner, reopen, snapshot, store, written};
 
 fn copy_with_change(
     original: &Path,
@@ -84,6 +85,34 @@ async fn missing_segment_is_rejected() {
         let error = open_error(directory.path());
         assert!(error.contains("remove this member"), "{error}");
     }
+}
+
+#[tokio::test]
+async fn damaged_end_of_the_log_is_rejected_until_an_operator_recovers_it() {
+    let original = tempfile::tempdir().unwrap();
+    store(original.path(), (1..=9).map(|index| append(index, b"value"))).await;
+    let log = &files(original.path(), "log-")[0];
+    let end = written(log);
+    let flipped = copy_with_change(original.path(), log, |bytes| bytes[end - 8] ^= 1);
+    let cut = copy_with_change(original.path(), log, |bytes| bytes.truncate(end / 2));
+    let zeroed = copy_with_change(original.path(), log, |bytes| bytes[end / 2..].fill(0));
+    for directory in [flipped, cut, zeroed] {
+        // The first attempt must not destroy the evidence.
+        assert_rejected(directory.path(), log, end);
+        assert_rejected(directory.path(), log, end);
+        let recovered = recover(directory.path()).await.unwrap();
+        assert!(recovered.has_lost_writes && (1..9).contains(&recovered.keys), "{recovered:?}");
+        Storage::open(directory.path(), &owner()).unwrap().0.close().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn log_without_its_last_segments_is_rejected() {
+    let directory = tempfile::tempdir().unwrap();
+    fill(directory.path()).await;
+    let segments = files(directory.path(), "log-");
+    segments[1..].iter().for_each(|path| fs::remove_file(path).unwrap());
+    assert_rejected(directory.path(), &segments[0], 0);
 }
 
 #[tokio::test]

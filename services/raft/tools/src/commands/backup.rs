@@ -312,13 +312,10 @@ impl Restore {
 }
 
 pub(super) async fn recover(session: &Session, directory: &Path) -> Result<(), Failure> {
-    let Recovered { node, revision, keys, dropped_bytes } =
+    let Recovered { node, revision, keys, has_lost_writes } =
         storage::recover(session.local_path(directory)?).await?;
-    if dropped_bytes > 0 {
-        let warning = format!(
-            "the last {dropped_bytes} bytes of the log were incomplete or damaged and have been \
-             dropped; this is normal after a crash, but otherwise they held acknowledged writes"
-        );
+    if has_lost_writes {
+        let warning = "the end of the log was damaged, so the latest writes may be lost";
         session.progress(warning).await;
     }
     let node = node.0;

@@ -9,7 +9,7 @@ pub(super) const LIMITS: &[(&str, &str)] = &[
     ("raft/transactions", "Limited to 128 operations and 1.5 MiB; excludes --stale reads"),
     (
         "raft/durability",
-        "A majority of the voters must keep their disks, and a disk must keep what it has synced",
+        "A majority of the voters must keep their disks, and none may return to an older state",
     ),
     (
         "raft/progress",
@@ -39,8 +39,8 @@ pub(super) const LIMITS: &[(&str, &str)] = &[
         "Members change one at a time; a partitioned node lists the members that it last knew",
     ),
     ("raft/rejoin", "The node must be running, and a majority of the voters must be connected"),
-    ("raft/election-safety", "A node that has lost its disk must be removed and added again"),
-    ("raft/one-vote", "The node must keep its disk"),
+    ("raft/election-safety", "No disk may return to an older state"),
+    ("raft/one-vote", "Its disk must not return to an older state"),
     ("raft/monotonic", "After a restart, both indexes start again from the snapshot"),
     ("raft/index-order", "None"),
     (
