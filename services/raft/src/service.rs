@@ -6,6 +6,7 @@
 //! | `store.rs` | how a request reaches the store; sessions |
 //! | `cluster.rs`, `backup.rs` | a node's status, snapshots, backup and restore |
 //! | `peers.rs` | the links to the other members, and when a blank node may vote |
+//! | `founders.rs` | how nodes with the data of another store are kept out |
 //! | `catch_up.rs` | when a restarted node may serve its own copy again |
 //! | `slow_disk.rs` | how a stalled disk is detected |
 //! | `traces.rs` | how a command is traced from the leader to the other members |
@@ -19,6 +20,7 @@ mod cluster;
 mod compat;
 mod error;
 mod etcd;
+mod founders;
 mod lab;
 pub(crate) mod metrics;
 mod peer;
@@ -381,7 +383,9 @@ impl Service {
 
 impl EffectHandler<Raft> for Service {
     fn receive(&mut self, from: NodeId, message: &mut Message) -> bool {
-        let Err(error) = wire::check_storable(message) else { return true };
+        let Err(error) = wire::check_storable(message) else {
+            return self.0.membership.admit(from, message);
+        };
         tracing::warn!(from = from.0, %error, "ignored an invalid message");
         false
     }
@@ -411,7 +415,7 @@ impl EffectHandler<Raft> for Service {
     async fn persist(&mut self, records: Vec<Record>) -> anyhow::Result<()> {
         let started = Instant::now();
         if records.iter().any(|record| !matches!(record, Record::HardState(..))) {
-            self.0.membership.on_entries();
+            self.0.membership.on_entries().await?;
         }
         self.write(records).await?;
         self.0.metrics.record_sync(started.elapsed());

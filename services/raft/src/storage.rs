@@ -184,6 +184,16 @@ impl Storage {
         self.update_meta(|meta| meta.peers.retain(|peer, _| members.contains(peer))).await
     }
 
+    /// The identities of the directories that formed this node's cluster, if they are recorded.
+    pub(crate) async fn founders(&self) -> BTreeSet<u64> {
+        self.meta.lock().await.founders.clone()
+    }
+
+    /// Durably records which cluster this directory belongs to.
+    pub(crate) async fn set_founders(&self, founders: BTreeSet<u64>) -> anyhow::Result<()> {
+        self.update_meta(|meta| meta.founders = founders).await
+    }
+
     /// Whether this node may form a new cluster, if [`Self::set_bootstrap`] has recorded it.
     pub async fn bootstrap(&self) -> Option<bool> {
         self.meta.lock().await.bootstrap

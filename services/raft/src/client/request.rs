@@ -138,6 +138,7 @@ requests! {
     MaintenanceClient.move_leader(etcd::MoveLeaderRequest) -> etcd::MoveLeaderResponse, |_| false;
     MaintenanceClient.snapshot(etcd::SnapshotRequest) -> Streaming<etcd::SnapshotResponse>,
         |_| true;
+    MaintenanceClient.hash_kv(etcd::HashKvRequest) -> etcd::HashKvResponse, |_| true;
     MaintenanceClient.status(etcd::StatusRequest) -> etcd::StatusResponse, |_| true;
     MaintenanceClient.alarm(etcd::AlarmRequest) -> etcd::AlarmResponse,
         |alarm| alarm.action() == AlarmAction::Get;

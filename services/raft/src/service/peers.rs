@@ -12,7 +12,8 @@
 //! node skips the wait if a marker file in the data directory says that the cluster is new. Losing
 //! the disk also loses that file.
 //!
-//! Textbook mode has neither of these two defenses, because the paper assumes that no disk is lost.
+//! Textbook mode has neither these defenses nor those of `founders.rs`, because the paper assumes
+//! that every node keeps its own disk.
 //!
 //! **Addresses.** After a move, the log still has the old addresses. A node therefore starts with
 //! the addresses in its settings, and then uses the latest address from a handshake or a membership
@@ -29,12 +30,13 @@ use chassis::peers::{Hooks, Identity, Links, Peer, Peers, rejection};
 use chassis::{Chassis, Inbox, advice};
 use protocol::{Input, NodeId};
 use raft_protocol::{ConfChange, Configuration, Index, MemberRole};
-use raft_store::replicated::{Raft, Request};
+use raft_store::replicated::{Message, Raft, Request};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
+use super::founders::{Clusters, Founders};
 use super::store::Routing;
 use super::{Node, Service, lock};
 
@@ -70,6 +72,7 @@ struct Details {
     /// The identity that the sender has recorded for the receiver.
     your_identity: Option<u64>,
     has_log: bool,
+    founders: Founders,
     /// The addresses at which the sender has met other nodes since it started.
     addresses: BTreeMap<NodeId, String>,
 }
@@ -90,6 +93,8 @@ struct State {
     /// Committed configurations whose removed members are not forgotten yet.
     committed: Vec<Arc<Configuration>>,
     has_log: bool,
+    clusters: Clusters,
+    has_stored_founders: bool,
     /// Whether this node may vote with an empty log, or `None` while that is undecided.
     bootstraps: Option<bool>,
     /// A copy of the identities on disk.
@@ -110,6 +115,7 @@ impl Membership {
             has_log: Index(0) < last,
             bootstraps: if node.is_textbook { Some(true) } else { node.storage.bootstrap().await },
             recorded: node.storage.peer_identities().await,
+            clusters: Clusters { own: node.storage.founders().await, peers: BTreeMap::new() },
             ..State::default()
         };
         Arc::new(Self {
@@ -131,8 +137,35 @@ impl Membership {
         Peers::with_hooks(chassis, identity, inbox, LinkChecks(self.clone()))
     }
 
-    pub(super) fn on_entries(&self) {
+    /// Whether a message comes from this node's cluster.
+    pub(super) fn admit(&self, from: NodeId, message: &Message) -> bool {
+        let is_from_leader =
+            matches!(message, Message::AppendEntries(_) | Message::InstallSnapshot(_));
+        lock(&self.state).clusters.admit(from, is_from_leader)
+    }
+
+    /// Called before entries are written, so that the directory knows whose entries they are.
+    pub(super) async fn on_entries(&self) -> anyhow::Result<()> {
         lock(&self.state).has_log = true;
+        let Some(founders) = self.unstored_founders() else { return Ok(()) };
+        self.node.storage.set_founders(founders).await?;
+        lock(&self.state).has_stored_founders = true;
+        Ok(())
+    }
+
+    fn unstored_founders(&self) -> Option<Founders> {
+        let mut state = lock(&self.state);
+        if state.has_stored_founders || self.node.is_textbook {
+            return None;
+        }
+        if state.clusters.own.is_empty() {
+            let initial = &self.node.owner.initial_members;
+            let met = initial.iter().filter_map(|id| state.met.get(id).copied());
+            let met: Founders = met.chain([self.node.storage.identity()]).collect();
+            let is_founder = !initial.is_empty() && state.bootstraps != Some(false);
+            state.clusters.settle((is_founder && initial.len() < 2 * met.len()).then_some(met));
+        }
+        Some(state.clusters.own.clone()).filter(|founders| !founders.is_empty())
     }
 
     pub(super) fn on_committed(&self, configuration: Arc<Configuration>) {
@@ -218,6 +251,7 @@ impl Membership {
         let mut state = lock(&self.state);
         let members = &state.configuration.clone().members;
         state.met.insert(peer.id, details.identity);
+        state.clusters.peers.insert(peer.id, details.founders);
         state.addresses.insert(peer.id, peer.address.clone());
         state.addresses.retain(|id, _| members.contains_key(id));
         // This node's own settings take precedence over what it hears from others.
@@ -315,6 +349,7 @@ impl Hooks for LinkChecks {
             identity: node.storage.identity(),
             your_identity: state.recorded.get(&to).copied(),
             has_log: state.has_log,
+            founders: state.clusters.own.clone(),
             addresses: state.addresses.clone(),
         };
         serde_json::to_vec(&details).expect("numbers can be written").into()
@@ -352,6 +387,15 @@ impl Hooks for LinkChecks {
         }
         if is_replaced {
             return Err(rejection(CALLED_NODE_IS_NEW, other_directory(node.id)));
+        }
+        if lock(&membership.state).clusters.is_foreign(&theirs.founders) {
+            let message = format!(
+                "nodes {} and {} have the data of different stores; to move a node to another \
+                 store, start it with an empty directory",
+                node.id.0, peer.id.0
+            );
+            membership.record_rejection(peer.id, Some(&message));
+            return Err(rejection("OTHER_STORE", message));
         }
         membership.record_rejection(peer.id, None);
         membership.record_meeting(peer, theirs);

@@ -34,6 +34,9 @@ pub(super) struct Meta {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_lost_writes: bool,
     pub(super) initial_members: BTreeSet<NodeId>,
+    /// Identifies the cluster: see `service/founders.rs`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) founders: BTreeSet<u64>,
     pub(super) peers: BTreeMap<NodeId, u64>,
     /// Whether this node may form a new cluster; none until that is decided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,6 +56,7 @@ impl Meta {
             pending_recovery: None,
             has_lost_writes: false,
             initial_members: owner.initial_members.clone(),
+            founders: BTreeSet::new(),
             peers: BTreeMap::new(),
             bootstrap: None,
             announced_address: None,

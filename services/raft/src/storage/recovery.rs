@@ -104,7 +104,9 @@ async fn replace_log(
 pub(super) fn resolve(directory: &Directory, meta: &mut Meta, snapshot: EntryId) -> io::Result<()> {
     let Some(expected) = meta.pending_recovery.take() else { return Ok(()) };
     if snapshot == expected {
-        meta.recovered_identity = Some(chassis::seed());
+        let identity = chassis::seed();
+        meta.recovered_identity = Some(identity);
+        meta.founders = [identity].into();
         meta.has_lost_writes = false;
         meta.peers.clear();
         meta.announced_address = None;

@@ -2,6 +2,7 @@
 
 mod backup;
 mod backup_file;
+mod contents;
 mod items;
 mod keys;
 mod leases;
@@ -192,6 +193,7 @@ impl Run for Raft {
                 // Each of two separate clusters would pass the other checks.
                 let rows = status::rows(session, client).await;
                 status::require_one_cluster(&rows).map_err(|failure| failure.code(VIOLATED))?;
+                contents::compare(session, client, &rows).await?;
                 check.run(session, &PANEL, probe(client, &rows)).await?;
             }
             Self::Getleader => getleader(session, client).await?,

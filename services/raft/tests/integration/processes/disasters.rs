@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::MemberListRequest;
-use testing::wait::until;
+use raft::client::members;
+use testing::commands::Shell;
+use testing::wait::{until, until_logged, until_ok};
 
 use super::cluster::{RaftCluster, get, get_stale, put};
 
@@ -117,6 +119,33 @@ async fn follower_with_an_older_copy_of_its_directory_catches_up() {
     cluster.wait_for_replication().await;
     let found = cluster.client().send_to(cluster.nodes.address(follower), get_stale("k")).await;
     assert_eq!(found.unwrap().kvs[0].version, 21);
+}
+
+#[tokio::test]
+async fn nodes_of_two_stores_fail_the_check_and_reject_each_other() {
+    let mut other = grown(1, 2).await;
+    other.wait_for_replication().await;
+    let mut cluster = RaftCluster::start(1, &[]).await;
+    cluster.client().session().send(put("precious", "another value")).await.unwrap();
+    // With a node 1 in both stores, the recorded identities would already tell them apart.
+    cluster.grow(3).await;
+    cluster.remove(1).await;
+    cluster.nodes.kill(1);
+    let both = [cluster.nodes.address(3), other.nodes.address(2)].map(str::to_owned);
+    let shell = Shell::new(raft_tools::SYSTEM.commands, &both);
+    until_ok(async || match shell.run("check").await.failure {
+        Some(failure) if failure.to_string().contains("different keys") => Ok(()),
+        other => Err(anyhow::anyhow!("{other:?}")),
+    })
+    .await;
+
+    other.nodes.kill_all();
+    copy_files(&other.directory(2), &cluster.directory(2));
+    cluster.run(2);
+    cluster.status(2).await;
+    cluster.client().send(members::add(2, cluster.nodes.address(2), false)).await.unwrap();
+    until_logged(&cluster.nodes[2], "have the data of different stores").await;
+    assert!(!cluster.is_ready(2).await);
 }
 
 #[tokio::test]
