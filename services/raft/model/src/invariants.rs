@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use protocol::{Effect, NodeId};
 use raft_protocol::{
-    Config, EntryId, Index, RequestVote, RequestVoteResponse, ServerEvent, Stats, Term,
+    Config, EntryId, Index, RequestVote, RequestVoteResponse, ServerEvent, StateMachine as _,
+    Stats, Term,
 };
 use raft_store::replicated::{Entry, Message, Notification, Payload, Raft, Record};
 use simulator::{
@@ -253,7 +254,7 @@ impl Invariants {
             self.check_message(*from, node, message)?;
         }
         let stats = raft.stats();
-        check_limits(node, stats, config)?;
+        check_limits(node, raft, config)?;
         let Some(memory) = self.memories.get_mut(&node) else { return Ok(()) };
         let before = std::mem::replace(&mut memory.stats, stats);
         require!(before.term <= stats.term, PERSISTENCE, "{node} returns to an earlier term");
@@ -540,14 +541,15 @@ fn check_completeness(
     Err(committed.contradicted(COMPLETENESS, reason))
 }
 
-fn check_limits(node: NodeId, stats: Stats, config: &Config) -> Result<(), Violation> {
-    let Stats { pending, uncommitted, log_bytes, .. } = stats;
+fn check_limits(node: NodeId, raft: &Raft, config: &Config) -> Result<(), Violation> {
+    let Stats { pending, uncommitted, log_bytes, .. } = raft.stats();
     // Forwarded commands, changes and reads each have the limit, and are counted together.
     let is_within = pending.iter().all(|count| *count <= 3 * config.pending_limit);
     require!(is_within, BOUNDED_MEMORY, "{node} has {pending:?} pending requests");
     let limit = config.uncommitted_bytes + ENTRY_BYTES_LIMIT;
     require!(uncommitted <= limit, BOUNDED_MEMORY, "{node} has {uncommitted} uncommitted bytes");
-    let limit = config.log_bytes + 3 * limit;
+    let catch_up_bytes = config.catch_up_bytes + raft.state().bytes() as usize;
+    let limit = config.log_bytes + catch_up_bytes + 3 * limit;
     require!(log_bytes <= limit, BOUNDED_MEMORY, "{node}'s log has {log_bytes} bytes");
     Ok(())
 }

@@ -155,6 +155,7 @@ impl Model for RaftModel {
             commit_broadcast: setup.is_on("commit_broadcast"),
             lease_reads: setup.is_on("lease_reads"),
             log_bytes: size("log_bytes"),
+            catch_up_bytes: size("log_bytes"),
             uncommitted_bytes: size("uncommitted_bytes"),
             // A message has at least one entry.
             message_bytes: if setup.is_on("batching") { size("message_bytes") } else { 1 },

@@ -84,7 +84,7 @@ const FORWARD_COMMAND: Rule =
 const FORWARD_CHANGE: Rule =
     rule!(FORWARDING, "protocol/src/additions/forwarding.rs", forward, "Ok(to) =>");
 const TAKE_SNAPSHOT: Rule =
-    rule!(SNAPSHOT, "protocol/src/snapshot.rs", compact, "self.log.compact");
+    rule!(SNAPSHOT, "protocol/src/snapshot.rs", take_snapshot, "self.write_snapshot");
 const RECEIVE_CHUNK: Rule =
     rule!(SNAPSHOT, "protocol/src/snapshot.rs", on_install_snapshot, "match incoming.receive");
 const NEXT_CHUNK: Rule =

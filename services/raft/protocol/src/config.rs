@@ -51,6 +51,9 @@ pub struct Config {
 
     /// The maximum size of the log before a snapshot, in bytes.
     pub log_bytes: usize,
+    /// For a member that is catching up, a leader's log may grow further by the size of the state
+    /// plus this many bytes.
+    pub catch_up_bytes: usize,
     /// The size of uncommitted entries, in bytes, above which commands are rejected.
     pub uncommitted_bytes: usize,
     /// The maximum size of the entries in one message, in bytes. A single entry may be larger.
@@ -100,6 +103,7 @@ impl Config {
             lease_reads: false,
             bootstraps: true,
             log_bytes: 64 << 20,
+            catch_up_bytes: 64 << 20,
             uncommitted_bytes: 16 << 20,
             message_bytes: 1 << 20,
             in_flight_bytes: 8 << 20,

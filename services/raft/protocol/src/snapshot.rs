@@ -1,6 +1,7 @@
 //! Snapshots: taking them, sending them in chunks, and installing received ones (§7, 5).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::{NodeId, Outbox};
 
@@ -16,6 +17,8 @@ use crate::{
 const MIN_LOG_BYTES: usize = 4 << 20;
 /// A snapshot keeps this fraction of the log, so that lagging members can catch up from it.
 const RETAINED_DIVISOR: usize = 4;
+/// How long a member may be silent while it writes a snapshot to its disk.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<S: StateMachine> Progress<S> {
     /// Whether the member is receiving a snapshot, or needs entries from before the log's `first`.
@@ -40,29 +43,62 @@ impl<S: StateMachine> Raft<S> {
     pub(crate) fn compact_when_due(&mut self, out: &mut Outbox<Self>) {
         let limit = usize::try_from(self.state.bytes()).unwrap_or(usize::MAX);
         let limit = limit.max(MIN_LOG_BYTES).min(self.config.log_bytes);
-        if self.log.bytes() > limit && self.can_compact() && !self.keeps_log_for_member(limit) {
-            self.compact(limit / RETAINED_DIVISOR, out);
+        if self.log.bytes() <= limit {
+            return;
+        }
+        let retained_bytes = limit / RETAINED_DIVISOR;
+        let unneeded = self.last_unneeded_entry(limit);
+        // The last snapshot may cover entries that were kept only for a member.
+        self.trim_log(limit, unneeded);
+        if limit < self.log.bytes() && self.snapshot_index <= unneeded && self.can_compact() {
+            self.take_snapshot(out);
+            self.trim_log(retained_bytes, unneeded);
         }
     }
 
-    /// Whether the log may grow to twice its limit. A member that is receiving a snapshot over a
-    /// slow link will need the entries that follow it. Without them, it would get one snapshot
-    /// after another.
-    fn keeps_log_for_member(&self, limit: usize) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+    /// The last entry that no responsive member still needs.
+    ///
+    /// While a snapshot crosses a slow link, clients may write more than the log's limit. If the
+    /// leader dropped those entries, the member would get one snapshot after another. A link that
+    /// can keep up at all carries the state faster than clients write the same amount, so the log
+    /// needs to grow by only about that much.
+    fn last_unneeded_entry(&self, limit: usize) -> Index {
+        let Role::Leader(leader) = &self.role else { return self.last_applied };
+        let excess = self.log.bytes().saturating_sub(limit + self.config.catch_up_bytes);
+        if self.state.bytes() < excess as u64 {
+            return self.last_applied;
+        }
         let timeout = *self.config.election_timeout.end();
-        let mut members = leader.progress.values();
-        self.log.bytes() <= limit.saturating_mul(2).min(self.config.log_bytes)
-            && members.any(|peer| peer.is_catching_up && self.now < peer.last_heard + timeout)
+        let is_responsive = |peer: &&Progress<S>| {
+            let patience = if peer.is_catching_up { INSTALL_TIMEOUT } else { timeout };
+            peer.is_connected && self.now < peer.last_heard + patience
+        };
+        let position = |peer: &Progress<S>| {
+            if let SendMode::Snapshot(outgoing) = &peer.mode {
+                outgoing.last.index
+            } else {
+                peer.match_index
+            }
+        };
+        let positions = leader.progress.values().filter(is_responsive).map(position);
+        // A member whose next entry is already gone needs a snapshot anyway.
+        positions
+            .filter(|index| self.log.first() <= index.next())
+            .min()
+            .unwrap_or(self.last_applied)
     }
 
-    /// Takes a snapshot and removes the log before it, except for the last `retained_bytes` bytes.
-    pub(crate) fn compact(&mut self, retained_bytes: usize, out: &mut Outbox<Self>) {
+    /// Removes entries that the snapshot covers, up to `through`, until `retained_bytes` are left.
+    pub(crate) fn trim_log(&mut self, retained_bytes: usize, through: Index) {
+        self.log.compact(retained_bytes, through.min(self.snapshot_index));
+    }
+
+    /// Takes a snapshot of the applied entries.
+    pub(crate) fn take_snapshot(&mut self, out: &mut Outbox<Self>) {
         let snapshot = self.current_snapshot();
         self.write_snapshot(snapshot, out); // background_writes.rs
         self.snapshot_index = self.last_applied;
         out.notify(Notification::Event(ServerEvent::SnapshotTaken(self.snapshot_index)));
-        self.log.compact(retained_bytes, self.last_applied);
         self.drop_old_configurations();
     }
 

@@ -103,7 +103,8 @@ impl<S: StateMachine> Raft<S> {
             }
             Request::Compact(request_id) => {
                 if self.can_compact() {
-                    self.compact(0, out);
+                    self.take_snapshot(out);
+                    self.trim_log(0, self.last_applied);
                 }
                 out.notify(Notification::Done(request_id));
             }

@@ -35,13 +35,16 @@ struct Cluster {
 
 impl Cluster {
     fn new(seed: u64, voters: u64, bootstraps: bool) -> Self {
+        Self::with_config(seed, voters, move |me| Config { bootstraps, ..Config::new(me) })
+    }
+
+    fn with_config(seed: u64, voters: u64, config: impl Fn(NodeId) -> Config + 'static) -> Self {
         let lost = Rc::new(RefCell::new(BTreeMap::<_, Range<usize>>::new()));
         let make = {
             let lost = lost.clone();
             move |me, mut records: Vec<_>, seed| {
                 records.drain(lost.borrow().get(&me).cloned().unwrap_or_default());
-                let config = Config { bootstraps, ..Config::new(me) };
-                Raft::new(config, initial_members(voters), records, StdRng::seed_from_u64(seed))
+                Raft::new(config(me), initial_members(voters), records, StdRng::seed_from_u64(seed))
             }
         };
         let mut simulator = Simulator::new(seed, (1..=voters).map(NodeId), make);

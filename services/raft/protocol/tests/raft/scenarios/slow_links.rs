@@ -1,6 +1,7 @@
 //! Bulk transfers over slow links send their data once, and make no server suspect another.
 
 use protocol::NodeId;
+use raft_protocol::Config;
 use raft_store::Operation;
 use raft_store::replicated::{Message, Request};
 use simulator::FaultProfile;
@@ -48,6 +49,21 @@ fn follower_catches_up_by_the_log_or_a_snapshot() {
         cluster.run(ms(2_000));
         cluster.assert_sent_once(4_000_000);
     }
+}
+
+#[test]
+fn one_snapshot_is_enough_although_clients_outgrow_the_log_meanwhile() {
+    let mut cluster =
+        Cluster::with_config(0, 3, |me| Config { log_bytes: 16 << 10, ..Config::new(me) });
+    let (leader, follower) = cluster.elect();
+    cluster.simulator.crash(follower);
+    cluster.run(ms(1_000));
+    (0..40).for_each(|key| cluster.put_bytes(leader, &key.to_string(), 50_000));
+    cluster.slow_down(10 * MEGABIT);
+    cluster.simulator.start(follower);
+    (0..100).for_each(|key| cluster.put_bytes(leader, &format!("later-{key}"), 10_000));
+    assert!(cluster.holders("later-98").contains(&follower));
+    cluster.assert_sent_once(2_000_000 + 2 * 1_000_000);
 }
 
 #[test]
