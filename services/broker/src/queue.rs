@@ -95,6 +95,8 @@ struct Worker {
     started: Duration,
     /// The times of its latest replies.
     replies: VecDeque<Duration>,
+    /// The value of [`Queue::turn`] when it last got a request.
+    last_turn: u64,
     /// Whether it has spent more than the stall timeout on its current request.
     is_stalled: bool,
 }
@@ -163,6 +165,8 @@ pub(crate) struct Queue {
     backlogs: BTreeMap<PeerId, Backlog>,
     waiting: BTreeMap<Bytes, ServiceQueue>,
     workers: BTreeMap<PeerId, Worker>,
+    /// Counts the assignments.
+    turn: u64,
     view: View,
     /// The latest completions, so that the console also sees requests that end between two views.
     completed: VecDeque<Completion>,
@@ -189,6 +193,7 @@ impl Queue {
             backlogs: BTreeMap::new(),
             waiting: BTreeMap::new(),
             workers: BTreeMap::new(),
+            turn: 0,
             view: View::default(),
             completed: VecDeque::new(),
             effects: Vec::new(),
@@ -392,12 +397,13 @@ impl Queue {
         }
     }
 
-    /// Assigns waiting requests to the least busy workers.
+    /// Assigns waiting requests to the least busy workers. Equally busy ones take turns.
     fn assign(&mut self, now: Duration, service: &Bytes) {
         loop {
             let workers = self.workers.iter().filter(|(_, worker)| worker.service == service);
             let available = workers.filter(|(_, worker)| worker.has_room(now));
-            let least_busy = available.min_by_key(|(_, worker)| worker.requests.len());
+            let least_busy =
+                available.min_by_key(|(_, worker)| (worker.requests.len(), worker.last_turn));
             let Some((&peer, worker)) = least_busy else { return };
             let is_idle = worker.requests.is_empty();
             let id = match self.waiting.get_mut(service).and_then(ServiceQueue::pop) {
@@ -410,6 +416,8 @@ impl Queue {
                 worker.started = now;
             }
             worker.requests.push_back(id);
+            self.turn += 1;
+            worker.last_turn = self.turn;
             let request = &self.requests[&id];
             if request.is_retried() {
                 self.events.push(format!("retries request {id} on worker {}", worker.name));
@@ -535,6 +543,16 @@ mod tests {
             queue.on_reply(START, worker, 2, Ok(frames(text)));
         }
         assert_eq!(queue.effects, [Effect::Reply(2, client(9), frames("7 is prime"))]);
+    }
+
+    #[test]
+    fn idle_workers_take_turns() {
+        let mut queue = with_workers(3);
+        for worker in [1, 2, 3, 1] {
+            let id = queue.request(START, client(9), frames("gcd 4 6"));
+            assert_eq!(take_assignments(&mut queue), [(worker, id)]);
+            queue.on_reply(START, worker, id, Ok(frames("2")));
+        }
     }
 
     #[test]

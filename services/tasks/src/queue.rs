@@ -35,6 +35,7 @@ mod postgres;
 
 use std::cmp::Reverse;
 use std::fmt::{self, Display};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chassis::status::FieldError;
@@ -69,6 +70,10 @@ const NAMES: &str = "(SELECT value ->> 0 FROM json_each($1))";
 /// The columns that [`assignment`] and [`Transaction::note_wait`] read.
 const ASSIGNMENT: &str = "id, attempt, spec, schedule, step, planned_at, traceparent, \
     CASE WHEN requeued_at = 0 THEN created_at ELSE requeued_at END AS queued_at";
+/// Counts a task's failed attempts on the worker whose name follows. An attempt that ended because
+/// its worker was busy, stopped or lost says nothing about that worker's health.
+const FAILURES_ON: &str = "SELECT count(*) FROM attempts WHERE attempts.task = tasks.id
+    AND attempts.reason NOT LIKE 'its worker %' AND attempts.worker =";
 /// A task is short if it finishes this soon after its assignment: see `master/dispatch.rs`.
 pub(crate) const SHORT_TASK_MS: i64 = 150;
 /// A worker returns a prefetched task that gets no slot within this time.
@@ -306,16 +311,21 @@ impl<'c> Transaction<'c> {
 
     /// Assigns up to `limit` tasks with this target to a worker, if its lease has not expired. With
     /// `prefetch`, only tasks that were never assigned and may run again: see `master/dispatch.rs`.
+    ///
+    /// A broken worker fails its tasks at once, so it always has free slots and would use up all
+    /// their attempts. A retry is therefore left in the queue if it has failed less often on one of
+    /// the `others`, which are the workers that could run it instead.
     pub(crate) async fn lease(
         &mut self,
         target: &str,
         session: &str,
         worker: &str,
+        others: &[Arc<str>],
         limit: usize,
         prefetch: bool,
     ) -> Result<Vec<Assignment>> {
         let condition = if prefetch { " AND attempt = 0 AND at_most_once = 0" } else { "" };
-        self.lease_matching(target, condition, session, worker, limit).await
+        self.lease_matching(target, condition, session, worker, others, limit).await
     }
 
     /// Assigns untargeted tasks to a legacy worker, if they consist of only a command line.
@@ -327,7 +337,7 @@ impl<'c> Transaction<'c> {
     ) -> Result<Vec<Assignment>> {
         // Quotes within a text are escaped in JSON, so only field names match.
         let absent = NOT_FOR_LEGACY.map(|field| format!(r#" AND spec NOT LIKE '%,"{field}":%'"#));
-        self.lease_matching("", &absent.concat(), session, worker, limit).await
+        self.lease_matching("", &absent.concat(), session, worker, &[], limit).await
     }
 
     async fn lease_matching(
@@ -336,6 +346,7 @@ impl<'c> Transaction<'c> {
         condition: &str,
         session: &str,
         worker: &str,
+        others: &[Arc<str>],
         limit: usize,
     ) -> Result<Vec<Assignment>> {
         if self.is_shared {
@@ -349,6 +360,9 @@ impl<'c> Transaction<'c> {
         let lease = format_sql!(
             "WITH chosen AS MATERIALIZED (
                 SELECT id FROM tasks WHERE state = {READY} AND target = CAST($1 AS TEXT){condition}
+                    AND (attempt = 0 OR NOT EXISTS (
+                        SELECT 1 FROM json_each($6) AS other
+                        WHERE ({FAILURES_ON} (other.value ->> 0)) < ({FAILURES_ON} $4)))
                 ORDER BY priority DESC, id LIMIT +$2{locked}
             )
             UPDATE tasks SET state = {RUNNING}, attempt = attempt + 1, session = $3, worker = $4,
@@ -358,7 +372,8 @@ impl<'c> Transaction<'c> {
             limit as i64,
             session,
             worker,
-            self.now
+            self.now,
+            list(others.iter().map(|name| &**name))
         );
         let mut assignments = Vec::new();
         for row in self.fetch(lease).await? {

@@ -1,5 +1,7 @@
-//! Assigns each task to the connected worker with the most free slots.
+//! Assigns each task to the connected worker with the most free slots. Workers with equally many
+//! take turns, and a retry goes to a worker on which the task has failed least often.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -57,6 +59,8 @@ pub(crate) struct Session {
     is_silent: bool,
     /// Its last task was short: see [`Sessions::dispatch`].
     has_short_tasks: bool,
+    /// The value of [`Sessions::turn`] when it last got a task.
+    last_turn: u64,
     outbox: Outbox,
     connection: u64,
 }
@@ -75,6 +79,7 @@ impl Session {
             is_draining: false,
             is_silent: false,
             has_short_tasks: false,
+            last_turn: 0,
             outbox,
             connection,
         }
@@ -103,6 +108,8 @@ impl Session {
 pub(super) struct Sessions {
     connected: BTreeMap<Arc<str>, Session>,
     may_have_work: bool,
+    /// Counts the times that a worker has got tasks.
+    turn: u64,
 }
 
 /// The tasks that were assigned to each session.
@@ -222,30 +229,71 @@ impl Sessions {
         let mut assignments = Vec::new();
         for prefetch in [false, true] {
             for (target, ready) in &mut targets {
-                for (session_id, share) in self.divide(target, *ready, prefetch) {
-                    let session = self.connected.get_mut(&session_id).expect("it has a share");
-                    let leased = if session.is_legacy && target.is_empty() {
-                        txn.lease_to_legacy(&session_id, &session.worker, share).await?
-                    } else {
-                        txn.lease(target, &session_id, &session.worker, share, prefetch).await?
-                    };
+                assignments.extend(self.assign(txn, target, ready, prefetch).await?);
+            }
+        }
+        Ok(assignments)
+    }
+
+    /// Assigns up to `ready` tasks with this target, and subtracts them from that number.
+    async fn assign(
+        &mut self,
+        txn: &mut Transaction<'_>,
+        target: &str,
+        ready: &mut usize,
+        prefetch: bool,
+    ) -> Result<Assignments> {
+        let eligible = self.connected.iter().filter(|(_, session)| {
+            self.accepts(session, target)
+                && !session.is_draining
+                && !session.is_silent
+                && 0 < session.slots
+        });
+        let (mut candidates, names): (Vec<_>, Vec<_>) =
+            eligible.map(|(id, session)| (id.clone(), session.worker.clone())).unzip();
+        let mut assignments = Vec::new();
+        loop {
+            let shares = self.divide(&candidates, *ready, prefetch);
+            if shares.is_empty() {
+                return Ok(assignments);
+            }
+            for (session_id, share) in shares {
+                let session = self.connected.get_mut(&session_id).expect("it has a share");
+                let leased = if session.is_legacy && target.is_empty() {
+                    txn.lease_to_legacy(&session_id, &session.worker, share).await?
+                } else {
+                    txn.lease(target, &session_id, &session.worker, &names, share, prefetch).await?
+                };
+                if leased.len() < share {
+                    // The remaining tasks are not for this worker, so the others divide them.
+                    candidates.retain(|id| *id != session_id);
+                }
+                if !leased.is_empty() {
+                    self.turn += 1;
+                    session.last_turn = self.turn;
                     session.running += leased.len();
                     *ready -= leased.len();
                     assignments.push((session_id, leased));
                 }
             }
         }
-        Ok(assignments)
     }
 
-    /// Divides ready tasks with this target: each goes to the worker with the most free slots.
-    fn divide(&self, target: &str, ready: usize, prefetch: bool) -> BTreeMap<Arc<str>, usize> {
-        let matching = self.connected.iter().filter(|(_, session)| self.accepts(session, target));
-        let mut free: Vec<_> =
-            matching.map(|(session_id, session)| (session.free(prefetch), session_id)).collect();
+    /// Divides ready tasks: each goes to the session with the most free slots, and among those, to
+    /// the one that has waited longest.
+    fn divide(
+        &self,
+        sessions: &[Arc<str>],
+        ready: usize,
+        prefetch: bool,
+    ) -> BTreeMap<Arc<str>, usize> {
+        let sessions = sessions.iter().map(|id| (id, &self.connected[id]));
+        let mut free: Vec<_> = sessions
+            .map(|(id, session)| (session.free(prefetch), Reverse(session.last_turn), id))
+            .collect();
         let mut shares = BTreeMap::new();
         for _ in 0..ready {
-            let Some((free @ 1.., session_id)) = free.iter_mut().max() else { break };
+            let Some((free @ 1.., _, session_id)) = free.iter_mut().max() else { break };
             *free -= 1;
             *shares.entry((*session_id).clone()).or_default() += 1;
         }

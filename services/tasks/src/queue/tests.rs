@@ -110,7 +110,7 @@ impl Queue {
         for (target, _) in self.change(async |txn| txn.ready_targets(100).await).await {
             if target.is_empty() || target == format!("worker={worker}") {
                 let leased = self
-                    .change(async |txn| txn.lease(&target, worker, worker, 100, false).await)
+                    .change(async |txn| txn.lease(&target, worker, worker, &[], 100, false).await)
                     .await;
                 ids.extend(leased.into_iter().map(|assignment| assignment.attempt_id.task));
             }
@@ -208,7 +208,7 @@ async fn each_wait_of_a_traced_task_starts_when_it_entered_the_queue() {
         queue.advance(wait_ms).await;
         queue.renew("a", 1, []).await;
         let lease = async |txn: &mut Transaction<'_>| {
-            txn.lease("", "a", "a", 1, false).await?;
+            txn.lease("", "a", "a", &[], 1, false).await?;
             Ok(txn.effects.pop())
         };
         let effect = queue.change(lease).await;
@@ -237,7 +237,7 @@ async fn ready_tasks_run_by_priority_once_their_time_has_come() {
     let urgent = queue.submit(r#"{"cmd":"x","priority":1}"#).await.unwrap();
     queue.renew("a", 1, []).await;
     for (expected, delay_ms) in [(urgent, 1_000), (later, 0), (normal, 0)] {
-        let leased = queue.change(async |txn| txn.lease("", "a", "a", 1, false).await).await;
+        let leased = queue.change(async |txn| txn.lease("", "a", "a", &[], 1, false).await).await;
         assert_eq!(leased[0].attempt_id.task, expected);
         queue.advance(delay_ms).await;
     }
@@ -357,7 +357,8 @@ async fn task_that_a_busy_worker_returned_is_not_prefetched_again() {
     queue.renew("a", 1, []).await;
     let busy = AttemptResult { requeue: true, reason: "busy".into(), ..AttemptResult::default() };
     for (prefetch, attempt) in [(true, Some(1)), (true, None), (false, Some(2))] {
-        let leased = queue.change(async |txn| txn.lease("", "a", "a", 1, prefetch).await).await;
+        let leased =
+            queue.change(async |txn| txn.lease("", "a", "a", &[], 1, prefetch).await).await;
         let attempt_id = leased.first().map(|assignment| assignment.attempt_id);
         assert_eq!(attempt_id, attempt.map(|attempt| AttemptId { task, attempt }));
         if let Some(attempt_id) = attempt_id {
@@ -455,4 +456,23 @@ async fn drain_outlasts_the_worker_until_it_is_resumed() {
         queue.renew("a", 1, []).await;
         assert_eq!(queue.reader.workers().await.unwrap()[0].draining, is_draining);
     }
+}
+
+#[tokio::test]
+async fn retry_is_left_for_the_worker_on_which_it_has_failed_least() {
+    let mut queue = Queue::new().await;
+    let id = queue.submit(r#"{"cmd": "false", "attempts": 9}"#).await.unwrap();
+    let workers: [Arc<str>; 2] = ["a".into(), "b".into()];
+    let mut order = Vec::new();
+    for worker in ["a", "a", "b", "b", "b", "a"] {
+        queue.renew(worker, 1, []).await.unwrap();
+        let leased =
+            queue.change(async |txn| txn.lease("", worker, worker, &workers, 1, false).await).await;
+        if !leased.is_empty() {
+            order.push(worker);
+            queue.finish_attempt(worker, id, 1).await;
+            queue.advance(3_600_000).await;
+        }
+    }
+    assert_eq!(order, ["a", "b", "b", "a"]);
 }

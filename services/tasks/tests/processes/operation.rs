@@ -239,3 +239,14 @@ async fn schedules_beyond_one_transaction_run_while_clients_keep_submitting() {
     let all = async || client.schedules().await.unwrap().iter().all(has_run).then_some(());
     wait::until(&cluster.masters[0], all).await;
 }
+
+#[tokio::test]
+async fn idle_workers_take_turns() {
+    let runner = JobRunner::start(2, &[]);
+    runner.until_workers(2).await;
+    let mut workers = BTreeSet::new();
+    for _ in 0..4 {
+        workers.insert(runner.shell().succeed("run -- printenv TASK_WORKER").await.text);
+    }
+    assert_eq!(workers.len(), 2, "{workers:?}");
+}

@@ -126,7 +126,7 @@ async fn missed_times_run_in_order_with_their_planned_time() {
     queue.change(async |txn| txn.run_schedules(txn.now, &|_| Span::default()).await).await;
     queue.renew("a", 1, []).await;
     for minute in 1..=3 {
-        let leased = queue.change(async |txn| txn.lease("", "a", "a", 9, false).await).await;
+        let leased = queue.change(async |txn| txn.lease("", "a", "a", &[], 9, false).await).await;
         let [Assignment { attempt_id, spec, .. }] = &leased[..] else { panic!("not one task") };
         assert_eq!(spec.env["TASK_PLANNED_AT"], format!("1970-01-01T00:0{minute}:00Z"));
         queue.finish_attempt("a", attempt_id.task, 0).await;
