@@ -42,6 +42,21 @@ fn ctrl_c_stops_all_services() {
 }
 
 #[test]
+fn detached_cluster_holds_none_of_its_callers_files() {
+    let sandbox = Sandbox::new();
+    let path = sandbox.path().join("lock");
+    let lock = fs::File::create(&path).unwrap();
+    lock.lock().unwrap();
+    let up = sandbox.command(&["up", "text", "--detach"]);
+    let mut shell = testing::process::command("/bin/sh");
+    shell.args(["-c", r#"exec "$@" 3<&0"#, "sh"]).arg(up.get_program()).args(up.get_args());
+    shell.envs(up.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    assert!(shell.stdin(lock).output().unwrap().status.success());
+    drop(shell);
+    eventually("the lock is free", || fs::File::open(&path).unwrap().try_lock().ok());
+}
+
+#[test]
 fn hang_up_stops_no_service_under_nohup() {
     let mut sandbox = Sandbox::new();
     let supervisor = sandbox.spawn(nohup(&sandbox.command(&["up"])));

@@ -93,7 +93,12 @@ pub fn hide_from_children() {
 }
 
 /// Shields a new process from the signals of this terminal, such as Ctrl-C and hang-up.
+///
+/// From now on, no child inherits the files that this process's caller left open. A background
+/// process would otherwise hold the caller's locks and pipes for as long as it runs.
 pub fn detach_from_terminal(command: &mut Command) {
+    const AFTER_STDERR: i32 = 3;
+    close_fds::set_fds_cloexec_threadsafe(AFTER_STDERR, &[]);
     command.process_group(0);
 }
 
