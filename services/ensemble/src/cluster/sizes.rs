@@ -5,8 +5,9 @@ use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::compose::plan::Plan;
 use crate::compose::roles::system_of;
-use crate::compose::sizes::{Scaling, Size, Sizes};
+use crate::compose::sizes::{Resize, Scaling, Size, Sizes};
 use crate::compose::topology::Topology;
 use crate::supervisor::state::{State, StateDirectory, has_files};
 
@@ -38,10 +39,20 @@ pub(crate) fn choose(
             sizes.insert(system.clone(), topology.size(system, requested)?);
             continue;
         }
-        let size = present(topology, directory, system)?;
+        let mut size = present(topology, directory, system)?;
         if let Some(nodes) = requested {
             topology.size(system, Some(nodes))?;
-            ensure!(nodes == size.nodes, contradiction(system, scaling, size, nodes, is_running));
+            let is_interrupted = |resize: &Resize| {
+                !is_running && [resize.from, size.nodes, resize.to].contains(&nodes)
+            };
+            match size.unfinished.filter(is_interrupted) {
+                // The option says whether to finish that change or to undo it.
+                Some(resize) => size.unfinished = Some(Resize { to: nodes, ..resize }),
+                None => ensure!(
+                    nodes == size.nodes,
+                    contradiction(system, scaling, size, nodes, is_running)
+                ),
+            }
         }
         sizes.insert(system.clone(), size);
     }
@@ -99,6 +110,33 @@ pub(crate) fn store(
         }
     }
     Ok(())
+}
+
+/// Returns the systems whose interrupted `scale` this `up` should continue, which it does only if
+/// it starts all of their nodes and waits for them. For the others, it tells the user what to run.
+pub(crate) fn to_resume(
+    sizes: &Sizes,
+    plan: &Plan,
+    waits: bool,
+    directory: &StateDirectory,
+) -> Sizes {
+    let mut resumed = Sizes::new();
+    for (system, size) in sizes {
+        let (Some(resize), Some(scaling)) = (size.unfinished, plan.scalings.get(system)) else {
+            continue;
+        };
+        let starting = plan.units.iter().filter_map(|unit| scaling.number_of(&unit.service));
+        if waits && size.nodes as usize <= starting.count() {
+            resumed.insert(system.clone(), *size);
+        } else {
+            let advice = format!(
+                "`ensemble scale {system} {}` has not finished; run it again once the nodes are up",
+                resize.to
+            );
+            eprintln!("ensemble: {}", directory.address_commands(&advice));
+        }
+    }
+    resumed
 }
 
 fn is_running(scaling: &Scaling, running: Option<&State>) -> bool {

@@ -13,7 +13,7 @@ use crate::supervisor::state::State;
 pub(crate) const DEFAULT_TIMEOUT_S: u64 = 60;
 /// A normal startup takes up to this long, so we don't report waiting services before then.
 const USUAL_START_TIME: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits until all services are healthy, for at most `seconds`. `state` returns `None` until the
 /// supervisor has written its state.

@@ -9,6 +9,8 @@
 //!   removed node.
 //! - A node's data is deleted last, when its removal is committed and its process has stopped.
 //!
+//! The desired size is stored until it is reached, so that `ensemble up` knows about the change.
+//!
 //! The steps that differ between systems are in each system's [`Membership`].
 
 use std::collections::BTreeSet;
@@ -30,7 +32,7 @@ use crate::cluster::planning::plan_on_ports;
 use crate::cluster::startup::DEFAULT_TIMEOUT_S;
 use crate::cluster::{containers, sizes, textbook};
 use crate::compose::plan::Unit;
-use crate::compose::sizes::{Scaling, Size};
+use crate::compose::sizes::{Resize, Scaling, Size, Sizes};
 use crate::compose::topology::{Selection, Topology};
 use crate::context::Context;
 use crate::supervisor::control::{self, Request};
@@ -96,6 +98,18 @@ enum Change {
     By(i32),
 }
 
+impl Change {
+    /// Repeating an interrupted `-2` finishes that change, instead of removing two more nodes.
+    fn resolve(self, size: Size) -> Resize {
+        let starting_at = |from: u32| match self {
+            Self::To(to) => Resize { from, to },
+            Self::By(difference) => Resize { from, to: from.saturating_add_signed(difference) },
+        };
+        let repeated = size.unfinished.filter(|resize| *resize == starting_at(resize.from));
+        repeated.unwrap_or_else(|| starting_at(size.nodes))
+    }
+}
+
 fn change(text: &str) -> Result<Change, &'static str> {
     let parsed = if text.starts_with(['+', '-']) {
         text.parse().map(Change::By)
@@ -130,10 +144,8 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     textbook::check_scaling(system, &state)?;
     let _lock = directory.lock_size(system)?;
     let size = sizes::present(&topology, &directory, system)?;
-    let nodes = match nodes {
-        Change::To(nodes) => nodes,
-        Change::By(difference) => size.nodes.saturating_add_signed(difference),
-    };
+    let resize = nodes.resolve(size);
+    let nodes = resize.to;
     scaling.check(system, size.scaled_to(nodes))?;
     let membership = catalog::membership(system);
     for (name, volume) in directory.volumes_of(scaling) {
@@ -153,16 +165,33 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         timeout: Duration::from_secs(timeout.unwrap_or(DEFAULT_TIMEOUT_S)),
         waits_for_work: timeout.is_none(),
     };
-    if let Err(error) = scaled.reconcile(size).await {
+    if let Err(error) = scaled.reconcile(size.with_unfinished(Some(resize))).await {
+        let force = if *force { " --force" } else { "" };
         bail!(
-            "{error:#}\nThe change is not finished. Run `ensemble scale {system} {nodes}` to \
-             continue it."
+            "{error:#}\nThe change is not finished. Run `ensemble scale {system} {nodes}{force}` \
+             to continue it."
         );
     }
     let elapsed = short(started.elapsed());
     let from = if size.nodes == nodes { String::new() } else { format!(" from {}", size.nodes) };
     writeln!(io::stdout(), "{system}: scaled{from} to {nodes} after {elapsed}")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Continues the changes that were interrupted when these systems stopped. Until then, a node that
+/// has already been removed would never become healthy.
+pub(super) async fn resume(sizes: &Sizes, timeout: u64, context: &Context) {
+    for (system, size) in sizes {
+        let Some(Resize { to, .. }) = size.unfinished else { continue };
+        eprintln!("ensemble: continuing `ensemble scale {system} {to}`, which was interrupted");
+        let nodes = Some(Change::To(to));
+        let arguments =
+            Arguments { system: system.clone(), nodes, force: false, timeout: Some(timeout) };
+        // The system may be healthy at its present size.
+        if let Err(error) = Box::pin(run(&arguments, context)).await {
+            eprintln!("ensemble: {error:#}");
+        }
+    }
 }
 
 /// A running system whose size changes.
@@ -202,6 +231,7 @@ impl System<'_> {
             self.start(size.scaled_to(self.desired)).await?;
         }
         self.wait_for_members(self.desired, self.timeout).await?;
+        self.directory.write_size(self.name, size.scaled_to(self.desired).with_unfinished(None))?;
         for ServiceState { service, address, .. } in self.services(size.nodes + 1..).await?.services
         {
             writeln!(io::stdout(), "{service}: healthy at {address}")?;

@@ -136,11 +136,12 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     textbook::explain(&mut plan.units, arguments.textbook)?;
     preflight::check_members(&plan.scalings, &directory, &[], &plan.services())?;
     preflight::check(&plan, selection.certs.as_deref()).await?;
+    let interrupted = sizes::to_resume(&sizes, &plan, arguments.detach, &directory);
     if arguments.detach && !arguments.background {
         temporary.keep();
         drop(claims);
         drop(lock);
-        return detach::run(&arguments, context, &directory).await;
+        return detach::run(&arguments, context, &directory, &interrupted).await;
     }
     sizes::store(&topology, &directory, None, &sizes)?;
     let supervisor = Supervisor {

@@ -43,12 +43,26 @@ pub(crate) struct Size {
     pub(crate) nodes: u32,
     /// The number of bits of an id, for a system that has such a setting.
     id_bits: Option<u32>,
+    /// The change that `ensemble scale` has begun, but not finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unfinished: Option<Resize>,
+}
+
+/// A change from one number of nodes to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Resize {
+    pub(crate) from: u32,
+    pub(crate) to: u32,
 }
 
 impl Size {
     /// Returns the size after the system has grown or shrunk to `nodes`.
     pub(crate) fn scaled_to(self, nodes: u32) -> Self {
         Self { nodes, ..self }
+    }
+
+    pub(crate) fn with_unfinished(self, unfinished: Option<Resize>) -> Self {
+        Self { unfinished, ..self }
     }
 }
 
@@ -78,14 +92,14 @@ impl Scaling {
                 Some(if nodes <= count_ids(bits) { bits } else { LARGE_ID_BITS })
             }
         });
-        let size = Size { initial: nodes, nodes, id_bits };
+        let size = Size { initial: nodes, nodes, id_bits, unfinished: None };
         self.check(system, size)?;
         Ok(size)
     }
 
     /// Fails if the system cannot have this size.
     pub(crate) fn check(&self, system: &str, size: Size) -> Result<()> {
-        let Size { initial, nodes, id_bits } = size;
+        let Size { initial, nodes, id_bits, .. } = size;
         let max = self.max;
         ensure!(
             (1..=max).contains(&nodes),

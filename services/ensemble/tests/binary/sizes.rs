@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::{fs, thread};
 
-use crate::sandbox::{Sandbox, eventually, take_turn, words};
+use rustix::process::Signal;
+
+use crate::sandbox::{Sandbox, eventually, send, take_turn, words};
 
 /// Scales a system to these sizes while a client runs `command` again and again, with `#` replaced
 /// by a number. Returns the number and the output of each run that has succeeded.
@@ -72,6 +74,33 @@ fn raft_keeps_its_settings_and_its_size() {
     assert!(error.contains("data for 3 nodes") && error.contains("down raft --volumes"), "{error}");
     sandbox.set("RAFT_CLUSTER", "lab");
     assert!(sandbox.succeed(&words("up raft --detach")).contains("4 services are healthy"));
+    assert_eq!(sandbox.succeed(&words("raft --timeout=60 get city")), "Kazan");
+}
+
+#[test]
+fn interrupted_change_is_finished_by_up_and_by_the_same_difference() {
+    let mut sandbox = Sandbox::new();
+    sandbox.succeed(&words("up raft --nodes 3 --detach"));
+    sandbox.succeed(&words("raft --timeout=60 put city Kazan"));
+    eventually("node 3 is removed", || {
+        sandbox.run(&words("raft member remove 3"));
+        let members = sandbox.succeed(&words("raft --timeout=60 member list"));
+        (members.matches("voter").count() == 2).then_some(())
+    });
+    // With a node paused, the command gets no further than the removal above.
+    let paused = sandbox.pids()["raft-1"];
+    send(paused, Signal::STOP);
+    let scale = sandbox.spawn(sandbox.command(&words("scale raft -1")));
+    let size = sandbox.home().join("raft.size");
+    eventually("the change is stored", || fs::read_to_string(&size).ok()?.find("unfinished"));
+    send(scale, Signal::KILL);
+    send(paused, Signal::CONT);
+    sandbox.succeed(&["down"]);
+    assert!(sandbox.succeed(&words("up raft --detach")).contains("3 services are healthy"));
+
+    // This is what `scale raft -2` stores after the first of its two nodes has left.
+    fs::write(&size, r#"{"initial":3,"nodes":2,"unfinished":{"from":3,"to":1}}"#).unwrap();
+    assert!(sandbox.succeed(&words("scale raft -2 --timeout 200")).contains(" to 1 after"));
     assert_eq!(sandbox.succeed(&words("raft --timeout=60 get city")), "Kazan");
 }
 

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::Arguments;
 use crate::cluster::startup;
 use crate::cluster::{sizes, textbook};
-use crate::commands::logs;
+use crate::commands::{logs, scale};
 use crate::compose::plan::{Plan, Ports, TEXTBOOK, Unit};
 use crate::compose::settings::Conflict;
 use crate::compose::topology::{Selection, Topology};
@@ -58,6 +58,7 @@ pub(crate) async fn run(
     let runs = |name: &str| state.service(name).is_some_and(|known| !known.state.is_over());
     let running: Vec<_> = plan.units.extract_if(.., |unit| runs(&unit.service)).collect();
     check_settings(directory, &running, plan.units.is_empty()).await?;
+    let interrupted = sizes::to_resume(&sizes, &plan, arguments.detach, directory);
     if plan.units.is_empty() {
         let names = if selection.names.is_empty() { plan.profiles } else { selection.names };
         writeln!(io::stdout(), "{} is already running; see `ensemble ps`", names.join(", "))?;
@@ -71,6 +72,7 @@ pub(crate) async fn run(
     let signals = stop_signals()?;
     let added = AddedServices::start(plan, directory, context).await?;
     if arguments.detach {
+        scale::resume(&interrupted, arguments.timeout, context).await;
         added.wait(arguments.timeout).await?;
         warn_about_foreground(arguments, &state);
         Ok(ExitCode::SUCCESS)

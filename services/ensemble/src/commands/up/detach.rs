@@ -9,9 +9,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use chassis::clock::Stopwatch;
 use chassis::platform;
 use tokio::process::Command;
+use tokio::time::sleep;
 
 use super::Arguments;
-use crate::cluster::startup::wait_until_healthy;
+use crate::cluster::startup::{POLL_INTERVAL, wait_until_healthy};
+use crate::commands::scale;
+use crate::compose::sizes::Sizes;
 use crate::context::Context;
 use crate::supervisor::output::LogFile;
 use crate::supervisor::state::StateDirectory;
@@ -24,6 +27,7 @@ pub(crate) async fn run(
     arguments: &Arguments,
     context: &Context,
     directory: &StateDirectory,
+    interrupted: &Sizes,
 ) -> Result<ExitCode> {
     let started = Stopwatch::start();
     let log = directory.log(SUPERVISOR_NAME);
@@ -40,7 +44,7 @@ pub(crate) async fn run(
         .stderr(output)
         .spawn()
         .context("cannot start the supervisor")?;
-    let state = async || {
+    let mut state = async || {
         if let Some(status) = child.try_wait()? {
             // On a full disk, the supervisor could not log why it exited.
             directory.check_writable()?;
@@ -54,6 +58,10 @@ pub(crate) async fn run(
         ensure!(state.is_some() || !is_late, "the supervisor did not start; see {}", log.display());
         Ok(state)
     };
+    while state().await?.is_none() {
+        sleep(POLL_INTERVAL).await;
+    }
+    scale::resume(interrupted, arguments.timeout, context).await;
     let state = wait_until_healthy(arguments.timeout, state).await?;
     let text = context.palette.apply(summary(&state, started.elapsed(), directory));
     let hint = directory.address_commands("stop it with `ensemble down`");
