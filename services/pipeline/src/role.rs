@@ -7,7 +7,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use chassis::client::AnyNode;
 use chassis::{Chassis, Role, Settings as _, Tls};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::heartbeats::send_during;
@@ -179,6 +181,33 @@ fn member(
     Ok((member, registry.map(client).transpose()?))
 }
 
+/// Like [`Chassis::listen_tcp`], for a port whose connections each carry one short exchange. If a
+/// connection is still open shortly after a shutdown request, its client is idle.
+async fn listen_for_exchanges<S, F>(
+    chassis: &mut Chassis,
+    purpose: &'static str,
+    address: SocketAddr,
+    serve: S,
+) -> anyhow::Result<impl Future<Output = anyhow::Result<()>> + use<S, F>>
+where
+    S: Fn(TcpStream, SocketAddr) -> F,
+    F: Future<Output = ()> + Send + 'static,
+{
+    const EXCHANGE_TIME: Duration = Duration::from_millis(500);
+    let shutdown = chassis.shutdown.clone();
+    let serve = move |stream, peer| {
+        let mut exchange = Box::pin(serve(stream, peer));
+        let mut shutdown = shutdown.clone();
+        async move {
+            tokio::select! {
+                () = &mut exchange => (),
+                () = shutdown.requested() => drop(timeout(EXCHANGE_TIME, exchange).await),
+            }
+        }
+    };
+    chassis.listen_tcp(purpose, address, serve).await
+}
+
 async fn source(mut chassis: Chassis) -> anyhow::Result<()> {
     let settings: SourceSettings = chassis.environment.read()?;
     let (mut member, registry) =
@@ -190,7 +219,7 @@ async fn source(mut chassis: Chassis) -> anyhow::Result<()> {
     let source = Source::new(&chassis, address.port(), tls_address.port());
     let sender = source.clone();
     let send = move |stream, _| sender.clone().send(stream);
-    let tcp = chassis.listen_tcp("numbers", address, send).await?;
+    let tcp = listen_for_exchanges(&mut chassis, "numbers", address, send).await?;
 
     let shared_tls = chassis.connector.tls().filter(|_| settings.certificate.is_none()).cloned();
     let (own_tls, certificate) = match (settings.certificate, settings.key) {
@@ -203,10 +232,11 @@ async fn source(mut chassis: Chassis) -> anyhow::Result<()> {
     };
     member.labels.insert("certificate".to_owned(), certificate);
     let sender = source.clone();
-    let tls = chassis.listen_tcp("numbers over TLS", tls_address, move |stream, _| {
-        let config = shared_tls.as_ref().map_or_else(|| own_tls.clone(), Tls::public_server);
-        sender.clone().send_by_tls(stream, config)
-    });
+    let tls =
+        listen_for_exchanges(&mut chassis, "numbers over TLS", tls_address, move |stream, _| {
+            let config = shared_tls.as_ref().map_or_else(|| own_tls.clone(), Tls::public_server);
+            sender.clone().send_by_tls(stream, config)
+        });
     let tls = tls.await?;
 
     let id = member.id.clone();
@@ -226,7 +256,7 @@ async fn worker(mut chassis: Chassis) -> anyhow::Result<()> {
     let worker = Worker::new(&chassis, address.port(), settings.max_digits);
     let server = worker.clone();
     let serve = move |stream, _| server.clone().serve(stream);
-    let work = chassis.listen_tcp("tasks", address, serve).await?;
+    let work = listen_for_exchanges(&mut chassis, "tasks", address, serve).await?;
     let id = member.id.clone();
     let epoch = watch::Sender::default();
     let (services, work) = send_during(work, registry, member, epoch);
@@ -256,7 +286,7 @@ async fn registry(mut chassis: Chassis) -> anyhow::Result<()> {
     let registry = Registry::open(&directory, events, shutdown, chassis.faults.network())?;
     let address = tcp_address(&address)?;
     let server = registry.clone();
-    let tcp = chassis.listen_tcp("heartbeats", address, move |stream, from| {
+    let tcp = listen_for_exchanges(&mut chassis, "heartbeats", address, move |stream, from| {
         server.clone().serve_legacy_heartbeat(stream, from)
     });
     let tcp = tcp.await?;

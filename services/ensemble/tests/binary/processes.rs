@@ -1,14 +1,15 @@
 //! The lifecycle of a topology: it starts, restarts failed services, and stops without leftovers.
 
 use std::fs;
-use std::net::TcpListener;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 
 use rustix::process::Signal;
 use testing::process::Process;
 #[cfg(target_os = "linux")]
 use tokio::net::TcpSocket;
 
-use crate::sandbox::{SERVICES, Sandbox, eventually, is_alive, nohup, send};
+use crate::sandbox::{SERVICES, Sandbox, assert_success, eventually, is_alive, nohup, send};
 
 #[test]
 fn ctrl_c_stops_all_services() {
@@ -48,12 +49,29 @@ fn detached_cluster_holds_none_of_its_callers_files() {
     let lock = fs::File::create(&path).unwrap();
     lock.lock().unwrap();
     let up = sandbox.command(&["up", "text", "--detach"]);
-    let mut shell = testing::process::command("/bin/sh");
+    let mut shell = testing::process::isolated("/bin/sh");
+    shell.current_dir(sandbox.path());
     shell.args(["-c", r#"exec "$@" 3<&0"#, "sh"]).arg(up.get_program()).args(up.get_args());
     shell.envs(up.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    assert!(shell.stdin(lock).output().unwrap().status.success());
+    assert_success(&["up"], shell.stdin(lock).output().unwrap());
     drop(shell);
     eventually("the lock is free", || fs::File::open(&path).unwrap().try_lock().ok());
+}
+
+#[test]
+fn idle_http2_client_is_not_waited_for_at_shutdown() {
+    let mut sandbox = Sandbox::new();
+    sandbox.up(&["text"]);
+    let address = sandbox.ps()["services"].as_array().unwrap().last().unwrap()["address"].clone();
+    let mut client = TcpStream::connect(address.as_str().unwrap()).unwrap();
+    let empty_settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    client
+        .write_all(&[&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &empty_settings].concat())
+        .unwrap();
+    client.read_exact(&mut [0]).unwrap();
+    sandbox.succeed(&["down"]);
+    let logs = sandbox.succeed(&["logs"]);
+    assert!(logs.contains("stopped") && !logs.contains("at the shutdown deadline"), "{logs}");
 }
 
 #[test]

@@ -26,6 +26,7 @@ use crate::base::tls::Tls;
 use crate::client::channel::Stream;
 use crate::server::authority::LenientAuthority;
 use crate::server::health;
+use crate::server::idle::ActiveCalls;
 use crate::server::listener::accept;
 use crate::server::middleware::Calls;
 use crate::server::overload::PortKind;
@@ -89,8 +90,12 @@ impl Port {
         let is_other_user =
             self.marks_other_users && PeerUser::of(&stream).await != Some(PeerUser::Own);
         let optional = self.tls.as_ref().is_some_and(|tls| tls.optional);
-        if optional && begins_in_clear_text(&stream).await {
-            self.tls = None;
+        if optional {
+            let is_clear_text = tokio::select! {
+                is_clear_text = begins_in_clear_text(&stream) => is_clear_text,
+                () = self.shutdown.requested() => return,
+            };
+            self.tls.take_if(|_| is_clear_text);
         }
         let mut client = Client { name: None, is_other_user };
         let stream: Box<dyn Stream> = match &self.tls {
@@ -128,7 +133,9 @@ impl Port {
     async fn serve_http(self, stream: Box<dyn Stream>, peer: SocketAddr, client: Client) {
         let has_request = Arc::new(AtomicBool::new(false));
         let closing = Arc::new(Notify::new());
+        let active = ActiveCalls::default();
         let service = service_fn({
+            let active = &active;
             let routes = self.routes;
             let calls = self.calls.clone();
             let has_request = has_request.clone();
@@ -142,7 +149,7 @@ impl Port {
                     request.extensions_mut().insert(OtherUser);
                 }
                 has_request.store(true, Ordering::Relaxed);
-                let call = calls.begin(&request, &rate);
+                let call = calls.begin(&request, &rate, active);
                 let closing = closing.clone();
                 let is_health = request.uri().path() == health::Page::PATH;
                 let waiting = health.waiting.header_for(request.uri().path());
@@ -167,12 +174,6 @@ impl Port {
                 }
             }
         });
-        let no_request = async {
-            clock::sleep(FIRST_REQUEST_TIMEOUT).await;
-            if has_request.load(Ordering::Relaxed) {
-                std::future::pending::<()>().await;
-            }
-        };
         let mut shutdown = self.shutdown;
         let builder = http_builder();
         let connection =
@@ -181,19 +182,26 @@ impl Port {
         let result = tokio::select! {
             result = connection.as_mut() => Some(result),
             () = shutdown.requested() => None,
-            () = no_request => None,
+            () = no_request_in_time(&has_request) => None,
             () = closing.notified() => None,
         };
         let result = match result {
             Some(result) => result,
             None => {
                 connection.as_mut().graceful_shutdown();
-                connection.await
+                active.drain(connection, shutdown).await.unwrap_or(Ok(()))
             }
         };
         if let Err(error) = result {
             debug!(%peer, %error, "connection ended");
         }
+    }
+}
+
+async fn no_request_in_time(has_request: &AtomicBool) {
+    clock::sleep(FIRST_REQUEST_TIMEOUT).await;
+    if has_request.load(Ordering::Relaxed) {
+        std::future::pending::<()>().await;
     }
 }
 

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 use crate::base::status::{Outcome, code_name};
 use crate::server::body_limits::{BufferPool, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
+use crate::server::idle::ActiveCalls;
 use crate::server::routes::{ResponseFuture, Routes};
 use crate::telemetry::call_counts::{self, CallCounts};
 use crate::telemetry::traffic::Counter;
@@ -103,6 +104,8 @@ pub(crate) struct Call {
     deadline: Option<Instant>,
     /// The place of a long-lived call among those of its connection.
     slot: Option<OwnedSemaphorePermit>,
+    /// Makes a shutdown wait for this call.
+    _active: Option<ActiveCalls>,
 }
 
 impl Calls {
@@ -150,6 +153,7 @@ impl Calls {
         self: &Arc<Self>,
         request: &Request<B>,
         connection: &RequestRate,
+        active: &ActiveCalls,
     ) -> Call {
         let known = self.known.get_key_value(request.uri().path().trim_start_matches('/'));
         let unknown = MethodKind::default();
@@ -165,7 +169,19 @@ impl Calls {
         if kind.is_peer_link {
             served.discard();
         }
-        Call { calls: self.clone(), kind: *kind, request: served, deadline: None, slot: None }
+        // Health watches, reflection and streamed requests last until their clients close them, so
+        // a shutdown waits for them only while messages flow.
+        let is_open_ended =
+            request.uri().path().starts_with("/grpc.") || (kind.is_streaming && kind.starts_trace);
+        let _active = (!is_open_ended).then(|| active.clone());
+        Call {
+            calls: self.clone(),
+            kind: *kind,
+            request: served,
+            deadline: None,
+            slot: None,
+            _active,
+        }
     }
 }
 
