@@ -309,14 +309,17 @@ fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
     kinds.sort_unstable();
     kinds.dedup();
     if options.running {
-        ensure!(
-            !options.faults.contains(&FaultKind::Wipe),
-            "--faults wipe would delete the data of the running cluster; remove --running"
-        );
-        kinds.retain(|kind| *kind != FaultKind::Wipe);
+        for harmful in [FaultKind::Wipe, FaultKind::Damage] {
+            ensure!(
+                !options.faults.contains(&harmful),
+                "--faults {} would destroy the data of the running cluster; remove --running",
+                harmful.name()
+            );
+            kinds.retain(|kind| *kind != harmful);
+        }
     }
     if options.kubernetes {
-        for kind in [FaultKind::Wipe, FaultKind::PowerLoss] {
+        for kind in [FaultKind::Wipe, FaultKind::Damage, FaultKind::PowerLoss] {
             let is_chosen = options.faults.contains(&kind);
             let name = kind.name();
             ensure!(!is_chosen, "--faults {name} would discard data on the volumes; remove it");

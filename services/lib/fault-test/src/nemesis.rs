@@ -1,8 +1,11 @@
 //! The nemesis: injects faults, confirms that they took effect, and heals them.
 
+mod damage;
 mod scaling;
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +17,7 @@ use history::{Fault, FaultKind};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::damage::DamagedFile;
 pub use self::scaling::{EXTRA_NODES, Ports, Scalable, Step};
 use crate::faults::NemesisConfig;
 use crate::observer::Observer;
@@ -51,8 +55,10 @@ pub trait Cluster: Send + Sync {
         None
     }
 
-    /// Deletes the data of a service that is down.
-    fn wipe(&self, service: &str) -> Work;
+    /// A service's data directories, unless they hold a user's data, which a test must not touch.
+    fn volumes(&self, _service: &str) -> Vec<PathBuf> {
+        Vec::new()
+    }
 
     /// Starts a service that is down, or waits until its deleted pod is replaced.
     fn start(&self, service: &str) -> Work;
@@ -87,6 +93,8 @@ pub(crate) struct ActiveFault {
     nodes: Vec<Node>,
     /// The services that need [`Cluster::start`].
     stopped: Vec<String>,
+    /// A file of the first node.
+    damaged: Option<DamagedFile>,
     /// How often the observer had lost each service before the fault.
     disconnects: BTreeMap<String, u64>,
     /// Whether all steps of the injection have ended.
@@ -163,6 +171,7 @@ impl Nemesis<'_> {
             index: self.faults.len(),
             nodes: groups.hit.clone(),
             stopped: Vec::new(),
+            damaged: None,
             disconnects: self.observer.disconnects(),
             is_injected: false,
         });
@@ -194,11 +203,13 @@ impl Nemesis<'_> {
             FaultKind::PowerLoss => self.request(hit, Injection::PowerLoss).await,
             FaultKind::Wipe => {
                 self.kill(hit).await?;
-                for node in hit {
-                    self.cluster.wipe(&node.service).await.map_err(described)?;
+                for volume in hit.iter().flat_map(|node| self.cluster.volumes(&node.service)) {
+                    fs::remove_dir_all(&volume)?;
+                    chassis::trust::create_directory(&volume, 0o700)?;
                 }
                 Ok(())
             }
+            FaultKind::Damage => self.damage(hit).await,
             FaultKind::Pause | FaultKind::MajorityLoss => {
                 let (_, remote) = self.pause(hit);
                 self.request(&remote, Injection::Pause { for_ms }).await
@@ -231,7 +242,7 @@ impl Nemesis<'_> {
             return deletion.await.map_err(described);
         }
         let (local, remote) = self.pause(nodes);
-        self.newest().stopped = services(&local);
+        self.newest().stopped.extend(services(&local));
         for node in local {
             let killed = timeout(NODE_TIMEOUT, self.cluster.kill(&node.service)).await;
             let killed = killed.map_err(|_| anyhow!("{} did not die", node.service))?;
@@ -310,6 +321,13 @@ impl Nemesis<'_> {
             self.cluster.signal(&node.service, Signal::Continue);
         }
         let mut result = Ok(());
+        if let Some(file) = &active.damaged {
+            // Its supervisor keeps restarting a node that refuses to run.
+            if let Some(stopping) = self.cluster.stop(&services(&active.nodes[..1])) {
+                result = stopping.await.map_err(described);
+            }
+            result = result.and(file.repair());
+        }
         for service in &active.stopped {
             result = result.and(self.cluster.start(service).await.map_err(described));
         }

@@ -124,9 +124,11 @@ impl Schedule {
     pub fn split<T>(&mut self, kind: FaultKind, mut hit: Vec<T>, max_faulty: usize) -> Groups<T> {
         let count = hit.len();
         let size = match kind {
-            FaultKind::KillAll | FaultKind::RestartAll | FaultKind::PowerLoss | FaultKind::Move => {
-                count
-            }
+            FaultKind::KillAll
+            | FaultKind::RestartAll
+            | FaultKind::PowerLoss
+            | FaultKind::Damage
+            | FaultKind::Move => count,
             // These depend on the numbers of the nodes, so the nemesis chooses them itself.
             FaultKind::Scale | FaultKind::UnsafeRemoval => 0,
             FaultKind::Stall => 1,
@@ -174,6 +176,7 @@ impl<T> Groups<T> {
             (None, Direction::In) => format!("no messages to {left}"),
             (None, Direction::Out) => format!("no messages from {left}"),
             _ if kind == FaultKind::Partition && !right.is_empty() => format!("{left} | {right}"),
+            _ if kind == FaultKind::Damage => format!("a file of {}", list(&self.hit[..1])),
             _ if kind == FaultKind::Scale => "nodes leave and join".to_owned(),
             _ if kind == FaultKind::UnsafeRemoval => "node 3, while node 2 of 3 is dead".to_owned(),
             _ => left,

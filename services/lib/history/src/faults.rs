@@ -18,6 +18,8 @@ pub enum FaultKind {
     PowerLoss,
     /// Replaces processes with new ones that have empty disks
     Wipe,
+    /// Kills all processes, damages a file of one, and starts it beside those that are behind
+    Damage,
     /// Shuts down some processes gracefully, and starts them again
     Restart,
     /// Shuts down all processes gracefully, and starts them again
@@ -147,7 +149,7 @@ impl FaultKind {
 
     /// Whether the fault ends processes without warning.
     pub fn kills_process(self) -> bool {
-        matches!(self, Self::Kill | Self::KillAll | Self::PowerLoss | Self::Wipe)
+        matches!(self, Self::Kill | Self::KillAll | Self::PowerLoss | Self::Wipe | Self::Damage)
     }
 
     /// Whether the fault ends processes in any way, so that they lose their memory.

@@ -98,6 +98,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::Kill,
             FaultKind::KillAll,
             FaultKind::PowerLoss,
+            FaultKind::Damage,
             FaultKind::Restart,
             FaultKind::RestartAll,
             FaultKind::Stall,

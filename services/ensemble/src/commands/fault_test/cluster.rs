@@ -1,6 +1,6 @@
 //! The cluster under test: either one that the test starts, or the one that is already running.
 
-use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,21 +105,14 @@ impl Cluster for Processes {
     }
 
     fn stop(&self, services: &[String]) -> Option<Work> {
-        self.pid(services.first()?)?;
+        self.directory.running().ok()??.service(services.first()?)?;
         let directory = self.directory.clone();
         let services = services.to_vec();
         Some(Box::pin(async move { Ok(stop_services(&directory, services).await?) }))
     }
 
-    fn wipe(&self, service: &str) -> Work {
-        let volumes = self.volumes.get(service).cloned();
-        Box::pin(async move {
-            for volume in volumes.context("a test never deletes a running cluster's data")? {
-                fs::remove_dir_all(&volume)?;
-                chassis::trust::create_directory(&volume, 0o700)?;
-            }
-            Ok(())
-        })
+    fn volumes(&self, service: &str) -> Vec<PathBuf> {
+        self.volumes.get(service).into_iter().flatten().cloned().collect()
     }
 
     fn start(&self, service: &str) -> Work {

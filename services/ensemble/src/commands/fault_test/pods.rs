@@ -261,10 +261,6 @@ impl Cluster for Pods {
         }))
     }
 
-    fn wipe(&self, _service: &str) -> Work {
-        Box::pin(async { Err(Failure::new("a test never deletes a pod's volumes")) })
-    }
-
     fn start(&self, service: &str) -> Work {
         let tracker = self.tracker.clone();
         let service = service.to_owned();
