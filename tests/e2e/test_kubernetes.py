@@ -35,7 +35,7 @@ class System:
 
 SYSTEMS = {
     "raft": System(50071, "put KEY 1", "list", ("statefulset/raft", 3, 5), "raft-2"),
-    "chord": System(50081, "put KEY 1", "list", ("statefulset/chord", 6, 8)),
+    "chord": System(50081, "put KEY 1", "list", ("statefulset/chord", 6, 8), volume="chord-2"),
     "gossip": System(50101, "put KEY 1", "list", ("statefulset/gossip", 5, 7)),
     "multicast": System(50111, "send KEY", None, ("statefulset/multicast", 3, 5)),
     "tokenring": System(
@@ -234,6 +234,18 @@ def test_raft_and_chord_keep_their_keys_through_scaling_and_appear_in_the_consol
         wait_until(
             "the console reads a key", lambda: session.run(f"raft get {raft.acknowledged[0]}")
         )
+
+
+def test_chord_keeps_its_keys_without_any_pods(namespace):
+    namespace.apply("chord")
+    namespace.start_client("chord")
+    namespace.wait_until_ready()
+    with Client(namespace, "chord") as client:
+        client.check("apply")
+        namespace.kubectl("scale", "statefulset/chord", "--replicas=0")
+        wait_until("all pods are gone", lambda: not namespace.pods(), 1)
+        namespace.apply("chord")
+        client.check("scaling to zero and back")
 
 
 @pytest.mark.parametrize("name", SYSTEMS)

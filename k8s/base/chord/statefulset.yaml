@@ -1,8 +1,8 @@
 # The nodes chord-0, chord-1, … keep their names when their pods are replaced.
 #
-# The id of a node is the SHA-1 of its address, so there is no registry. Keys are in memory, with
-# copies on other nodes, and a stopping node hands over its keys. You can change `replicas` at any
-# time.
+# The id of a node is the SHA-1 of its address, so there is no registry. Each node keeps its
+# votes and keys on a volume, and a stopping node hands over its keys. You can change `replicas` at
+# any time.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -39,9 +39,11 @@ spec:
                 chord-0.chord-nodes.$(POD_NAMESPACE).svc:50081,
                 chord-1.chord-nodes.$(POD_NAMESPACE).svc:50081,
                 chord-2.chord-nodes.$(POD_NAMESPACE).svc:50081
-            # If those three restart together, they find the other pods here.
+            # If those three lose their volumes, they find the other pods here.
             - name: CHORD_DISCOVER
               value: chord-nodes:50081
+            - name: CHORD_DIRECTORY
+              value: /data
           startupProbe: &probe
             grpc:
               port: 50081
@@ -57,3 +59,15 @@ spec:
             # Four times CHORD_STORE_MIB, which limits keys and copies.
             limits:
               memory: 1Gi
+          volumeMounts:
+            - name: data
+              mountPath: /data
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            # During a checkpoint, the log reaches about three times CHORD_STORE_MIB.
+            storage: 2Gi

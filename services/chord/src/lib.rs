@@ -8,6 +8,7 @@
 //! | `id_scheme.rs` | how nodes and keys get their ids |
 //! | `node_table.rs` | the registry's data: each node's id, and when its lease expires |
 //! | `service.rs` | the gRPC services, and the code that carries out the protocol's effects |
+//! | `storage.rs` | a node's data directory |
 //! | `validation.rs` | validates the messages from other nodes |
 //! | `wire.rs` | converts between gRPC messages and the protocol's types |
 //! | `client.rs` | the typed client |
@@ -18,6 +19,7 @@ mod id_scheme;
 mod node_table;
 mod role;
 mod service;
+mod storage;
 mod validation;
 mod wire;
 

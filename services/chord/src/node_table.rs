@@ -103,6 +103,13 @@ impl NodeTable {
         NODES_LIMIT.min(self.id_space.last().0.saturating_add(1))
     }
 
+    /// Whether this is a valid id, and neither it nor the address is reserved.
+    pub(crate) fn is_free(&self, id: Id, address: &str) -> bool {
+        let mut reservations = self.reservations.iter();
+        self.id_space.contains(id)
+            && !reservations.any(|(other, at)| *other == id || **at == *address)
+    }
+
     /// Registers a node, or renews its lease. `id` is the node's current id, if it has one.
     pub(crate) fn register(
         &mut self,

@@ -8,13 +8,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use chassis::telemetry::view_metrics;
 use chassis::{Chassis, Inbox, Role, Settings as _, Shutdown, drive};
-use chord_protocol::{Additions, Chord, Config, IdSpace, Neighbors, Peer};
+use chord_protocol::{Additions, Chord, Config, IdSpace, Membership, Neighbors, Peer, StoredNode};
 use protocol::NodeId;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use tokio::sync::watch;
 
 use self::settings::{NodeConfig, NodeSettings, RegistrySettings, Source};
 use crate::id_scheme::{IdScheme, RingConfig};
@@ -22,6 +23,7 @@ use crate::service::{
     Discovery, JoinOrder, LocalNode, Registration, Registry, RegistryStorage, Service, metrics,
     registry_services,
 };
+use crate::storage::Storage;
 
 /// The registry, which assigns ids.
 pub static REGISTRY: Role = Role {
@@ -63,8 +65,9 @@ async fn registry(chassis: Chassis) -> anyhow::Result<()> {
         RegistryStorage::open(Path::new(&settings.directory), &settings.address, id_space);
     let storage = storage.context("CHORD_DIRECTORY")?;
     let table = storage.load(settings.lease).await.context("CHORD_DIRECTORY")?;
-    // If none of the earlier nodes can still be running, this is a new ring.
-    let order = if table.len() == 0 { settings.order()? } else { Vec::new() };
+    // If none of the earlier nodes can still be running or has data, this is a new ring.
+    let is_new = table.len() == 0 && (chassis.common.textbook || !storage.has_ring());
+    let order = if is_new { settings.order()? } else { Vec::new() };
     let order = JoinOrder::new(&order, &chassis.connector)?;
     let registry = Registry::new(table, storage, order, &chassis);
     let services = registry_services(&registry);
@@ -84,6 +87,8 @@ struct Bootstrap {
 /// Determines this node's identity and contacts. Returns `None` if the process is stopped first.
 async fn prepare(
     node_config: &NodeConfig,
+    stored: Option<&Membership>,
+    stored_ring: watch::Receiver<Option<u64>>,
     chassis: &Chassis,
     shutdown: &mut Shutdown,
 ) -> anyhow::Result<Option<Bootstrap>> {
@@ -93,7 +98,13 @@ async fn prepare(
     match &node_config.source {
         Source::Registry(registry) => {
             ensure_port_is_free(chassis.address)?;
-            let registration = Registration::new(chassis.connector.clone(), registry, &address);
+            let registration = Registration::new(
+                chassis.connector.clone(),
+                registry,
+                &address,
+                stored.cloned(),
+                stored_ring,
+            );
             let registration = Arc::new(registration);
             let explained = registration.clone();
             let waiting = move || explained.waiting();
@@ -103,12 +114,12 @@ async fn prepare(
             };
             let id_space = assigned.id_space;
             let id_scheme = IdScheme::Registry;
+            let may_create = chassis.common.textbook || !registration.has_stored_ring();
             Ok(Some(Bootstrap {
                 me: Peer { id: assigned.id, address },
                 ring: RingConfig { name, id_space, id_scheme },
                 contacts: assigned.others,
-                // All nodes that the registry lists may have restarted.
-                create_after: Some(create_after),
+                create_after: may_create.then_some(create_after),
                 registry: Some(registration),
             }))
         }
@@ -150,23 +161,52 @@ fn neighbors_among(others: &[Peer], me: &Peer) -> Neighbors {
     }
 }
 
+/// Opens the data directory, unless the node keeps everything in memory.
+fn open_storage(
+    node_config: &NodeConfig,
+    is_textbook: bool,
+) -> anyhow::Result<(Option<Storage>, StoredNode)> {
+    if is_textbook {
+        return Ok((None, StoredNode::default()));
+    }
+    let with = if matches!(node_config.source, Source::Registry(_)) { "with" } else { "without" };
+    let ring = format!("'{}' {with} a registry", node_config.ring);
+    let (storage, stored) = Storage::open(&node_config.directory(), &ring)?;
+    Ok((Some(storage), stored))
+}
+
 async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let node_config = NodeConfig::new(chassis.environment.read()?)?;
     // A stopping node must still serve requests while it leaves the ring.
     let mut stop = std::mem::take(&mut chassis.shutdown);
-    let Some(bootstrap) = prepare(&node_config, &chassis, &mut stop).await? else { return Ok(()) };
+    let is_textbook = chassis.common.textbook;
+    let (storage, stored) = open_storage(&node_config, is_textbook)?;
+    let membership = stored.membership();
+    let stored_ring = watch::Sender::new(membership.map(|membership| membership.ring));
+    let prepared = prepare(&node_config, membership, stored_ring.subscribe(), &chassis, &mut stop);
+    let Some(bootstrap) = prepared.await? else { return Ok(()) };
     let Bootstrap { me, ring, contacts: seeds, create_after, registry } = bootstrap;
+    let bits = ring.id_space.bits();
+    let stored_bits = membership.map_or(bits, |membership| membership.bits);
+    ensure!(
+        stored_bits == bits,
+        "data directory {} is from a ring with CHORD_BITS={stored_bits}, not {bits}; restore that \
+         setting, or set CHORD_DIRECTORY to an empty directory",
+        node_config.directory().display()
+    );
     let NodeSettings { replicas, lookup, .. } = node_config.settings;
     let mode = lookup.into();
-    let is_textbook = chassis.common.textbook;
+    // Only its members can tell a seed that it used to have a ring.
+    let awaits_calls = registry.is_none() && !is_textbook;
     let config = Config {
         additions: if is_textbook { Additions::NONE } else { Additions::ALL },
         replicas,
         stabilize_interval: node_config.settings.stabilize,
         rpc_timeout: node_config.settings.rpc_timeout,
         create_after,
+        create_alone_after: create_after.filter(|_| awaits_calls).unwrap_or_default() / 4,
         bytes_limit: node_config.settings.store_mib << 20,
-        ..Config::new(me.clone(), ring.id_space.bits())
+        ..Config::new(me.clone(), bits)
     };
     let successors = config.successors();
     let (inbox, receiver) = Inbox::new();
@@ -177,11 +217,15 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         contacts = discovery.contacts().await;
         tokio::spawn(discovery.repeat_until_joined(contacts.clone(), inbox.clone()));
     }
-    let protocol = Chord::new(config, contacts, StdRng::seed_from_u64(chassis::seed()));
+    let protocol = Chord::restore(config, contacts, stored, StdRng::seed_from_u64(chassis::seed()));
     let id = me.node();
     let assigned = (is_textbook && registry.is_some()).then(|| neighbors_among(&seeds, &me));
-    let node = LocalNode { me, ring, successors, mode, registry, is_textbook, assigned };
-    let service = Service::new(&chassis, inbox.clone(), node, &seeds);
+    let node =
+        LocalNode { me, ring, successors, mode, registry, is_textbook, assigned, stored_ring };
+    let service = Service::new(&chassis, inbox.clone(), node, &seeds, storage);
+    if awaits_calls {
+        tokio::spawn(service.clone().call_seeds(seeds));
+    }
     let services = service.services();
     tokio::spawn(service.clone().leave_on_shutdown(stop));
     let driver = drive(id, protocol, service.clone(), receiver, chassis.faults.clone());

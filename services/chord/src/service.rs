@@ -24,7 +24,7 @@ use chassis::{
     Chassis, EffectHandler, Events, HopSpans, Inbox, PendingRequests, Services, Shutdown, advice,
 };
 use chord_protocol::{
-    Chord, Event, Interval, Message, Mode, Neighbors, Notification, OperationError,
+    Change, Chord, Event, Interval, Message, Mode, Neighbors, Notification, OperationError,
     OperationResult, Peer, Record, Request, View,
 };
 use proto::ensemble::chord::v1::node_service_server::NodeServiceServer;
@@ -40,11 +40,13 @@ pub(crate) use self::registration::Registration;
 pub(crate) use self::registry::Registry;
 pub(crate) use self::registry_storage::RegistryStorage;
 use crate::id_scheme::RingConfig;
+use crate::storage::Storage;
 
 /// Increment this when older nodes can't understand the messages or don't follow the same rules.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 /// How long a stopping node waits for other nodes to take the keys.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
+const SEED_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
 pub(crate) struct LocalNode {
@@ -60,6 +62,8 @@ pub(crate) struct LocalNode {
     /// The neighbors to print when the registry assigns them, as it does in Lab 5. The paper's
     /// `join` doesn't find the predecessor.
     pub(crate) assigned: Option<Neighbors>,
+    /// The identity of the ring that the data directory belongs to, once the node has joined.
+    pub(crate) stored_ring: signal::Sender<Option<u64>>,
 }
 
 /// The gRPC service of a node. Clones share the state.
@@ -68,6 +72,8 @@ pub(crate) struct Service(Arc<Shared>);
 
 struct Shared {
     node: LocalNode,
+    /// `None` in textbook mode, which has no records.
+    storage: Mutex<Option<Storage>>,
     inbox: Inbox<Chord>,
     callers: PendingRequests<Chord, Result<OperationResult, OperationError>>,
     peers: Peers<Chord>,
@@ -96,6 +102,7 @@ impl Service {
         inbox: Inbox<Chord>,
         node: LocalNode,
         contacts: &[Peer],
+        storage: Option<Storage>,
     ) -> Self {
         let system = "chord";
         let cluster = node.ring.to_string();
@@ -103,10 +110,17 @@ impl Service {
         // With a registry, the registry decides who belongs to the ring.
         let seeds = node.registry.is_none().then(|| contacts.iter().map(transport_peer).collect());
         let identity = Identity { system, version: VERSION, cluster, me, seeds };
-        let hooks = handshake::LinkHooks { node: node.clone(), inbox: inbox.clone() };
+        let hooks = handshake::LinkHooks {
+            node: node.clone(),
+            inbox: inbox.clone(),
+            seeds: contacts.to_vec(),
+        };
+        let peers = Peers::with_hooks(chassis, identity, inbox.clone(), hooks);
+        node.stored_ring.borrow().inspect(|ring| peers.add_fingerprint(*ring));
         Self(Arc::new(Shared {
             callers: PendingRequests::new(inbox.clone(), Request::Cancel),
-            peers: Peers::with_hooks(chassis, identity, inbox.clone(), hooks),
+            peers,
+            storage: Mutex::new(storage),
             metrics: Metrics::new(&chassis.telemetry.meter()),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
@@ -136,6 +150,10 @@ impl Service {
         Some(match &*view.phase {
             "joining" => match self.0.peers.rejection() {
                 Some(rejection) => format!("waits to join, because {rejection}"),
+                None if self.belongs_to_a_ring() => format!(
+                    "waits for a member of its ring, because the keys are on their disks; {start}, \
+                     or start afresh by emptying the directories of all nodes and any registry"
+                ),
                 None => format!(
                     "waits for a member of the ring to respond, or for all contacts to start so \
                      that they can create one; {start}"
@@ -147,12 +165,12 @@ impl Service {
             ),
             "member" if !ids.is_empty() => format!(
                 "waits for nodes {}, which stored its keys; {start}, or run `ensemble chord forget \
-                 {}` if they are gone for good",
+                 {}` if their disks are gone for good",
                 ids.join(", "),
                 ids.join(" ")
             ),
             "member" if view.ready.is_none() => format!(
-                "waits for its keys to be copied; if every node that stored them has restarted, \
+                "waits for its keys to be copied; if all disks that stored them are lost, \
                  run `ensemble chord forget {}` to continue without them",
                 view.node.id
             ),
@@ -163,6 +181,26 @@ impl Service {
             }
             _ => return None,
         })
+    }
+
+    /// Whether this node must wait for an existing ring, rather than create one.
+    fn belongs_to_a_ring(&self) -> bool {
+        let LocalNode { registry, stored_ring, is_textbook, .. } = &self.0.node;
+        let is_registered = registry.as_ref().is_some_and(|registry| registry.has_stored_ring());
+        !is_textbook && (is_registered || stored_ring.borrow().is_some())
+    }
+
+    /// Keeps a link to each node in `CHORD_JOIN`. Such a node may create a ring, so if it returns
+    /// without its disk, it must hear from a member in time.
+    pub(crate) async fn call_seeds(self, seeds: Vec<Peer>) {
+        let _ = self.0.node.stored_ring.subscribe().wait_for(Option::is_some).await;
+        while !seeds.is_empty() {
+            for seed in &seeds {
+                self.0.peers.add(transport_peer(seed));
+                self.0.peers.connect(seed.node());
+            }
+            tokio::time::sleep(SEED_INTERVAL).await;
+        }
     }
 
     /// Waits for a signal, or for the handover that a Quit request has begun. Then leaves the ring,
@@ -238,6 +276,7 @@ impl Service {
     fn publish_event(&self, event: &Event) {
         let text = match event {
             Event::RingCreated => "created a ring".to_owned(),
+            Event::Resumed => "returned to its ring with the keys on its disk".to_owned(),
             Event::Predecessor(Some(peer)) => format!("now has predecessor {}", describe(peer)),
             Event::Predecessor(None) => "has no predecessor".to_owned(),
             Event::Successor(peer) => format!("now has successor {}", describe(peer)),
@@ -250,7 +289,7 @@ impl Service {
             Event::Counted(1) => "counted only itself on the ring".to_owned(),
             Event::Counted(nodes) => format!("counted {nodes} nodes on the ring"),
             Event::KeysMayBeLost(Interval { after, to }) => {
-                warn!(%after, %to, "too many replicas crashed, so writes may have been lost");
+                warn!(%after, %to, "a quorum was forgotten, so writes may have been lost");
                 format!("serves ids ({after}, {to}] again, but recent writes may be lost")
             }
             Event::OffRing => "is not on the ring that it counted".to_owned(),
@@ -306,7 +345,23 @@ impl EffectHandler<Chord> for Service {
         }
     }
 
-    async fn persist(&mut self, _: Vec<Record>) -> anyhow::Result<()> {
+    async fn persist(&mut self, records: Vec<Record>) -> anyhow::Result<()> {
+        let ring = records.iter().flatten().find_map(|change| {
+            let Change::State(membership, _) = change else { return None };
+            Some(membership.ring)
+        });
+        let shared = self.0.clone();
+        let write = move || {
+            locked(&shared.storage)
+                .as_mut()
+                .expect("only a node with a disk has records")
+                .write(&records)
+        };
+        tokio::task::spawn_blocking(write).await??;
+        if let Some(ring) = ring.filter(|_| self.0.node.stored_ring.borrow().is_none()) {
+            self.0.node.stored_ring.send_replace(Some(ring));
+            self.0.peers.add_fingerprint(ring);
+        }
         Ok(())
     }
 

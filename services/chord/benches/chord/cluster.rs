@@ -32,9 +32,10 @@ impl Ring {
         let registry_address = registry.address(());
         registry.run(());
         until_serving(&registry[()], registry_address, POLL_INTERVAL).await?;
-        let mut nodes = Cluster::new(move |nodes, id| {
+        let mut nodes = Cluster::new(move |nodes, id: usize| {
             let mut node = command(env!("CARGO_BIN_EXE_chord-node"));
             node.args([registry_address, nodes.address(id)]);
+            node.env("CHORD_DIRECTORY", nodes.directory().join(id.to_string()));
             node
         });
         for id in 1..=size {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use chord_protocol::{
-    Body, Chord, Event, Interval, Message, Notification, PeerResponse, Request, Timer,
+    Body, Change, Chord, Event, Interval, Message, Notification, PeerResponse, Request,
+    StoredVotes, Timer,
 };
 use protocol::{Effect, Input, NodeId, Protocol as _};
 use simulator::{Bug, Mutation, list};
@@ -21,7 +22,58 @@ pub(crate) const ALL: &[Bug<Chord>] = &[
         test: "small-ring",
         mutation: || Box::<SkipAntiEntropy>::default(),
     },
+    Bug {
+        name: "forget-votes",
+        about: "A restarted node votes under its old identity, but without its promises and keys",
+        test: "restarts",
+        mutation: || Box::<ForgetVotes>::default(),
+    },
+    Bug {
+        name: "skip-sync",
+        about: "A node acknowledges a write that is not on its disk yet",
+        test: "restarts",
+        mutation: || Box::<SkipSync>::default(),
+    },
 ];
+
+/// Stores only the node's identity and neighbors. The field says whether it has reported that.
+#[derive(Default)]
+struct ForgetVotes(bool);
+
+impl Mutation<Chord> for ForgetVotes {
+    fn effects(&mut self, node: NodeId, _: &Chord, out: &mut Vec<Effect<Chord>>) -> Option<String> {
+        let had_reported = self.0;
+        for effect in out {
+            let (Effect::Persist(record) | Effect::Write(record)) = effect else { continue };
+            record.retain_mut(|change| {
+                let Change::State(_, votes) = change else { return false };
+                *votes = StoredVotes::default();
+                true
+            });
+            self.0 = true;
+        }
+        (self.0 && !had_reported).then(|| format!("{node} keeps its votes and keys only in memory"))
+    }
+}
+
+/// Holds each background write back until the next record. The field has its changes.
+#[derive(Default)]
+struct SkipSync(Vec<Change>);
+
+impl Mutation<Chord> for SkipSync {
+    fn effects(&mut self, node: NodeId, _: &Chord, out: &mut Vec<Effect<Chord>>) -> Option<String> {
+        let mut has_item = false;
+        for effect in out {
+            if let Effect::Write(record) = effect {
+                has_item |= record.iter().any(|change| matches!(change, Change::Item(_)));
+                std::mem::swap(record, &mut self.0);
+            } else if let Effect::Persist(record) = effect {
+                record.splice(..0, self.0.drain(..));
+            }
+        }
+        has_item.then(|| format!("{node} leaves the write in a buffer"))
+    }
+}
 
 /// Turns a request timeout into an operator's decision to give up on the unresponsive nodes. The
 /// field holds those nodes until the next election.

@@ -1,9 +1,9 @@
 //! The invariants. The `clients` module checks those about keys, and the `ring` module checks those
 //! about a stable ring.
 //!
-//! Most guarantees hold only if fewer than r nodes crash at once. A user can crash more nodes than
-//! that, so the checker counts crashes in order to explain the violation that may follow. The
-//! random tests keep this count below r.
+//! With replication, keys survive any number of crashes, but the ring stays in one piece only if
+//! fewer than r nodes crash at once, and recovers by itself only if few disks are lost. A user can
+//! exceed both limits, so the checker counts these faults in order to explain a violation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::ring::{Members, ONE_RING, RECOVERY};
 
 pub(crate) const NO_LOST_KEYS: Invariant = Invariant::new(
     "No Lost Keys",
-    "A find never misses a key that has been saved and not removed. Keys live only in memory, so \
-     even with replication, this assumes that fewer than r nodes crash together.",
+    "A find never misses a key that has been saved and not removed. Without replication, this \
+     assumes that no node crashes.",
 );
 pub(crate) const NO_STALE_READS: Invariant = Invariant::new(
     "No Stale Reads",
@@ -50,6 +50,8 @@ const DRIFT_LIMIT_PPM: u32 = 50_000;
 // The assumptions that a run can break.
 const TOO_MANY_CRASHES: &str = "Chord assumes that fewer than r nodes fail before the ring has \
     repaired itself, and that at least one node survives, but this run lost more nodes than that";
+const TOO_MANY_WIPES: &str = "Chord assumes that a majority of each group keeps its disks, but \
+    this run wiped more nodes than that";
 const FORGOTTEN_NODE: &str = "Chord assumes that a group gives up a member only by a vote, but an \
     operator made the ring forget a node, along with any writes that only this node had";
 const TOO_MUCH_DRIFT: &str =
@@ -63,12 +65,16 @@ pub(crate) struct Checker {
     id_space: IdSpace,
     replicas: usize,
     round: Duration,
-    checks_ring: bool,
+    has_disks: bool,
+    pub(crate) checks_ring: bool,
     checks_elections: bool,
     pub(crate) crashes: CrashBudget,
     /// The broken assumption that has allowed the ring to forget keys and terms.
     lost_state: Option<&'static str>,
     has_early_departure: bool,
+    /// Whether a node has restarted with its old neighbors since the ring was last stable. Like a
+    /// partition, that can split the ring for a while.
+    is_merging: bool,
     /// The nodes that were told to leave, and whether they have finished.
     leaving: BTreeMap<NodeId, bool>,
     /// The interval, the term and the event of each election.
@@ -83,6 +89,10 @@ pub(crate) struct CrashBudget {
     pub(crate) remaining: usize,
     /// The assumption that the run has broken by exceeding the budget.
     pub(crate) excess: Option<&'static str>,
+    /// How many more disks may be lost until the ring is stable again.
+    pub(crate) remaining_disks: usize,
+    /// The broken assumption that may keep even a ring with disks from recovering.
+    pub(crate) lost_disks: Option<&'static str>,
     /// The size of the last stable ring, minus the nodes that have left since. A group must have at
     /// least this many nodes or r nodes, whichever is less.
     ring_size: usize,
@@ -96,11 +106,20 @@ impl Checker {
             id_space,
             replicas: setup.number("replicas") as usize,
             round: setup.duration("stabilize"),
+            has_disks: setup.is_on("replication"),
             checks_ring: setup.is_on("check_ring"),
             checks_elections: setup.is_on("check_elections"),
-            crashes: CrashBudget { remaining: 0, excess: None, ring_size: 1, renew_at },
+            crashes: CrashBudget {
+                remaining: 0,
+                excess: None,
+                remaining_disks: 0,
+                lost_disks: None,
+                ring_size: 1,
+                renew_at,
+            },
             lost_state: None,
             has_early_departure: false,
+            is_merging: false,
             leaving: BTreeMap::new(),
             elections: Vec::new(),
             successors: BTreeMap::new(),
@@ -118,12 +137,26 @@ impl Checker {
             // Too many crashes are no excuse by themselves: the ring must also report the loss.
             NO_LOST_KEYS | NO_STALE_READS | LINEARIZABILITY | SAFE_ELECTIONS => self.lost_state,
             ONE_RING if self.has_early_departure => Some(EARLY_DEPARTURE),
-            ONE_RING | RECOVERY => self.crashes.excess.or(has_slow_link.then_some(SLOW_LINK)),
+            ONE_RING => self.crashes.excess.or(has_slow_link.then_some(SLOW_LINK)),
+            RECOVERY => self.data_loss().or(has_slow_link.then_some(SLOW_LINK)),
             _ => None,
         }
     }
 
+    /// The broken assumption that may have destroyed the only copies of some keys.
+    pub(crate) fn data_loss(&self) -> Option<&'static str> {
+        if self.has_disks { self.crashes.lost_disks } else { self.crashes.excess }
+    }
+
+    pub(crate) fn on_wipe(&mut self) {
+        match self.crashes.remaining_disks.checked_sub(1) {
+            Some(remaining) => self.crashes.remaining_disks = remaining,
+            None => _ = self.crashes.lost_disks.get_or_insert(TOO_MANY_WIPES),
+        }
+    }
+
     pub(crate) fn on_forget(&mut self) {
+        self.crashes.lost_disks.get_or_insert(FORGOTTEN_NODE);
         self.crashes.excess.get_or_insert(FORGOTTEN_NODE);
         self.lost_state.get_or_insert(FORGOTTEN_NODE);
     }
@@ -144,6 +177,8 @@ impl Checker {
         let Some(size @ 1..) = self.stable_size(cluster) else { return false };
         self.crashes.ring_size = size;
         self.crashes.remaining = self.replicas.min(size) - 1;
+        self.crashes.remaining_disks = self.crashes.remaining.min((size - 1) / 2);
+        self.is_merging = false;
         true
     }
 
@@ -155,6 +190,7 @@ impl Checker {
         self.has_early_departure |= !is_stable;
         self.leaving.insert(node, false);
         let budget = &mut self.crashes;
+        budget.remaining_disks = 0;
         // The last node takes the keys with it.
         if budget.ring_size == 1 {
             budget.excess.get_or_insert(TOO_MANY_CRASHES);
@@ -190,8 +226,9 @@ impl Checker {
             match notification {
                 Notification::Left => _ = self.leaving.insert(step.node, true),
                 Notification::Event(Event::KeysMayBeLost(_) | Event::RingCreated) => {
-                    self.lost_state = self.lost_state.or(self.crashes.excess);
+                    self.lost_state = self.lost_state.or(self.data_loss());
                 }
+                Notification::Event(Event::Resumed) => self.is_merging = true,
                 Notification::Event(Event::Elected { interval, term, group })
                     if self.checks_elections =>
                 {
@@ -210,7 +247,7 @@ impl Checker {
         let has_ring_changed = std::mem::take(&mut self.has_ring_changed);
         if has_ring_changed && let Err(violation) = self.ring(step.cluster).check_one_ring() {
             counts.count("not one ring");
-            if self.checks_ring {
+            if self.checks_ring && !self.is_merging {
                 return Err(violation);
             }
         }
@@ -267,7 +304,8 @@ pub(crate) fn recover(run: &mut Run<ChordModel>) -> Result<(), Stop> {
     let last_arrival = run.now() + last_spike.unwrap_or_default();
     // A message takes at most a fifth of the timeout.
     let jitter = (20 * run.setup().number("stabilize") - 100).min(10_000);
-    run.execute(&format!("network latency=1 jitter={jitter} spikes=0 duplication=0 hints=0"))?;
+    let no_faults = "spikes=0 duplication=0 hints=0 sync=0 stalls=0";
+    run.execute(&format!("network latency=1 jitter={jitter} {no_faults}"))?;
     run.start_all();
     run.run_for(Duration::ZERO)?;
     wait_for_ideal_ring(run, limit)?;

@@ -128,6 +128,11 @@ impl Model for ChordModel {
             "If not 0: the only node with limited memory",
             [0, 0, u64::MAX],
         ),
+        Parameter::advanced(
+            "checkpoint",
+            "Obsolete records before a checkpoint, bytes",
+            [0, MEMORY_BYTES, MEMORY_BYTES],
+        ),
         Parameter::advanced("lookups", "Concurrent lookups per node", [1, 4_096, 4_096]),
         Parameter::advanced("padding", "Bytes added to each value", [0, 0, VALUE_LIMIT as u64 / 2]),
         Parameter::advanced("check_ring", "Check One Ring at every step, 0 or 1", [0, 0, 1]),
@@ -156,6 +161,7 @@ impl Model for ChordModel {
         "member-count",
         "lost-key",
         "two-rings",
+        "forgotten-vote",
         "challenge"
     ];
 
@@ -206,7 +212,7 @@ impl Model for ChordModel {
         WarmUp { between_starts, after_starts: round * rounds }
     }
 
-    fn create(&mut self, me: NodeId, _: Vec<Record>, seed: u64) -> Chord {
+    fn create(&mut self, me: NodeId, records: Vec<Record>, seed: u64) -> Chord {
         let setup = &self.setup;
         let is_small = [0, me.0].contains(&setup.number("small_node"));
         let config = Config {
@@ -217,6 +223,7 @@ impl Model for ChordModel {
             max_timeouts: setup.number("timeouts") as u32,
             create_after: Some(setup.duration("create_after")),
             bytes_limit: if is_small { setup.number("memory") } else { MEMORY_BYTES },
+            checkpoint_bytes: setup.number("checkpoint"),
             tombstone_ttl: setup.duration("tombstone"),
             max_lookups: setup.number("lookups") as usize,
             ..Config::new(peer(me), self.id_space.bits())
@@ -226,7 +233,7 @@ impl Model for ChordModel {
         let contacts = self.ids.iter().filter(|id| knows_all || self.started.contains(id));
         let contacts = contacts.copied().map(peer).collect();
         self.started.insert(me);
-        Chord::new(config, contacts, StdRng::seed_from_u64(seed))
+        Chord::restore(config, contacts, records.into(), StdRng::seed_from_u64(seed))
     }
 
     /// A request can end with `recursively` or `iteratively` to choose the lookup mode.
@@ -259,6 +266,11 @@ impl Model for ChordModel {
     fn on_down(&mut self, node: NodeId, _: Duration) {
         self.clients.abandon(node);
         self.checker.on_down(node, &mut self.counts);
+    }
+
+    fn on_wipe(&mut self, _: NodeId) {
+        self.checker.on_wipe();
+        self.counts.count("wiped");
     }
 
     fn check(&mut self, step: &Observation<'_, Chord>) -> Result<(), Violation> {

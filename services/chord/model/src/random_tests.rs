@@ -91,13 +91,13 @@ pub(crate) const ALL: &[RandomTest<ChordModel>] = &[
             ("not one ring", OFTEN),
         ],
     },
-    // All faults at once. The workload chooses the crashes itself, to keep them fewer than r.
+    // All faults at once, including crashes in the middle of a step or a sync.
     RandomTest {
         name: "harsh",
         seeds: 60,
         setup: |random| setup(random, "tombstone=6600"),
         generate: |test| {
-            let nemesis = Nemesis { kills: None, ..Nemesis::HARSH };
+            let nemesis = Nemesis::HARSH;
             let has_partitions = test.random().random_bool(0.3);
             Workload { network: HARSH_NETWORK, nemesis, has_partitions, ..Workload::draw(test) }
                 .run(test)
@@ -109,6 +109,19 @@ pub(crate) const ALL: &[RandomTest<ChordModel>] = &[
             ("counted", OFTEN),
             ("not one ring", OFTEN),
         ],
+    },
+    // The whole ring loses power or is shut down, often during a partition, and disks are slow.
+    RandomTest {
+        name: "restarts",
+        seeds: 60,
+        setup: |random| setup(random, "tombstone=2300"),
+        generate: |test| {
+            let has_partitions = test.random().random_bool(0.3);
+            let network = "jitter=400 sync=10";
+            let usual = Workload { duration_ms: 6_000, change_ms: 300, ..Workload::draw(test) };
+            Workload { network, has_partitions, has_outages: true, ..usual }.run(test)
+        },
+        covers: &[("saved", OFTEN), ("resumed", OFTEN), ("left", OFTEN), ("wiped", OFTEN)],
     },
     RandomTest {
         name: "low-memory",
@@ -204,6 +217,7 @@ pub(crate) fn event_name(notification: &Notification) -> Option<&'static str> {
         Notification::Completed(_, Err(OperationError::NoQuorum)) => "no quorum",
         Notification::Joined(_) => "joined",
         Notification::Left => "left",
+        Notification::Event(Event::Resumed) => "resumed",
         Notification::Event(Event::Elected { .. }) => "elected",
         Notification::Event(Event::Suspected(_)) => "suspected",
         Notification::Event(Event::SuspicionCleared(_)) => "cleared",
@@ -221,7 +235,7 @@ fn setup(random: &mut StdRng, changes: &str) -> String {
     format!(
         "nodes={nodes} pool=9 random_bits={bits} replicas={replicas} stabilize=100 deadline=6 \
          timeouts=2 create_after=1000 tombstone=840 latency=1 jitter=0 warm_up=0 \
-         check_elections=1 {changes}"
+         checkpoint=20000 check_elections=1 {changes}"
     )
 }
 
@@ -310,6 +324,8 @@ struct Workload {
     /// Whether nodes neither crash nor leave.
     only_grows: bool,
     has_partitions: bool,
+    /// Whether all nodes sometimes stop at once.
+    has_outages: bool,
     clients: u64,
     /// The longest pause of a client between two requests.
     think_ms: u64,
@@ -330,6 +346,7 @@ impl Workload {
             change_ms: one_of(random, &[100, 300, 600]),
             only_grows: false,
             has_partitions: false,
+            has_outages: false,
             clients: random.random_range(1..=4),
             think_ms: one_of(random, &[20, 100]),
         }
@@ -373,7 +390,11 @@ impl Workload {
                 && !self.only_grows
                 && test.random().random_bool(0.1)
             {
-                kill(test, Some(owner))?;
+                if self.has_outages && test.random().random_bool(0.3) {
+                    stop_all(test, "kill")?;
+                } else {
+                    kill(test, Some(owner))?;
+                }
             }
         }
         assert_crashes_are_tolerated(test);
@@ -387,11 +408,21 @@ impl Workload {
     fn change_ring(&self, test: &mut Test) -> Result<(), Stop> {
         let ids = test.model().ids.clone();
         let (up, down): (Vec<_>, Vec<_>) = ids.iter().partition(|id| test.cluster().is_up(**id));
+        let stable_size = test.model().checker.stable_size(test.cluster());
+        let may_wipe = {
+            let budget = &test.model().checker.crashes;
+            stable_size.is_some() && 0 < budget.remaining.min(budget.remaining_disks)
+        };
         let (verb, nodes): (_, Vec<NodeId>) = match test.random().random_range(0..10) {
             0..5 => ("start", down),
             _ if self.only_grows => return Ok(()),
+            9 if self.has_outages => {
+                let verb = if test.random().random() { "kill" } else { "remove" };
+                return stop_all(test, verb);
+            }
+            7 | 8 if may_wipe => ("wipe", up),
             8.. => return kill(test, None),
-            _ if Some(1) < test.model().checker.stable_size(test.cluster()) => ("remove", up),
+            _ if Some(1) < stable_size => ("remove", up),
             _ => return Ok(()),
         };
         nodes.choose(test.random()).map_or(Ok(()), |node| test.execute(&format!("{verb} {node}")))
@@ -400,7 +431,22 @@ impl Workload {
 
 /// Too many crashes would excuse a later violation, and the test would pass without checking much.
 fn assert_crashes_are_tolerated(test: &Test) {
-    assert_eq!(test.model().checker.crashes.excess, None);
+    let checker = &test.model().checker;
+    assert_eq!(checker.data_loss(), None);
+    assert_eq!(checker.crashes.excess.filter(|_| checker.checks_ring), None);
+}
+
+/// Kills or removes all nodes at once, and starts them again one by one.
+fn stop_all(test: &mut Test, verb: &str) -> Result<(), Stop> {
+    let mut nodes: Vec<_> = test.cluster().nodes().map(|(node, _)| node).collect();
+    nodes.iter().try_for_each(|node| test.execute(&format!("{verb} {node}")))?;
+    nodes.shuffle(test.random());
+    for node in nodes {
+        let pause = test.random().random_range(1..40);
+        test.run_for(pause * TICK)?;
+        test.execute(&format!("restart {node}"))?;
+    }
+    Ok(())
 }
 
 /// Sends a random operation to a random node. Its number is also its value.

@@ -18,7 +18,7 @@ pub(crate) const ONE_RING: Invariant = Invariant::new(
 pub(crate) const RECOVERY: Invariant = Invariant::new(
     "Recovery",
     "Once the faults stop, all neighbors and fingers become correct, and each key is stored on \
-     exactly its group and can be found. This requires fewer than r crashes at once.",
+     exactly its group and can be found. A majority of each group must keep its disks.",
 );
 
 /// The members of a ring at one instant. Each check's error describes what is wrong.
@@ -74,7 +74,7 @@ impl<'a> Members<'a> {
         let views: BTreeMap<_, _> =
             self.members.iter().map(|(id, chord)| (*id, chord.view())).collect();
         let runs = |voter: &&Voter| {
-            views.get(&voter.peer.id).is_some_and(|view| view.incarnation == voter.incarnation)
+            views.get(&voter.peer.id).is_some_and(|view| view.identity == voter.identity)
         };
         for view in views.values() {
             let is_full =

@@ -232,6 +232,18 @@ pub(crate) const ELECTED_AFTER_LOSS: Rule = rule!(
     prepare,
     "in term.promises.damaged_parts()"
 );
+pub(crate) const SYNC: Rule = rule!(
+    "A copy counts only once it is on disk",
+    "protocol/src/replicated/journal.rs",
+    release,
+    "while let Some((_, action))"
+);
+pub(crate) const RESUME: Rule = rule!(
+    "A node that restarts with its keys continues where it was on the ring",
+    "protocol/src/ring/restart.rs",
+    resume,
+    "self.phase = Phase::Member"
+);
 pub(crate) const TELL_GROUP: Rule =
     rule!(GROUP_TEXT, "protocol/src/replicated.rs", respond, "PeerRequest::GetAssignments");
 pub(crate) const LEARN_GROUP: Rule =

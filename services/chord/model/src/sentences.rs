@@ -110,6 +110,9 @@ impl Narrator {
     fn event(&mut self, step: &Step<'_>, event: &Event) -> Option<Sentence> {
         Some(match event {
             Event::RingCreated => Sentence::new("creates a ring", rules::CREATE),
+            Event::Resumed => {
+                Sentence::new("reads its votes and keys from its disk", rules::RESUME)
+            }
             Event::Predecessor(None) => {
                 Sentence::new("forgets its predecessor", predecessor_rule(step))
             }
@@ -166,9 +169,10 @@ fn additions(step: &Step<'_>) -> Additions {
 fn input(step: &Step<'_>) -> Option<Sentence> {
     Some(match step.trigger {
         Trigger::Start => Sentence::new("starts", rules::JOIN),
+        Trigger::Restart if additions(step).replication => Sentence::new("restarts", rules::JOIN),
         Trigger::Restart => Sentence::new("restarts without its keys", rules::JOIN),
         Trigger::Message(from, message) => return received(step, *from, message),
-        Trigger::Synced => return None,
+        Trigger::Synced => Sentence::routine("syncs its disk", rules::SYNC),
         Trigger::Unreachable(peer) => {
             Sentence::routine(format!("cannot reach {peer}"), rules::TIMEOUT)
         }

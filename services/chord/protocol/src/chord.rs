@@ -16,7 +16,7 @@ use crate::single_copy::SingleCopyStore;
 use crate::storage::Storage;
 use crate::{
     Additions, Config, Hop, Id, Interval, Key, LookupView, Message, Notification, Peer,
-    REPLICAS_LIMIT, Record, Request, Timer, Totals, Value, View,
+    REPLICAS_LIMIT, Record, Request, StoredNode, Timer, Totals, Value, View,
 };
 
 /// A node in the distributed hash table.
@@ -44,14 +44,32 @@ impl Chord {
     /// Panics if the id is outside the id space, if the number of replicas is out of range, or if
     /// replication is on without the additions that it needs.
     pub fn new(config: Config, contacts: Vec<Peer>, random: StdRng) -> Self {
+        Self::restore(config, contacts, StoredNode::default(), random)
+    }
+
+    /// Like [`Self::new`], for a node that may have records from before a restart.
+    ///
+    /// # Panics
+    ///
+    /// Also panics if the records are from a ring with a different number of bits.
+    pub fn restore(
+        config: Config,
+        contacts: Vec<Peer>,
+        stored: StoredNode,
+        random: StdRng,
+    ) -> Self {
         assert!(
             (2..=REPLICAS_LIMIT).contains(&config.replicas),
             "the number of replicas must be between 2 and {REPLICAS_LIMIT}"
         );
         assert!(config.additions.are_consistent(), "replication needs an addition that is off");
-        let ring = RingHandle::new(Ring::new(config, contacts, random));
+        let mut ring = Ring::new(config, contacts, random);
+        if let Some((membership, votes, _)) = &stored.state {
+            ring.restore(membership.clone(), votes.fellow_voters(membership.identity));
+        }
+        let ring = RingHandle::new(ring);
         let storage: Box<dyn Storage> = if ring.config().additions.replication {
-            Box::new(ReplicatedStore::new(&ring))
+            Box::new(ReplicatedStore::new(&ring, stored))
         } else {
             Box::new(SingleCopyStore::new(&ring))
         };
@@ -96,6 +114,7 @@ impl Chord {
     /// Forwards the ring's effects and handles its upcalls, until there are none left.
     fn flush(&mut self, out: &mut Outbox<Self>) {
         let mut batch = std::mem::take(&mut self.batch);
+        self.storage.write(&mut self.ring, out);
         while !self.ring.effects.effects().is_empty() {
             std::mem::swap(&mut batch, &mut self.ring.effects);
             for effect in batch.drain() {
@@ -106,6 +125,7 @@ impl Chord {
                     Effect::Notify(upcall) => self.on_upcall(upcall, out),
                 }
             }
+            self.storage.write(&mut self.ring, out);
         }
         self.batch = batch;
     }
@@ -113,7 +133,10 @@ impl Chord {
     fn on_upcall(&mut self, upcall: Upcall, out: &mut Outbox<Self>) {
         let ring = &mut self.ring;
         match upcall {
-            Upcall::Joined(neighbors) => out.notify(Notification::Joined(neighbors)),
+            Upcall::Joined(neighbors) => {
+                self.storage.on_joined(ring);
+                out.notify(Notification::Joined(neighbors));
+            }
             Upcall::Left => {
                 // Local callers may still be waiting for the node to join.
                 self.operations.fail_all(ring, out);
@@ -133,7 +156,7 @@ impl Chord {
             Upcall::Found(lookup, found) => self.storage.on_found(lookup, found, ring),
             Upcall::Request(from, id, request) => {
                 match self.storage.respond(&from, request, ring) {
-                    Some(response) => ring.respond(&from, id, response),
+                    Some(response) => self.storage.send_response(from, id, response, ring),
                     None => ring.totals.ignored += 1,
                 }
             }
@@ -159,10 +182,13 @@ impl Protocol for Chord {
         ring.set_time(now);
         ring.set_has_space(self.storage.items().bytes() < ring.config().bytes_limit);
         match input {
-            Input::Start => ring.step(Input::Start),
+            Input::Start => {
+                self.storage.on_start(ring);
+                ring.step(Input::Start);
+            }
             Input::Message(from, message) => ring.step(Input::Message(from, message)),
             Input::Unreachable(node) => ring.step(Input::Unreachable(node)),
-            Input::Synced(_) => (),
+            Input::Synced(records) => self.storage.on_synced(records, ring),
             Input::Transferring(node) => {
                 ring.step(Input::Transferring(node));
                 self.storage.on_transferring(node.into(), ring);
@@ -197,7 +223,7 @@ impl Protocol for Chord {
         let last_lookup = self.ring.last_lookup.as_ref();
         View {
             node: ring.node,
-            incarnation: self.ring.incarnation(),
+            identity: self.ring.identity(),
             stabilize_ms: config.stabilize_interval.as_millis() as u64,
             bits: config.bits,
             textbook: config.additions == Additions::NONE,

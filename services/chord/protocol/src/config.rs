@@ -78,10 +78,14 @@ pub struct Config {
     /// The number of consecutive timeouts after which a node is considered dead.
     pub max_timeouts: u32,
     /// How long to wait before starting a new ring when all contacts report that they are joining
-    /// too. `None` means never. A node without contacts starts a ring immediately.
+    /// too. With `None`, the node never starts a ring.
     pub create_after: Option<Duration>,
+    /// The same for a node without contacts, which may be a seed that has lost its disk.
+    pub create_alone_after: Duration,
     /// The total size of keys and values, in bytes, above which the node rejects saves.
     pub bytes_limit: u64,
+    /// A checkpoint begins when the records exceed twice the size of the items by this many bytes.
+    pub checkpoint_bytes: u64,
     /// The minimum time for which a removed key's tombstone is kept.
     pub tombstone_ttl: Duration,
     /// The maximum number of concurrent lookups; further operations are rejected.
@@ -101,7 +105,9 @@ impl Config {
             max_timeouts: 3,
             // Even a live contact may need six seconds to accept the first link.
             create_after: Some(Duration::from_secs(8)),
+            create_alone_after: Duration::ZERO,
             bytes_limit: 256 << 20,
+            checkpoint_bytes: 16 << 20,
             tombstone_ttl: Duration::from_secs(600),
             max_lookups: 4096,
         }

@@ -1,9 +1,9 @@
 //! Replica groups and their quorums.
 //!
 //! An interval's keys are stored on a group, which consists of the responsible node and its
-//! successors: 2r − 1 nodes, if the ring has that many. A quorum is r nodes of the group, or the
-//! whole group if it has fewer than r. Any two quorums of a group therefore share a node, and after
-//! r − 1 crashes, at least one node of every r-node quorum is still alive.
+//! successors: 2r − 1 nodes, if the ring has that many. A write or a lease needs a quorum: r nodes
+//! of the group, or the whole group if it has fewer. An election needs a majority, which is never
+//! more than that. Any two of these sets share a node.
 
 use std::fmt::{self, Debug};
 
@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::Peer;
 
-/// One incarnation of a node. A restarted node has lost its keys and its promises, so it counts as
-/// a different voter.
+/// A node together with its disk. It stays the same voter after a restart, even at another address
+/// or id. A node that has lost its disk is a new voter, and can't speak for the old one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Voter {
-    /// The node.
+    /// Where the node was when its group was elected.
     pub peer: Peer,
-    /// A random number that changes each time the process starts.
-    pub incarnation: u64,
+    /// A random number that the node stores along with its votes.
+    pub identity: u64,
 }
 
 impl Debug for Voter {
@@ -41,6 +41,11 @@ impl Group {
     pub fn quorum(&self) -> usize {
         self.copies.min(self.voters.len())
     }
+
+    /// The number of voters that must agree to replace this group.
+    pub(crate) fn majority(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
 }
 
 /// Identifies one attempt by a node to become responsible for an interval.
@@ -48,7 +53,7 @@ impl Group {
 pub struct Proposal {
     /// A voter promises each term to one candidate only.
     pub term: u64,
-    /// The incarnation of the candidate.
+    /// The identity of the candidate.
     pub candidate: u64,
 }
 
@@ -83,6 +88,6 @@ impl Assignment {
     }
 
     pub(crate) fn includes(&self, voter: &Voter) -> bool {
-        self.voters().any(|other| other == voter)
+        self.voters().any(|other| other.identity == voter.identity)
     }
 }

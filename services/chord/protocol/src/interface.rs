@@ -1,6 +1,5 @@
 //! The interface between the protocol and its driver: local requests, notifications and timers.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use protocol::RequestId;
@@ -32,8 +31,7 @@ pub enum Notification {
     Completed(RequestId, Result<OperationResult, OperationError>),
     /// The node has become a member.
     Joined(Neighbors),
-    /// The node has received the keys of all its groups for the first time. From now on, its own
-    /// last crash no longer counts toward the limit on simultaneous crashes.
+    /// The node has received the keys of all its groups for the first time.
     Ready,
     /// The node has left and handed over its keys. Follows [`Request::Leave`] once.
     Left,
@@ -83,6 +81,8 @@ pub enum OperationError {
 pub enum Event {
     /// The node started a new ring.
     RingCreated,
+    /// The node has restarted with its keys, and continues where it was on the ring.
+    Resumed,
     /// The predecessor changed.
     Predecessor(Option<Peer>),
     /// The first successor changed.
@@ -105,8 +105,8 @@ pub enum Event {
     /// The member count skipped this node, so it is an appendage: it leads to the ring, but is not
     /// on it.
     OffRing,
-    /// The node is taking over this interval even though r nodes in its group have lost their keys.
-    /// Any write that only those nodes had is lost.
+    /// The node is taking over this interval after an operator has given up on a quorum of its
+    /// group. Any write that only those nodes had is lost.
     KeysMayBeLost(Interval),
 }
 
@@ -122,6 +122,3 @@ pub enum Timer {
     /// Retries this lookup.
     Retry(RequestId),
 }
-
-/// Nothing is persisted: replicas make keys durable.
-pub type Record = Infallible;

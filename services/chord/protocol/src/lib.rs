@@ -6,6 +6,7 @@
 //! | `ring` | [`Ring`]: `find_successor`, `join`, `stabilize`, `notify`, `fix_fingers`, … |
 //! | `ring/calls`, `ring/lookup` | the paper's remote calls and lookups, as messages |
 //! | `ring/bootstrap`, `ring/leave` | choosing between `create` and `join`; leaving the ring |
+//! | `record`, `ring/restart` | what a node keeps on disk; returning to the ring with it |
 //! | `ring/additions` | the hooks through which the paper's algorithm calls our additions |
 //! | `ring/…` | one file for each of the [`Additions`], starting with the failure it prevents |
 //! | `ring/handle` | the ring's interface to the layers above it |
@@ -32,6 +33,7 @@ mod interface;
 mod invariants;
 mod message;
 mod operations;
+mod record;
 mod replicated;
 mod ring;
 mod single_copy;
@@ -45,13 +47,15 @@ pub use self::config::{Additions, Config};
 pub use self::group::{Assignment, Group, Proposal, Voter};
 pub use self::id_space::{Id, IdSpace, Interval};
 pub use self::interface::{
-    Event, Neighbors, Notification, OperationError, OperationResult, Record, Request, Timer,
+    Event, Neighbors, Notification, OperationError, OperationResult, Request, Timer,
 };
 pub use self::invariants::{Invariants, Member};
 pub use self::message::{
     Body, Fingerprint, MemberCount, Message, NodeInfo, Page, PeerRequest, PeerResponse, Route,
     Step, Vote,
 };
+pub use self::record::{Change, Membership, Record, StoredNode};
+pub use self::replicated::StoredVotes;
 pub use self::ring::{Caller, Ring, RingRequest, RingTimer, RingView, Upcall};
 pub use self::types::{
     Action, Attempt, Content, Hop, Item, Key, Listing, Mode, Operation, Outcome, Peer, Reason,

@@ -127,8 +127,8 @@ pub enum Step {
 pub struct Vote {
     /// Whether the proposal is the one that the node has promised.
     pub is_granted: bool,
-    /// The incarnation of the node.
-    pub incarnation: u64,
+    /// The identity of the node.
+    pub identity: u64,
     /// The highest term that it has seen.
     pub highest_term: u64,
     /// For [`Step::Prepare`]: the assignments that it knows.
@@ -137,9 +137,6 @@ pub struct Vote {
     pub lease: Duration,
     /// For [`Step::Commit`]: the fingerprint of its items in the interval.
     pub fingerprint: Option<Fingerprint>,
-    /// Whether it suspects that any node has failed.
-    #[serde(default)]
-    pub suspects_any_node: bool,
     /// Its state.
     pub info: NodeInfo,
 }
@@ -225,7 +222,7 @@ pub struct Message {
     pub from: Peer,
     /// The receiver.
     pub to: Peer,
-    /// Identifies the sender's ring, or is `None` while the sender is joining. Rings that were
+    /// Identifies the sender's ring, or is `None` if it has never joined one. Rings that were
     /// created separately ignore each other, because their terms are not comparable.
     pub ring: Option<u64>,
     /// The content.

@@ -14,33 +14,33 @@
 //! | `election` | how a node becomes responsible for its interval and keeps its lease |
 //! | `promises` | the rules that decide when a candidate has enough votes |
 //! | `voting` | the voter's side of an election |
+//! | `journal` | what a node syncs to its disk before it votes or acknowledges |
 //! | `anti_entropy` | finds and repairs differences between two nodes |
 //! | `range_map` | a map from every id to a value, stored as ranges |
 //!
 //! # Guarantees
 //!
-//! - Operations on a single key are linearizable, even during partitions and pauses of any length.
-//!   A node that can't be sure of the answer responds with an error.
-//! - An acknowledged save or remove is stored on r nodes. The only exceptions are a ring that has
+//! - Operations on a single key are linearizable, whichever nodes are partitioned, paused or
+//!   restarted. A node that can't be sure of the answer responds with an error.
+//! - An acknowledged save or remove is synced on r nodes. The only exceptions are a ring that has
 //!   never had r nodes, and a ring that has shrunk because nodes left or the operator gave up on
 //!   them.
 //!
 //! # Limits
 //!
-//! Nothing is written to disk, so keys can be lost if r nodes in a group crash before the next
-//! election. If those nodes restart, the rest of the group continues and reports that keys may have
-//! been lost. An interval is served only while r nodes in its group respond (or all nodes, in a
-//! smaller group). Otherwise the interval is unavailable until the silent nodes respond or restart,
-//! or until the operator gives up on them.
+//! An interval is served only while r nodes in its group respond (or all nodes, in a smaller
+//! group). Unless a majority of the group keeps its disks, the interval is unavailable until the
+//! operator gives up on those nodes.
 //!
 //! An interval is also unavailable while an election copies its keys. Leases assume that clock
-//! rates differ by less than 10%, and that only one process uses an address at a time. The store's
-//! size limit blocks saves, but doesn't stop an election from copying keys. A message that is
-//! delayed for longer than [`Config::tombstone_ttl`] can bring back a removed key. Listing keys is
-//! not linearizable, because a listing also shows writes that are still in progress.
+//! rates differ by less than 10%, and every node assumes that no disk returns to an earlier state.
+//! The store's size limit blocks saves, but doesn't stop an election from copying keys. A message
+//! that is delayed for longer than [`Config::tombstone_ttl`] can bring back a removed key. Listing
+//! keys is not linearizable, because a listing also shows writes that are still in progress.
 
 mod anti_entropy;
 mod election;
+mod journal;
 mod promises;
 mod range_map;
 mod replication;
@@ -49,18 +49,20 @@ mod voting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::RequestId;
+use protocol::{Outbox, RequestId};
 
 use self::anti_entropy::Repair;
 use self::election::{ELECTIONS_LIMIT, PendingVote, Term};
+use self::journal::{AfterSync, Journal};
 use self::replication::{RecentWrites, Write};
+pub use self::voting::StoredVotes;
 use self::voting::Votes;
 use crate::ring::{Caller, RingHandle};
 use crate::storage::{Copies, Storage};
 use crate::store::Store;
 use crate::{
-    Assignment, Attempt, Config, Group, Id, IdSpace, Interval, Key, Operation, Peer, PeerRequest,
-    PeerResponse, Proposal, Version, Voter,
+    Assignment, Attempt, Chord, Config, Group, Id, IdSpace, Interval, Key, Operation, Peer,
+    PeerRequest, PeerResponse, Proposal, StoredNode, Version, Voter,
 };
 
 #[derive(Debug)]
@@ -69,6 +71,7 @@ pub(crate) struct ReplicatedStore {
     id_space: IdSpace,
     voter: Voter,
     store: Store,
+    journal: Journal,
     calls: BTreeMap<RequestId, Purpose>,
 
     /// Saves and removes that wait for their replicas.
@@ -109,13 +112,23 @@ enum Purpose {
 }
 
 impl ReplicatedStore {
-    pub(crate) fn new(ring: &RingHandle) -> Self {
+    pub(crate) fn new(ring: &RingHandle, stored: StoredNode) -> Self {
         let id_space = ring.config().id_space();
+        let mut journal = Journal::default();
+        journal.bytes = stored.bytes;
+        let (votes, store) = match stored.state {
+            Some((membership, votes, store)) => {
+                journal.membership = Some(membership);
+                (votes, store)
+            }
+            None => (StoredVotes::default(), Store::new(id_space)),
+        };
         Self {
             config: ring.config().clone(),
             id_space,
-            voter: Voter { peer: ring.me().clone(), incarnation: ring.incarnation() },
-            store: Store::new(id_space),
+            voter: Voter { peer: ring.me().clone(), identity: ring.identity() },
+            store,
+            journal,
             calls: BTreeMap::new(),
             writes: BTreeMap::new(),
             recent_writes: RecentWrites::default(),
@@ -126,7 +139,7 @@ impl ReplicatedStore {
             elections_left: ELECTIONS_LIMIT,
             forgotten: BTreeSet::new(),
             damaged: Vec::new(),
-            votes: Votes::new(id_space),
+            votes: Votes::new(id_space, votes),
             inquiries: BTreeMap::new(),
         }
     }
@@ -242,7 +255,7 @@ impl Storage for ReplicatedStore {
                 self.on_vote(from, &pending, sent_at, vote, ring);
             }
             (Purpose::Replicate(item_key, version), PeerResponse::Replicated) => {
-                self.on_replicated(from, item_key, version, ring);
+                self.on_replicated(from.id, item_key, version, ring);
             }
             (Purpose::Inquire, PeerResponse::Assignments(assignments)) => {
                 assignments.iter().for_each(|(part, assignment)| self.learn(*part, assignment));
@@ -275,6 +288,7 @@ impl Storage for ReplicatedStore {
         self.resend_writes(ring);
         self.repeat_stage(ring);
         self.release_intervals(ring);
+        self.maintain_journal(ring);
     }
 
     fn follow_neighbors(&mut self, ring: &mut RingHandle) {
@@ -288,7 +302,7 @@ impl Storage for ReplicatedStore {
 
     /// A leaving node first completes its writes. It then notifies its neighbors and its groups,
     /// and keeps voting in their elections until no group includes it. If every node that it knows
-    /// is leaving too, the whole ring is shutting down, and the keys are discarded.
+    /// is leaving too, the whole ring is shutting down, and the keys stay on their disks.
     fn continue_leaving(&mut self, ring: &mut RingHandle) {
         let Some(since) = ring.leaving_since().filter(|_| self.writes.is_empty()) else { return };
         self.end_term(ring);
@@ -311,10 +325,38 @@ impl Storage for ReplicatedStore {
         }
     }
 
+    fn send_response(
+        &mut self,
+        to: Peer,
+        request_id: RequestId,
+        response: PeerResponse,
+        ring: &mut RingHandle,
+    ) {
+        self.after_sync(AfterSync::Respond(to, request_id, response), ring);
+    }
+
+    fn write(&mut self, ring: &mut RingHandle, out: &mut Outbox<Chord>) {
+        self.write_changes(ring, out);
+    }
+
+    fn on_synced(&mut self, records: usize, ring: &mut RingHandle) {
+        self.count_synced(records, ring);
+    }
+
+    /// A node can't tell how long it was down, so its leases and tombstones start over.
+    fn on_start(&mut self, ring: &RingHandle) {
+        self.votes.assume_leases(ring.now());
+        self.store.keep_tombstones(ring.now() + self.config.tombstone_ttl);
+    }
+
+    fn on_joined(&mut self, ring: &RingHandle) {
+        self.remember_neighbors(ring);
+    }
+
     /// The terms and groups of one ring mean nothing in another. No group has this node yet, so no
     /// election relies on its promises.
     fn on_other_ring(&mut self) {
-        self.votes = Votes::new(self.id_space);
+        self.votes = Votes::new(self.id_space, StoredVotes::default());
     }
 
     fn on_found(&mut self, lookup: RequestId, found: Option<Peer>, ring: &mut RingHandle) {

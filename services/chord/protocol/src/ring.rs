@@ -28,11 +28,13 @@ mod list_routing;
 mod lookup;
 mod member_count;
 mod merging;
+mod restart;
 mod retries;
 mod successor_list;
 mod zave;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use protocol::{Input, Outbox, Protocol, RequestId};
@@ -46,7 +48,7 @@ use self::finger_table::FingerTable;
 pub(crate) use self::handle::RingHandle;
 pub use self::interface::{Caller, RingRequest, RingTimer, RingView, Upcall};
 use self::lookup::{Goal, Lookup};
-use crate::{Config, Event, Id, IdSpace, Interval, Message, NodeInfo, Peer, Reason, Record};
+use crate::{Config, Event, Id, IdSpace, Interval, Message, NodeInfo, Peer, Reason};
 
 /// A ring node. It routes lookups, but stores no keys.
 #[derive(Debug)]
@@ -243,7 +245,7 @@ impl Protocol for Ring {
     type Timer = RingTimer;
     type Request = RingRequest;
     type Notification = Upcall;
-    type Record = Record;
+    type Record = Infallible;
     type View = RingView;
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {

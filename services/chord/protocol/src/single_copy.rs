@@ -164,7 +164,7 @@ impl Storage for SingleCopyStore {
     }
 
     fn copies(&self, ring: &RingHandle) -> Copies {
-        let me = Voter { peer: ring.me().clone(), incarnation: ring.incarnation() };
+        let me = Voter { peer: ring.me().clone(), identity: ring.identity() };
         Copies { group: vec![me], ..Copies::default() }
     }
 

@@ -5,11 +5,13 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use protocol::RequestId;
+use protocol::{Outbox, RequestId};
 
 use crate::ring::{Caller, RingHandle};
 use crate::store::Store;
-use crate::{Attempt, Id, Interval, Operation, Peer, PeerRequest, PeerResponse, Rejection, Voter};
+use crate::{
+    Attempt, Chord, Id, Interval, Operation, Peer, PeerRequest, PeerResponse, Rejection, Voter,
+};
 
 /// Most methods handle the `Upcall` with the same name. Those with a default implementation matter
 /// only for replication.
@@ -63,6 +65,26 @@ pub(crate) trait Storage: Debug + Send {
 
     /// Called after every step that leaves no local caller waiting.
     fn continue_leaving(&mut self, ring: &mut RingHandle);
+
+    /// Sends the result of [`Self::respond`].
+    fn send_response(
+        &mut self,
+        to: Peer,
+        request_id: RequestId,
+        response: PeerResponse,
+        ring: &mut RingHandle,
+    ) {
+        ring.respond(&to, request_id, response);
+    }
+
+    /// Writes the store's changes. It is called before the messages that follow from them are sent.
+    fn write(&mut self, _ring: &mut RingHandle, _out: &mut Outbox<Chord>) {}
+
+    fn on_synced(&mut self, _records: usize, _ring: &mut RingHandle) {}
+
+    fn on_start(&mut self, _ring: &RingHandle) {}
+
+    fn on_joined(&mut self, _ring: &RingHandle) {}
 
     fn on_other_ring(&mut self) {}
 

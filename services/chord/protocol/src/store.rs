@@ -240,6 +240,25 @@ impl Store {
         self.items(&item_keys, Duration::ZERO, Duration::ZERO).0
     }
 
+    /// The items after a key, as many as fit into one message.
+    pub(crate) fn items_after(&self, after: Option<(Id, Key)>) -> Vec<Item> {
+        let rest =
+            self.items.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let item_keys: Vec<_> =
+            rest.take(PAGE_KEYS).map(|(item_key, _)| item_key.clone()).collect();
+        self.items(&item_keys, Duration::ZERO, Duration::ZERO).0
+    }
+
+    /// Makes all tombstones expire at this time.
+    pub(crate) fn keep_tombstones(&mut self, until: Duration) {
+        for (_, id, key) in std::mem::take(&mut self.tombstones).into_keys() {
+            self.items
+                .entry((id, key.clone()))
+                .and_modify(|stored| stored.state = State::Tombstone(until));
+            self.tombstones.insert((until, id, key), ());
+        }
+    }
+
     /// A page of the keys with values after `after`, up to the id `last`, that begin with `prefix`.
     /// `next` is `None` on the last page.
     pub(crate) fn list(&self, after: (Id, Key), last: Id, prefix: &[u8], limit: usize) -> Listing {

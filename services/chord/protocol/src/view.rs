@@ -15,8 +15,8 @@ const KEY_PREFIX: usize = 64;
 pub struct View {
     /// The node.
     pub node: Peer,
-    /// A random number that changes each time the process starts.
-    pub incarnation: u64,
+    /// A random number that changes only when the node starts without stored data.
+    pub identity: u64,
     /// Milliseconds between two rounds of stabilization.
     pub stabilize_ms: u64,
     /// m: the number of bits of an id.

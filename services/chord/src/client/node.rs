@@ -39,7 +39,7 @@ impl NodeClient {
     }
 
     /// Makes the node leave the ring, and returns the successor that took over its keys. `None`
-    /// means that it was the last node, so its keys are lost.
+    /// means that it was the last node.
     ///
     /// # Errors
     ///

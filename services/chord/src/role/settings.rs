@@ -1,5 +1,6 @@
 //! Defines and validates the settings for both roles.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use chassis::PlainSetting;
 use chord_protocol::{IdSpace, Mode, REPLICAS_LIMIT};
 use serde::Deserialize;
 
+use crate::storage::{DEFAULT_DIRECTORY, file_name};
 use crate::{id_scheme, wire};
 
 /// The maximum number of contacts in `CHORD_JOIN`.
@@ -30,7 +32,7 @@ chassis::settings! {
         directory: String = "chord-data",
         /// The order in which nodes join a new ring, as `host:port,host:port,…`. This makes their
         /// ids predictable. It applies only during the first minute, and nodes that are not listed
-        /// can join at any time.
+        /// join last.
         order: Vec<String> = "",
     }
 }
@@ -58,7 +60,7 @@ chassis::settings! {
         address: String = "127.0.0.1:5001",
         /// The nodes to join through when there is no registry, as `host:port,host:port,…`. The
         /// listed nodes create a ring once all of them are running. If unset, this node creates a
-        /// ring immediately.
+        /// ring. A node that has stored data always returns to its old ring instead.
         join: Vec<String> = "",
         /// A DNS name that resolves to all nodes when there is no registry, as `host:port`. If one
         /// of them is already in a ring, the nodes in CHORD_JOIN join that ring instead of creating
@@ -67,6 +69,9 @@ chassis::settings! {
         /// The number of bits in an id (m in the paper) when there is no registry. The default is
         /// 64. All nodes must use the same value.
         bits: Option<u32> = "" in 1..=64,
+        /// The directory for this node's votes and keys, which no other node may share. The default
+        /// is `chord-data/HOST-PORT`. Textbook mode keeps everything in memory.
+        directory: Option<String> = "",
         /// The ring's name. Nodes from other rings are rejected.
         ring: String = "ensemble",
         /// The number of copies that a write needs before it is acknowledged (r), from 2 to 9. A
@@ -77,6 +82,7 @@ chassis::settings! {
         /// The timeout for requests to other nodes, in milliseconds.
         rpc_timeout: Duration = "500" in 10..=60_000,
         /// How long nodes look for an existing ring before they create a new one, in milliseconds.
+        /// A node with neither a registry nor other nodes in CHORD_JOIN waits a quarter of this.
         create_after: Duration = "8000" in 1..=600_000,
         /// The maximum total size of the stored keys and values, in MiB.
         store_mib: u64 = "256" in 1..=65_536,
@@ -139,6 +145,11 @@ impl NodeConfig {
         let discover = discover.transpose()?.filter(|_| is_contact);
         let ring = id_scheme::name(&settings.ring).context("CHORD_RING")?;
         Ok(Self { address, source, discover, ring, settings })
+    }
+
+    pub(super) fn directory(&self) -> PathBuf {
+        let default = || Path::new(DEFAULT_DIRECTORY).join(file_name(&self.address));
+        self.settings.directory.as_ref().map_or_else(default, PathBuf::from)
     }
 }
 

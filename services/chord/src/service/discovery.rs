@@ -1,6 +1,6 @@
 //! Finds the members of a running ring through a DNS name, such as a headless Kubernetes Service.
 //!
-//! If all the nodes in `CHORD_JOIN` restart, they can't tell the restart from their first start.
+//! If all the nodes in `CHORD_JOIN` lose their disks, they can't tell that from a first start.
 //! Without discovery, if no member reached them in time, they would create a second, empty ring.
 
 use std::net::SocketAddr;

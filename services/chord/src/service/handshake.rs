@@ -1,9 +1,10 @@
-//! The link handshake, which verifies the id and address of a node that connects to this one.
+//! The link handshake, which verifies another node's id, address and ring.
 
+use bytes::Bytes;
 use chassis::Inbox;
 use chassis::peers::{self, Hooks};
 use chord_protocol::{Chord, Peer, Request};
-use protocol::Input;
+use protocol::{Input, NodeId};
 use tonic::{Code, Status};
 
 use super::LocalNode;
@@ -13,6 +14,7 @@ use crate::wire;
 pub(super) struct LinkHooks {
     pub(super) node: LocalNode,
     pub(super) inbox: Inbox<Chord>,
+    pub(super) seeds: Vec<Peer>,
 }
 
 #[tonic::async_trait]
@@ -34,6 +36,31 @@ impl Hooks for LinkHooks {
             && !registry.is_registered_peer(&peer, ring.id_space).await
         {
             return reject(format!("the registry has no record of node {id} at {}", peer.address));
+        }
+        Ok(())
+    }
+
+    fn details(&self, _: NodeId) -> Bytes {
+        self.node.stored_ring.borrow().iter().flat_map(|ring| ring.to_le_bytes()).collect()
+    }
+
+    /// The protocol would silently ignore a node from another ring, but a rejection says why.
+    async fn check_details(&self, peer: &peers::Peer, details: &[u8]) -> Result<(), Status> {
+        let Ok(theirs) = details.try_into().map(u64::from_le_bytes) else { return Ok(()) };
+        let ours = *self.node.stored_ring.borrow();
+        if ours.is_some_and(|ours| ours != theirs) {
+            let message = format!(
+                "{} and {} have the data of different rings; to move a node to another ring, start \
+                 it with an empty directory",
+                self.node.me.address, peer.address
+            );
+            return Err(peers::rejection("OTHER_RING", message));
+        }
+        // This may be a seed without its disk, which is about to create a second ring.
+        if ours.is_none() && self.node.registry.is_none() {
+            let member = Peer { id: peer.id.into(), address: peer.address.as_str().into() };
+            let contacts = self.seeds.iter().cloned().chain([member]).collect();
+            self.inbox.put(Input::Request(Request::SetContacts(contacts))).await;
         }
         Ok(())
     }

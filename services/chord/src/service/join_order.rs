@@ -23,6 +23,7 @@ pub(super) const OUT_OF_TURN: &str = "OUT_OF_TURN";
 pub(crate) struct JoinOrder {
     /// For each address that has not had its turn, the node before it.
     previous: Mutex<BTreeMap<Arc<str>, NodeClient>>,
+    listed: Vec<Arc<str>>,
     deadline: Instant,
 }
 
@@ -33,12 +34,19 @@ impl JoinOrder {
             let client = NodeClient::new(connector.clone(), first, WAIT_TIMEOUT)?;
             previous.insert(second.clone(), client);
         }
-        Ok(Self { previous: Mutex::new(previous), deadline: Instant::now() + ORDER_TIMEOUT })
+        Ok(Self {
+            previous: Mutex::new(previous),
+            listed: addresses.to_vec(),
+            deadline: Instant::now() + ORDER_TIMEOUT,
+        })
     }
 
     /// Waits until the node before this one is ready, and returns false after [`WAIT_TIMEOUT`]. A
-    /// node that restarts does not wait again.
+    /// node that restarts does not wait again, and one that is not listed comes last.
     pub(super) async fn wait_for_turn(&self, address: &str) -> bool {
+        if !self.listed.iter().any(|listed| **listed == *address) {
+            return locked(&self.previous).is_empty() || self.deadline <= Instant::now();
+        }
         let Some(previous) = locked(&self.previous).get(address).cloned() else { return true };
         let ready = Span::unsampled().scope(async {
             while !previous.state().await.is_ok_and(|state| state.ready) {

@@ -12,12 +12,12 @@ use anyhow::{Context as _, ensure};
 use chassis::client::channel::{Channel, Connector};
 use chassis::client::{Backoff, request};
 use chassis::{Inbox, advice};
-use chord_protocol::{Chord, Id, IdSpace, Peer, Request};
+use chord_protocol::{Chord, Id, IdSpace, Membership, Peer, Request};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::registry_service_client::RegistryServiceClient;
 use protocol::Input;
-use tokio::sync::Mutex as AsyncMutex;
-use tokio::time::Instant;
+use tokio::sync::{Mutex as AsyncMutex, watch};
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 use tracing::{debug, info, warn};
@@ -32,6 +32,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 const LONG_LEASE: Duration = Duration::from_secs(15);
 /// Minimum time between two requests about unknown nodes.
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a restarted node waits for the registry before it continues with its stored id.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(3);
 const KNOWN_LIMIT: usize = 65_536;
 /// The longest response: `KNOWN_LIMIT` nodes with the longest addresses.
 const MESSAGE_LIMIT: usize = 32 << 20;
@@ -82,6 +84,10 @@ pub(crate) struct Registration {
     registry: String,
     address: String,
     incarnation: u64,
+    /// The node's last membership before its restart.
+    stored: Option<Membership>,
+    ring: watch::Receiver<Option<u64>>,
+    has_stored_ring: AtomicBool,
     lease: Mutex<Duration>,
     /// Whether the registry lists this node, as far as is known.
     registered: AtomicBool,
@@ -101,8 +107,17 @@ struct Query {
 }
 
 impl Registration {
-    pub(crate) fn new(connector: Connector, registry: &str, address: &str) -> Self {
+    pub(crate) fn new(
+        connector: Connector,
+        registry: &str,
+        address: &str,
+        stored: Option<Membership>,
+        ring: watch::Receiver<Option<u64>>,
+    ) -> Self {
         Self {
+            stored,
+            ring,
+            has_stored_ring: AtomicBool::new(false),
             connector,
             registry: registry.to_owned(),
             address: address.to_owned(),
@@ -125,6 +140,11 @@ impl Registration {
         self.registered.load(Ordering::Relaxed)
     }
 
+    /// Whether the registry knows of a ring with data on disk.
+    pub(crate) fn has_stored_ring(&self) -> bool {
+        self.has_stored_ring.load(Ordering::Relaxed)
+    }
+
     /// What [`Self::obtain_id`] waits for, and how to end the wait.
     pub(crate) fn waiting(&self) -> String {
         if self.is_early.load(Ordering::Relaxed) {
@@ -140,8 +160,16 @@ impl Registration {
         )
     }
 
-    /// Registers this node, with retries.
+    /// Registers this node. One that has restarted at the same address can do without the registry.
     pub(crate) async fn obtain_id(&self) -> anyhow::Result<AssignedIdentity> {
+        let stored = self.stored.as_ref().filter(|stored| *stored.me.address == *self.address);
+        let Some(Membership { me, bits, .. }) = stored else { return self.keep_trying().await };
+        let stored =
+            AssignedIdentity { id: me.id, id_space: IdSpace::new(*bits), others: Vec::new() };
+        timeout(RESTART_TIMEOUT, self.keep_trying()).await.unwrap_or(Ok(stored))
+    }
+
+    async fn keep_trying(&self) -> anyhow::Result<AssignedIdentity> {
         let mut backoff = BACKOFF;
         loop {
             let delay = backoff.next_delay();
@@ -180,19 +208,24 @@ impl Registration {
     pub(super) async fn renew(&self, node: &LocalNode, inbox: &Inbox<Chord>) -> RegistryRejection {
         let mut backoff = BACKOFF;
         let mut retry_delay = None;
+        let mut ring = self.ring.clone();
         // A registry that has lost its disk does not know all members during its first lease, and
         // may assign one of their ids. The newcomer learns that with its next renewal.
         let newcomer_until = Instant::now() + *locked(&self.lease) * 4 / 3 + REQUEST_TIMEOUT;
         loop {
             let period = *locked(&self.lease) / 3;
-            tokio::time::sleep(retry_delay.unwrap_or(period)).await;
+            // The registry must learn about a new ring right away.
+            let _ = timeout(retry_delay.unwrap_or(period), ring.changed()).await;
             match self.renew_once(node, Instant::now() < newcomer_until).await {
                 Ok(others) => {
                     backoff.reset();
                     if retry_delay.take().is_some() {
                         info!(registry = self.registry, "the registry is responding again");
                     }
-                    inbox.put(Input::Request(Request::SetContacts(others))).await;
+                    // A joining node without contacts would create a second ring.
+                    if !others.is_empty() || node.is_textbook || !self.has_stored_ring() {
+                        inbox.put(Input::Request(Request::SetContacts(others))).await;
+                    }
                 }
                 Err(Failure::Rejected(rejection)) => return rejection,
                 Err(Failure::Unreachable(reason)) => {
@@ -216,7 +249,9 @@ impl Registration {
             self.rejected.store(registered.is_err(), Ordering::Relaxed);
         }
         let (id, id_space) = registered.map_err(|failure| match failure {
-            Failure::Rejected(rejection) if !is_newcomer || rejection.reason != "ID_TAKEN" => {
+            Failure::Rejected(rejection)
+                if !is_newcomer || !["ID_TAKEN", "OTHER_RING"].contains(&&*rejection.reason) =>
+            {
                 Failure::Unreachable(rejection.into())
             }
             Failure::Rejected(_) | Failure::Unreachable(_) => failure,
@@ -258,6 +293,8 @@ impl Registration {
             address: self.address.clone(),
             id: id.map(|id| id.0),
             incarnation: self.incarnation,
+            preferred_id: self.stored.as_ref().map(|stored| stored.me.id.0),
+            ring: *self.ring.borrow(),
         };
         let mut client = self.client().await.map_err(Failure::Unreachable)?;
         let response = client.register(request(message, REQUEST_TIMEOUT)).await?.into_inner();
@@ -277,6 +314,7 @@ impl Registration {
             0 => LONG_LEASE,
             lease => Duration::from_millis(lease),
         };
+        self.has_stored_ring.store(response.has_stored_ring, Ordering::Relaxed);
         self.registered.store(checked.is_ok(), Ordering::Relaxed);
         checked.map_err(Failure::Unreachable)
     }

@@ -123,7 +123,11 @@ impl Registry {
     async fn add(&self, request: pb::RegisterRequest) -> Result<pb::RegisterResponse, Status> {
         let address = wire::address("address", &request.address)?;
         let id = request.id.map(|id| wire::id("id", id, self.0.id_space)).transpose()?;
-        if id.is_none() && !self.0.order.wait_for_turn(&address).await {
+        if let Some(ring) = request.ring {
+            self.check_ring(ring).await?;
+        }
+        // A node with data must not wait, because the node before it may need its vote.
+        if id.is_none() && request.ring.is_none() && !self.0.order.wait_for_turn(&address).await {
             let message = format!("the node before {address} in CHORD_ORDER is not ready yet");
             return Err(status_with_reason(Code::Unavailable, OUT_OF_TURN, message));
         }
@@ -132,10 +136,12 @@ impl Registry {
         let (registered, is_new) = {
             let mut table = locked(&self.0.table);
             let before = table.len();
+            let id = id.or(request.preferred_id.map(Id).filter(|id| table.is_free(*id, &address)));
             let registered = table.register(&address, id, incarnation, self.now());
             (registered, table.len() > before)
         };
         let bits = self.0.id_space.bits();
+        let has_stored_ring = self.0.storage.has_ring();
         let response = match registered {
             Ok(id) => {
                 self.store().await?;
@@ -144,16 +150,42 @@ impl Registry {
                     self.0.events.publish(&format!("registered {}", describe(&peer)));
                 }
                 let lease_ms = if incarnation == 0 { 0 } else { self.0.lease.as_millis() as u64 };
-                pb::RegisterResponse { id: Some(id.0), bits, error: String::new(), lease_ms }
+                pb::RegisterResponse {
+                    id: Some(id.0),
+                    bits,
+                    error: String::new(),
+                    lease_ms,
+                    has_stored_ring,
+                }
             }
             Err(error) => {
                 let rejection = self.rejection(&address, error);
                 let reason = rejection.as_ref().map_or_else(Status::message, String::as_str);
                 tracing::warn!(%address, reason, "registration rejected");
-                pb::RegisterResponse { id: None, bits, error: rejection?, lease_ms: 0 }
+                pb::RegisterResponse {
+                    id: None,
+                    bits,
+                    error: rejection?,
+                    lease_ms: 0,
+                    has_stored_ring,
+                }
             }
         };
         Ok(response)
+    }
+
+    /// Rejects a node whose data is from another ring than that of the other nodes.
+    async fn check_ring(&self, ring: u64) -> Result<(), Status> {
+        let failed = |error| Status::unavailable(format!("cannot store the ring: {error:#}"));
+        if self.0.storage.record_ring(ring).await.map_err(failed)? {
+            return Ok(());
+        }
+        let message = format!(
+            "its data directory belongs to another ring; give this node an empty directory, or, if \
+             it has the data that you want, stop the other ring and delete the registry's {}",
+            self.0.storage.ring_path.display()
+        );
+        Err(status_with_reason(Code::AlreadyExists, "OTHER_RING", message))
     }
 
     async fn remove(&self, id: u64) -> Result<pb::DeregisterResponse, Status> {

@@ -2,6 +2,9 @@
 //!
 //! Without this file, a restarted registry could not tell a new ring from one whose nodes are
 //! paused.
+//!
+//! A second file has the ring's identity, once its nodes have data on disk. Without that, a blank
+//! node that starts before the others would create an empty ring.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,11 +16,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use chassis::disk::{Directory, write_durably};
 use chord_protocol::{Id, IdSpace, Peer};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 use tokio::task::spawn_blocking;
 
 use super::probe::{ProcessState, probe};
 use crate::node_table::NodeTable;
+use crate::storage::{DEFAULT_DIRECTORY, file_name};
 
 type Reservations = BTreeMap<Id, Arc<str>>;
 
@@ -26,6 +30,8 @@ pub(crate) struct RegistryStorage {
     id_space: IdSpace,
     /// The content of the file, once this process has written it.
     stored: Arc<Mutex<Option<Reservations>>>,
+    pub(super) ring_path: PathBuf,
+    ring: OnceCell<u64>,
 }
 
 impl RegistryStorage {
@@ -33,9 +39,37 @@ impl RegistryStorage {
     pub(crate) fn open(directory: &Path, address: &str, id_space: IdSpace) -> anyhow::Result<Self> {
         Directory::create(directory)
             .with_context(|| format!("cannot open the directory {}", directory.display()))?;
-        let address = address.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+        let address = file_name(address);
         let path = directory.join(format!("{address}-m{}.ids", id_space.bits()));
-        Ok(Self { path, id_space, stored: Arc::default() })
+        // Registries may share the default directory. In its own, a registry can also move.
+        let is_shared = directory == Path::new(DEFAULT_DIRECTORY);
+        let ring_path =
+            if is_shared { path.with_extension("ring") } else { directory.join("ring") };
+        let failed = || format!("cannot read {}", ring_path.display());
+        let ring = match fs::read_to_string(&ring_path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            text => Some(text.with_context(failed)?.parse().with_context(failed)?),
+        };
+        Ok(Self {
+            path,
+            id_space,
+            stored: Arc::default(),
+            ring_path,
+            ring: OnceCell::new_with(ring),
+        })
+    }
+
+    pub(crate) fn has_ring(&self) -> bool {
+        self.ring.initialized()
+    }
+
+    /// Stores the first ring that a node reports. Returns whether `ring` is the stored one.
+    pub(super) async fn record_ring(&self, ring: u64) -> anyhow::Result<bool> {
+        let path = self.ring_path.clone();
+        let write = move || write_durably(&path, ring.to_string()).map(|()| ring);
+        let stored =
+            self.ring.get_or_try_init(|| async { anyhow::Ok(spawn_blocking(write).await??) });
+        Ok(*stored.await? == ring)
     }
 
     /// Restores the ids of all nodes that may still run.

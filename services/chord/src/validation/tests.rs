@@ -63,7 +63,7 @@ fn ids_must_be_in_the_id_space() {
             request(PeerRequest::Vote { interval, proposal, step: Step::Prepare }),
             expected
         );
-        let group = Group { voters: vec![Voter { peer: peer(id), incarnation: 1 }], copies: 3 };
+        let group = Group { voters: vec![Voter { peer: peer(id), identity: 1 }], copies: 3 };
         let assignment = Assignment { term: 1, is_committed: true, groups: vec![group] };
         let assignments = vec![(Interval::new(Id(1), Id(2)), assignment)];
         assert_eq!(response(PeerResponse::Assignments(assignments)), expected);

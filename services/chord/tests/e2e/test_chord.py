@@ -48,7 +48,7 @@ def test_nodes_register_in_order_with_the_ids_from_lab_5():
 
 @pytest.mark.parametrize("service", ALL)
 def test_container_is_unprivileged(service):
-    assert_unprivileged(service, [("volume", "/data")] if service == REGISTRY else [])
+    assert_unprivileged(service, [("volume", "/data")])
 
 
 @pytest.mark.parametrize("service", ALL)

@@ -80,20 +80,17 @@ async fn restarted_registry_assigns_no_id_of_a_paused_node() {
     ring.kill_registry();
     ring.run_registry(&[]).await;
     ring.nodes.run(4);
-    assert!(ring.assigned(4).await.starts_with("assigned node_id=24,"));
+    ring.until_registered(|ids| ids == [24]).await;
 }
 
 #[tokio::test]
-async fn node_starts_a_new_ring_only_when_the_expired_nodes_have_exited() {
-    let mut ring = TestRing::stable(5, 2).await;
-    let keys = ring.fill().await;
+async fn textbook_node_starts_a_new_ring_only_when_the_expired_nodes_have_exited() {
+    let mut ring = TestRing::with_registry(5, &[("ENSEMBLE_TEXTBOOK", "on")]).await;
+    ring.grow(1).await;
     ring.nodes.signal_all(Signal::STOP);
     ring.until_registered(<[u64]>::is_empty).await;
     ring.nodes.run(3);
     until_logged(&ring.nodes[3], "waits for a member of the ring").await;
-    ring.nodes.signal_all(Signal::CONT);
-    ring.wait_until_stable().await;
-    ring.assert_all_found(&keys).await;
 
     ring.nodes.kill_all();
     ring.nodes.run(4);
@@ -103,13 +100,18 @@ async fn node_starts_a_new_ring_only_when_the_expired_nodes_have_exited() {
 #[tokio::test]
 async fn only_one_process_has_an_address() {
     let ring = TestRing::stable(8, 2).await;
-    let log = ring.nodes.spawn(1, &[]).expect_failure(TIMEOUT).await;
+    let elsewhere = ring.directory(3);
+    let log = ring
+        .nodes
+        .spawn(1, &[("CHORD_DIRECTORY", elsewhere.to_str().unwrap())])
+        .expect_failure(TIMEOUT)
+        .await;
     // A registration would have taken the id from the first process.
     assert!(log.contains("another process is using") && !log.contains("registered"), "{log}");
     // On another host, the address may be free.
     let address = ring.nodes.address(1).to_owned();
     let id = ring.state(1).await.node.id;
-    let again = pb::RegisterRequest { address: address.clone(), id: None, incarnation: 7 };
+    let again = pb::RegisterRequest { address: address.clone(), incarnation: 7, ..<_>::default() };
     let response = ring.registry_client().await.register(again).await.unwrap().into_inner();
     assert_eq!((response.id, response.lease_ms), (Some(id.0), LEASE_MS));
     until_logged(&ring.nodes[1], &format!("another process at {address} is now node {id}")).await;
@@ -127,7 +129,7 @@ async fn false_identity_is_rejected() {
         let two = ring.state(2).await.node;
         let node = |node: u64, address: &str| Handshake {
             system: "chord".into(),
-            version: 3,
+            version: 4,
             cluster: cluster.into(),
             node,
             name: node.to_string(),
@@ -159,6 +161,7 @@ async fn new_node_at_an_old_address_is_not_confused_with_the_old_one() {
     let keys = ring.fill().await;
     let before = ring.state(2).await.node;
     ring.nodes.kill(2);
+    std::fs::remove_dir_all(ring.directory(2)).unwrap();
     // The registry will assign another id to the same address.
     let mut registry = ring.registry_client().await;
     let request = pb::DeregisterRequest { id: before.id.0 };

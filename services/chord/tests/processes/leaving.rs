@@ -34,7 +34,10 @@ async fn leaving_node_hands_over_its_keys_and_exits() {
     ring.nodes[2].signal(Signal::TERM);
     assert_has_left(&mut ring, 2, 1).await;
     let quit = ring.shell().succeed(&format!("quit {}", ring.nodes.address(3))).await.text;
-    assert!(quit.ends_with(" has left; it was the last node, so its keys are lost\n"), "{quit}");
+    assert!(
+        quit.ends_with(" has left; it was the last node, so no other has its keys\n"),
+        "{quit}"
+    );
     assert_has_left(&mut ring, 3, 0).await;
 }
 
@@ -110,7 +113,12 @@ async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
     let id = ring.state(1).await.node.id.0;
     let mut registry = ring.registry_client().await;
     // The registry gives its id to another node.
-    let impostor = pb::RegisterRequest { address: free_address(), id: Some(id), incarnation: 9 };
+    let impostor = pb::RegisterRequest {
+        address: free_address(),
+        id: Some(id),
+        incarnation: 9,
+        ..<_>::default()
+    };
     while registry.register(impostor.clone()).await.is_err() {
         // Repeat until the registration falls between two renewals of the node.
         let _ = registry.deregister(pb::DeregisterRequest { id }).await;
@@ -122,7 +130,7 @@ async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
 }
 
 #[tokio::test]
-async fn restarted_seed_joins_the_ring_that_it_discovers() {
+async fn wiped_seed_joins_the_ring_that_it_discovers() {
     let mut ring = TestRing::without_registry(3);
     let [seed, other] = [1, 3].map(|number| ring.nodes.address(number));
     ring.nodes.configure(&[("CHORD_JOIN", seed), ("CHORD_DISCOVER", other)]);
@@ -130,6 +138,7 @@ async fn restarted_seed_joins_the_ring_that_it_discovers() {
     let keys = ring.fill().await;
     ring.nodes[1].signal(Signal::TERM);
     ring.wait_for_exit(1).await;
+    std::fs::remove_dir_all(ring.directory(1)).unwrap();
     ring.nodes.run(1);
     ring.wait_until_stable().await;
     ring.assert_all_found(&keys).await;

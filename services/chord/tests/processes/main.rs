@@ -10,5 +10,6 @@ mod commands;
 mod compat;
 mod identities;
 mod leaving;
+mod restarts;
 mod ring;
 mod traces;

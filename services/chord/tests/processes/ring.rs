@@ -1,5 +1,6 @@
 //! Runs a ring's processes, with or without a registry, and stops them when the test ends.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -33,6 +34,7 @@ fn nodes(
         let mut node = command(NODE);
         node.envs([source(nodes)]).env("CHORD_ADDRESS", nodes.address(number));
         node.env("CHORD_STABILIZE_MS", "200").env("CHORD_RPC_TIMEOUT_MS", "500");
+        node.env("CHORD_DIRECTORY", nodes.directory().join(number.to_string()));
         node.env("CHORD_CREATE_AFTER_MS", "1000");
         node
     })
@@ -99,6 +101,10 @@ impl TestRing {
     pub(crate) async fn run_registry(&mut self, settings: &[(&'static str, &str)]) {
         self.registry.as_mut().expect("the ring has a registry").run_with((), settings);
         self.until_registered(|_| true).await;
+    }
+
+    pub(crate) fn directory(&self, number: usize) -> PathBuf {
+        self.nodes.directory().join(number.to_string())
     }
 
     pub(crate) fn kill_registry(&mut self) {

@@ -201,9 +201,9 @@ impl Checks for ChordChecks {
 /// then, another crash can lose keys.
 pub(crate) fn is_recovered(views: Vec<ProcessView>) -> bool {
     let nodes: Vec<_> = views.into_iter().filter_map(ProcessView::into_node).collect();
-    let runs = |incarnation| nodes.iter().any(|view| view.incarnation == incarnation);
+    let runs = |identity| nodes.iter().any(|view| view.identity == identity);
     nodes.iter().all(|view| {
-        let running = view.group.iter().filter(|voter| runs(voter.incarnation)).count();
+        let running = view.group.iter().filter(|voter| runs(voter.identity)).count();
         // The group of a textbook node is the node alone, which says nothing about the ring.
         let is_linked = |next: &View| {
             view.successors.first() == Some(&next.node)

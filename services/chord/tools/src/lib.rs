@@ -29,15 +29,14 @@ use self::workload::{REPAIRS, TEXTBOOK_WORKLOAD, WORKLOAD};
 pub const SYSTEM: System = System {
     simulation: Some(&chord_model::SIMULATION),
     textbook: Some(&Textbook {
-        about: "the paper's pseudocode, which stores each key only on its successor. A crash loses \
-                that node's keys and breaks the ring until the node is back. Try `ensemble chord \
-                get Kazan --path`.",
+        about: "the paper's pseudocode, which keeps each key only in its successor's memory. A \
+                crash loses that node's keys and breaks the ring until the node is back. Try \
+                `ensemble chord get Kazan --path`.",
         can_scale: true,
         workload: &TEXTBOOK_WORKLOAD,
         repairs: REPAIRS,
     }),
     membership: &scale::MEMBERSHIP,
-    in_memory_role: Some("chord-node"),
     fuzz_targets: FUZZ_TARGETS,
     topology: Some(include_str!("../../compose.yaml")),
     ..System::new(chord::ROLES, &COMMANDS, &PANEL, &WORKLOAD)

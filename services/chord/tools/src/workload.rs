@@ -35,7 +35,7 @@ const FINAL_TIMEOUT: Duration = Duration::from_secs(60);
 const FINAL_CLIENTS: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-const CRASH_LIMIT: &str = "Assumes that fewer than r (3) nodes crash before the ring recovers";
+const DISK_LIMIT: &str = "No disk is rolled back, and no operator forgets a quorum";
 const STABLE_LIMIT: &str = "A ring is stable after 30 stabilization rounds (15 s) without a change";
 
 /// The fault test of the hash table.
@@ -49,13 +49,22 @@ const DEFAULT: Workload = Workload {
     finish: Some(|client| Box::pin(use_every_node(client))),
     check: checkers::check,
     limits: &[
-        ("chord/no-lost-keys", CRASH_LIMIT),
-        ("chord/no-stale-values", "Clock rates must differ by less than 10%"),
-        ("chord/later-write-wins", "A write with an unknown outcome may take effect later"),
-        ("chord/removed-keys", CRASH_LIMIT),
-        ("chord/first-save-wins", CRASH_LIMIT),
+        ("chord/no-lost-keys", DISK_LIMIT),
+        (
+            "chord/no-stale-values",
+            "No disk is rolled back, no quorum is forgotten, and clock rates differ by under 10%",
+        ),
+        (
+            "chord/later-write-wins",
+            "No disk is rolled back and no quorum is forgotten; timed-out writes may land later",
+        ),
+        ("chord/removed-keys", DISK_LIMIT),
+        ("chord/first-save-wins", DISK_LIMIT),
         ("chord/written-values", "None"),
-        ("chord/progress", "Each group needs r live nodes, or all of its nodes if it has fewer"),
+        (
+            "chord/progress",
+            "Each group needs r live nodes (all, if it has fewer), and a majority of its disks",
+        ),
         (
             "test/failover",
             "Needs at least 5 nodes, fewer than r (3) of them faulty; the test allows 60 s",
@@ -67,11 +76,33 @@ const DEFAULT: Workload = Workload {
     ],
     nemesis: NemesisConfig {
         role: "chord-node",
-        kinds: FaultKind::IN_MEMORY,
+        kinds: &[
+            FaultKind::Kill,
+            FaultKind::KillAll,
+            FaultKind::PowerLoss,
+            FaultKind::Wipe,
+            FaultKind::Damage,
+            FaultKind::Restart,
+            FaultKind::RestartAll,
+            FaultKind::Stall,
+            FaultKind::Pause,
+            FaultKind::MajorityLoss,
+            FaultKind::Partition,
+            FaultKind::OneWayPartition,
+            FaultKind::Bridge,
+            FaultKind::Delay,
+            FaultKind::Loss,
+            FaultKind::Bandwidth,
+        ],
         minimum_sizes: &[
             MinimumSize::LINKS,
             MinimumSize::BRIDGE,
-            MinimumSize::SURVIVOR,
+            MinimumSize {
+                nodes: 5,
+                faults: &[FaultKind::Wipe],
+                guarantees: &[],
+                reason: "a majority must keep its disks while two nodes lose theirs",
+            },
             MinimumSize {
                 nodes: 5,
                 faults: &[],
@@ -97,10 +128,7 @@ const DEFAULT: Workload = Workload {
         },
     },
     at_endpoints: None,
-    in_kubernetes: InKubernetes::Supported {
-        side_effects: "It leaves keys under a new prefix. All keys are in memory, so yours can be \
-            lost if another pod fails during the test.",
-    },
+    in_kubernetes: InKubernetes::Supported { side_effects: "It leaves keys under a new prefix." },
 };
 
 const NO_FAULTS: &str = "No node crashes, pauses or is partitioned";
@@ -122,7 +150,12 @@ pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
         ("chord/one-owner", NO_FAULTS),
     ],
     // No node takes over the ids of a failed one.
-    nemesis: NemesisConfig { fails_over: false, ..DEFAULT.nemesis },
+    nemesis: NemesisConfig {
+        fails_over: false,
+        kinds: FaultKind::IN_MEMORY,
+        minimum_sizes: &[MinimumSize::LINKS, MinimumSize::BRIDGE, MinimumSize::SURVIVOR],
+        ..DEFAULT.nemesis
+    },
     ..DEFAULT
 };
 

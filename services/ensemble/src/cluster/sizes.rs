@@ -34,7 +34,8 @@ pub(crate) fn choose(
             continue;
         }
         let is_running = is_running(scaling, running);
-        let has_members_on_disk = scaling.join.is_some() && has_data(directory, scaling);
+        let has_members_on_disk =
+            (scaling.join.is_some() || scaling.keeps_size) && has_data(directory, scaling);
         if !is_running && !has_members_on_disk {
             sizes.insert(system.clone(), topology.size(system, requested)?);
             continue;
@@ -143,6 +144,6 @@ fn is_running(scaling: &Scaling, running: Option<&State>) -> bool {
     running.is_some_and(|state| scaling.count(state.names()) > 0)
 }
 
-fn has_data(directory: &StateDirectory, scaling: &Scaling) -> bool {
+pub(crate) fn has_data(directory: &StateDirectory, scaling: &Scaling) -> bool {
     directory.volumes_of(scaling).iter().any(|(_, path)| has_files(path))
 }

@@ -49,7 +49,7 @@ use crate::supervisor::{Supervisor, forward, stop_signals};
   ensemble up raft --name second          in a second cluster
   RAFT_1_PORT=2379 ensemble up raft --nodes 1 --name scratch --rm
                                           a throwaway store on etcd's port
-  ensemble up chord-2                     one service and its dependencies
+  ensemble up chord-1                     one service and its dependencies
   OVERLAY_A_PORT=40051 ensemble up        on a different port
   GOSSIP_K=2 ensemble up gossip           with a custom setting
   ensemble certs && ensemble up --tls     with mutual TLS

@@ -27,6 +27,8 @@ pub(crate) struct Scaling {
     nodes: BTreeMap<String, u32>,
     pub(crate) max: u32,
     pub(crate) join: Option<String>,
+    #[serde(default)]
+    pub(crate) keeps_size: bool,
     id_bits: Option<String>,
     pub(crate) marker: Option<String>,
 }
@@ -205,14 +207,7 @@ impl<'a> Nodes<'a> {
         let kept = listed.max(size.nodes);
         services.retain(|name, _| number_of(name, self.prefix).is_none_or(|number| number <= kept));
         for number in written + 1..=kept {
-            let mut node = self.copy(&self.second, &self.first, number);
-            if node["depends_on"] == json!({ self.name(1): { "condition": "service_started" } }) {
-                // The first nodes start in order, and form the system. A node that started before
-                // them would try to form one of its own.
-                let condition = json!({ "condition": "service_healthy", "required": false });
-                node["depends_on"] = json!({ self.name(written): condition });
-            }
-            services.insert(self.name(number), node);
+            services.insert(self.name(number), self.copy(&self.second, &self.first, number));
         }
         for (name, service) in services.iter_mut() {
             // The console lists the present nodes, and the system its initial members.

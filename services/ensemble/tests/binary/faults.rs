@@ -57,11 +57,13 @@ fn chord_explains_its_waits_and_forgets_no_node_that_runs() {
     sandbox.succeed(&["chord", "check", "--strict", "--within", "60"]);
     sandbox.succeed(&["fault", "partition", "chord-1,chord-2"]);
     wait_for_ps(&sandbox, "end its injected faults with `ensemble fault heal`");
-    wait_for_ps(&sandbox, "if they are gone for good");
+    wait_for_ps(&sandbox, "if their disks are gone for good");
     // The id of chord-3.
     sandbox.fail_with(&["chord", "--timeout", "30", "forget", "2"], 1, "would split the ring");
     sandbox.succeed(&["fault", "heal"]);
     sandbox.succeed(&["stop", "chord-registry"]);
+    // With its disk, the node would remember its id.
+    std::fs::rename(sandbox.home().join("volumes/chord-2"), sandbox.path().join("lost")).unwrap();
     sandbox.succeed(&["kill", "chord-2"]);
     wait_for_ps(&sandbox, "run `ensemble start chord-registry`");
     eventually("inconclusive", || {

@@ -7,7 +7,7 @@ use crate::sandbox::{Sandbox, words};
 #[test]
 fn stores_have_the_same_verbs_and_exit_codes() {
     for (system, services) in
-        [("raft", "raft --nodes 1"), ("chord", "chord-3"), ("gossip", "gossip-1")]
+        [("raft", "raft --nodes 1"), ("chord", "chord --nodes 3"), ("gossip", "gossip-1")]
     {
         let mut sandbox = Sandbox::new();
         sandbox.up(&words(services));

@@ -525,6 +525,12 @@ impl Links {
         self.merge_fingerprints(node, &remote.fingerprints);
     }
 
+    /// Accepts every node with this fingerprint. A system that stores its cluster's identity passes
+    /// that here, so that restarted nodes accept each other even while their seeds are down.
+    pub fn add_fingerprint(&self, fingerprint: u64) {
+        self.merge_fingerprints(self.0.identity.me.id, &[fingerprint]);
+    }
+
     /// Passes new fingerprints on to the other linked nodes, so that all nodes accept each other.
     fn merge_fingerprints(&self, from: NodeId, fingerprints: &[u64]) {
         let new = self.installation().merge(fingerprints);

@@ -67,7 +67,8 @@ impl Protocol for Node {
                         Effect::Arm(timer, after) => out.arm(timer, after),
                         Effect::Disarm(timer) => out.disarm(timer),
                         Effect::Notify(notification) => out.notify(notification),
-                        Effect::Persist(record) | Effect::Write(record) => match record {},
+                        Effect::Persist(record) => out.persist(record),
+                        Effect::Write(record) => out.write(record),
                         Effect::Send(to, message) => out.send(to, message),
                     }
                 }
@@ -173,7 +174,7 @@ impl ByzantineNode {
 
     fn group(&mut self) -> Group {
         let voters =
-            self.random_list(6, |node| Voter { peer: node.peer(), incarnation: node.number() });
+            self.random_list(6, |node| Voter { peer: node.peer(), identity: node.number() });
         Group { voters, copies: self.random.random_range(0..5) }
     }
 
@@ -312,12 +313,11 @@ impl ByzantineNode {
             }
             PeerRequest::Vote { .. } => PeerResponse::Voted(Vote {
                 is_granted: self.random.random_bool(0.8),
-                incarnation: 0,
+                identity: 0,
                 highest_term: self.number(),
                 assignments: self.assignments(),
                 lease: Duration::from_secs(self.number()),
                 fingerprint: Some(self.fingerprint()),
-                suspects_any_node: self.random.random(),
                 info: self.info(),
             }),
             PeerRequest::GetAssignments(_) => PeerResponse::Assignments(self.assignments()),

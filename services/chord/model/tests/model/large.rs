@@ -227,7 +227,8 @@ fn large_ring_survives_the_loss_of_a_tenth() {
 fn node_joins_a_ring_whose_responses_are_late() {
     let make = |me: NodeId, _, seed| {
         let contacts = if me == NodeId(24) { Vec::new() } else { vec![peer(24)] };
-        let config = Config { create_after: None, ..Config::new(peer(me.0), 5) };
+        let config =
+            Config { create_after: Some(Duration::from_secs(3_600)), ..Config::new(peer(me.0), 5) };
         Chord::new(config, contacts, StdRng::seed_from_u64(seed))
     };
     let mut simulator = Simulator::new(0, [24, 8].map(NodeId), make);

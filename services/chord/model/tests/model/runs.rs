@@ -29,7 +29,7 @@ fn each_invariant_catches_a_bug_and_passes_the_correct_algorithm() {
     for (bug, checks, commands, invariant) in [
         (skip, "", "add n26;run 4s;request n8 find 24", "No Lost Keys"),
         (skip, "", "add n26;run 4s;request n8 insert 24 y", "Linearizability"),
-        (skip, "", "kill n38;recover", "Recovery"),
+        (skip, "", "wipe n38;recover", "Recovery"),
         (forget, "", split, "No Stale Reads"),
         (forget, "check_elections=1", split, "Safe Elections"),
     ] {

@@ -104,7 +104,7 @@ impl ReplicatedStore {
                 for item in newer_items {
                     if self.id_space.contains(item.id) && interval.contains(item.id, self.id_space)
                     {
-                        self.store.merge(item, ring.now(), self.config.tombstone_ttl);
+                        self.put(item, ring);
                     }
                 }
                 self.send_items(from, &missing_keys, more, ring);

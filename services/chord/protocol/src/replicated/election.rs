@@ -4,15 +4,15 @@
 //! every id. Whenever a node's interval or successors change, the node must therefore win an
 //! election among the nodes that currently hold the keys. It then serves the interval for one term.
 //!
-//! 1. **Prepare.** A quorum of the old group promises to reject earlier terms, and the candidate
+//! 1. **Prepare.** A majority of the old group promises to reject earlier terms, and the candidate
 //!    waits for the previous owner's lease to expire. The candidate asks for a promise only after
 //!    the voter has responded to a pre-vote. This keeps a node that can't receive messages from
 //!    ending anyone's term.
 //! 2. **Discard.** Nodes outside the old group delete their items, which may be out of date.
-//! 3. **Fetch.** The candidate fetches the quorum's items, which include every acknowledged write.
+//! 3. **Fetch.** The candidate fetches these voters' items, which include every acknowledged write.
 //! 4. **Copy.** The candidate copies these items to the new group.
-//! 5. **Accept.** The voters record both groups. Until step 6, any other candidate needs a quorum
-//!    of each group.
+//! 5. **Accept.** The voters record both groups. Until step 6, any other candidate needs a
+//!    majority of each group.
 //! 6. **Commit.** The voters record only the new group. The elected node repeats this step in every
 //!    round to renew its lease.
 //!
@@ -75,8 +75,6 @@ pub(super) struct Term {
 pub(super) struct PendingVote {
     proposal: Proposal,
     stage: Stage,
-    /// Voters that ran at the address of the receiver before the request was sent.
-    earlier: Vec<Voter>,
 }
 
 impl ReplicatedStore {
@@ -99,10 +97,10 @@ impl ReplicatedStore {
         self.end_term(ring);
         self.elections_left -= 1;
         let term = self.votes.highest_term.saturating_add(1);
-        let proposal = Proposal { term, candidate: self.voter.incarnation };
+        let proposal = Proposal { term, candidate: self.voter.identity };
         let mut promises = Promises::new(self.id_space, interval, self.voter.clone());
         let vote = self.vote(interval, proposal, Step::Prepare, ring);
-        promises.add(&self.config.me, vote, &[], ring.now());
+        promises.add(&self.config.me, vote, ring.now());
         self.term = Some(Term {
             proposal,
             interval,
@@ -140,7 +138,7 @@ impl ReplicatedStore {
         let Some(term) = &mut self.term else { return };
         match term.stage {
             Stage::Prepare => {
-                term.promises.start_round(ring.suspects_any_node());
+                term.promises.start_round();
                 self.prepare(ring);
             }
             Stage::Commit => {
@@ -174,8 +172,8 @@ impl ReplicatedStore {
             }
             return self.enter_stage(Stage::Discard, ring);
         }
-        for (peer, earlier) in term.promises.next_requests(&term.replicas) {
-            let pending = PendingVote { proposal, stage: Stage::Prepare, earlier };
+        for peer in term.promises.next_requests(&term.replicas) {
+            let pending = PendingVote { proposal, stage: Stage::Prepare };
             self.call(&peer, PeerRequest::GetInfo, Purpose::PreVote(pending), ring);
         }
     }
@@ -210,6 +208,9 @@ impl ReplicatedStore {
         peers.remove(&self.config.me);
         term.stage = stage;
         term.waiting.clone_from(&peers);
+        if stage == Stage::Commit {
+            self.remember_neighbors(ring);
+        }
         self.send_stage(&self.config.me.clone(), ring);
         for peer in &peers {
             self.send_stage(peer, ring);
@@ -252,7 +253,7 @@ impl ReplicatedStore {
             }
         };
         if *peer != self.config.me {
-            let purpose = Purpose::Vote(PendingVote { proposal, stage, earlier: Vec::new() });
+            let purpose = Purpose::Vote(PendingVote { proposal, stage });
             return self.call(peer, PeerRequest::Vote { interval, proposal, step }, purpose, ring);
         }
         self.vote(interval, proposal, step, ring);
@@ -272,15 +273,15 @@ impl ReplicatedStore {
         self.votes.highest_term = self.votes.highest_term.max(vote.highest_term);
         self.note_space(from.id, vote.info.has_space, ring);
         let Some(term) = self.term.as_mut().filter(|term| pending.is_for(term)) else { return };
-        let is_same_voter = term.promises.incarnation(from) == Some(vote.incarnation);
+        let is_same_voter = term.promises.identity(from) == Some(vote.identity);
         match term.stage {
             // Former voters get the commit only so that they delete their items.
             Stage::Commit if !term.replicas.contains(from) => (),
             Stage::Prepare if vote.is_granted => {
-                term.promises.add(from, vote, &pending.earlier, ring.now());
+                term.promises.add(from, vote, ring.now());
                 self.prepare(ring);
             }
-            // The voter has promised a later term, or has restarted and lost its items.
+            // The voter has promised a later term, or has lost its disk.
             _ if !vote.is_granted || !is_same_voter => self.end_term(ring),
             Stage::Commit => {
                 let confirmed = term.confirmed.entry(from.id).or_default();

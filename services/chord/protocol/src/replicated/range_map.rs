@@ -10,11 +10,25 @@ pub(super) struct RangeMap<T> {
     id_space: IdSpace,
     /// The values by the first id of their range. One range begins at 0.
     values: BTreeMap<Id, T>,
+    /// Set by every update that makes a difference.
+    pub(super) has_changed: bool,
 }
 
 impl<T: Clone + Default + PartialEq> RangeMap<T> {
     pub(super) fn new(id_space: IdSpace) -> Self {
-        Self { id_space, values: BTreeMap::from([(Id(0), T::default())]) }
+        Self { id_space, values: BTreeMap::from([(Id(0), T::default())]), has_changed: false }
+    }
+
+    /// The inverse of [`Self::to_starts`].
+    pub(super) fn from_starts(id_space: IdSpace, starts: Vec<(Id, T)>) -> Self {
+        let mut map = Self::new(id_space);
+        map.values.extend(starts);
+        map
+    }
+
+    /// The first id and the value of each range.
+    pub(super) fn to_starts(&self) -> Vec<(Id, T)> {
+        self.values.iter().map(|(id, value)| (*id, value.clone())).collect()
     }
 
     pub(super) fn get(&self, id: Id) -> &T {
@@ -51,7 +65,11 @@ impl<T: Clone + Default + PartialEq> RangeMap<T> {
                     self.values.insert(begin, self.get(begin).clone());
                 }
             }
-            self.values.range_mut(first..=last).for_each(|(_, value)| change(value));
+            for (_, value) in self.values.range_mut(first..=last) {
+                let before = value.clone();
+                change(value);
+                self.has_changed |= *value != before;
+            }
         }
         let pairs = self.values.values().zip(self.values.iter().skip(1));
         let repeated = pairs.filter(|(before, (_, value))| before == value);

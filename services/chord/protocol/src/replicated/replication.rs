@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::election::Stage;
+use super::journal::AfterSync;
 use super::{Purpose, ReplicatedStore};
 use crate::ring::{Caller, RingHandle};
 use crate::storage::check_responsible;
 use crate::{
-    Action, Attempt, Content, Id, Item, Key, Operation, Outcome, Peer, PeerRequest, PeerResponse,
+    Action, Attempt, Content, Id, Item, Key, Operation, Outcome, PeerRequest, PeerResponse,
     Proposal, Rejection, Timestamp, Version, WriteId,
 };
 
@@ -53,6 +54,7 @@ pub(super) struct Write {
     caller: Caller,
     /// The successors to which it was sent, and when.
     sent: BTreeMap<Id, Duration>,
+    /// The nodes that have synced it, which may include this one.
     acknowledged: BTreeSet<Id>,
     /// Operations on the same key, to be executed afterwards.
     waiting: Vec<(Caller, Option<Attempt>, Operation)>,
@@ -173,7 +175,7 @@ impl ReplicatedStore {
         let version = item.version;
         self.counter += 1;
         self.recent_writes.add(version, None);
-        self.store.merge(item, ring.now(), self.config.tombstone_ttl);
+        self.put(item, ring);
         let write = Write {
             version,
             outcome,
@@ -184,7 +186,7 @@ impl ReplicatedStore {
         };
         self.writes.insert(item_key.clone(), write);
         self.replicate(&item_key, ring);
-        self.try_complete(&item_key, ring);
+        self.after_sync(AfterSync::Acknowledge(item_key, version), ring);
     }
 
     /// Sends a write to all replicas that have not stored it, unless a request is still pending.
@@ -209,7 +211,7 @@ impl ReplicatedStore {
 
     pub(super) fn on_replicated(
         &mut self,
-        from: &Peer,
+        from: Id,
         item_key: (Id, Key),
         version: Version,
         ring: &mut RingHandle,
@@ -217,7 +219,7 @@ impl ReplicatedStore {
         if let Some(write) = self.writes.get_mut(&item_key)
             && write.version == version
         {
-            write.acknowledged.insert(from.id);
+            write.acknowledged.insert(from);
             self.try_complete(&item_key, ring);
         }
     }
@@ -225,8 +227,7 @@ impl ReplicatedStore {
     /// Finishes a write that has enough replicas, and executes the operations that waited for it.
     fn try_complete(&mut self, item_key: &(Id, Key), ring: &mut RingHandle) {
         let Some(quorum) = self.term.as_ref().map(|term| term.group.quorum()) else { return };
-        // This node has one copy.
-        let enough = |write: &Write| quorum <= write.acknowledged.len() + 1;
+        let enough = |write: &Write| quorum <= write.acknowledged.len();
         if !self.writes.get(item_key).is_some_and(enough) {
             return;
         }
@@ -275,7 +276,7 @@ impl ReplicatedStore {
             return PeerResponse::WrongProposal;
         }
         for item in items {
-            self.store.merge(item, ring.now(), self.config.tombstone_ttl);
+            self.put(item, ring);
         }
         PeerResponse::Replicated
     }

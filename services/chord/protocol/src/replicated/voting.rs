@@ -1,29 +1,50 @@
 //! The voter's side of an election, which corresponds to a Paxos acceptor. See `election` for the
 //! steps.
 //!
-//! For every id, a node remembers the last proposal that it promised, the newest assignment that it
-//! knows, and the expiry time of the last lease that it confirmed. The node accepts items only
-//! under the promised proposal, so making a promise stops the previous owner's writes.
+//! | state for each id | on disk | why |
+//! |---|---|---|
+//! | the promised proposal | yes | it shuts out the previous owner, and other candidates |
+//! | the newest assignment | yes | it leads the next candidate to the group that has the keys |
+//! | the end of the last lease | its length | the next owner must wait for it |
 
 use std::time::Duration;
 
 use rand::seq::IteratorRandom as _;
+use serde::{Deserialize, Serialize};
 
 use super::ReplicatedStore;
 use super::range_map::RangeMap;
 use crate::ring::RingHandle;
-use crate::{Assignment, Id, IdSpace, Interval, NodeInfo, Proposal, Step, Timestamp, Vote};
+use crate::{Assignment, Id, IdSpace, Interval, NodeInfo, Peer, Proposal, Step, Timestamp, Vote};
 
 /// The maximum number of intervals whose owners a node looks up at the same time.
 const INQUIRIES_LIMIT: usize = 4;
 /// A placeholder candidate for a promise that no election can use. Earlier terms stay rejected.
 const NO_CANDIDATE: u64 = 0;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Promise {
     proposal: Proposal,
     /// A repeated [`Step::Discard`] must not delete the items that have arrived since the first.
     has_discarded: bool,
+}
+
+/// The votes that a node keeps on its disk.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct StoredVotes {
+    promises: Vec<(Id, Promise)>,
+    assignments: Vec<(Id, Assignment)>,
+    longest_lease: Duration,
+}
+
+impl StoredVotes {
+    /// The voters of the assignments that include the voter with this identity.
+    pub(crate) fn fellow_voters(&self, identity: u64) -> Vec<Peer> {
+        let assignments = self.assignments.iter().map(|(_, assignment)| assignment);
+        let own = assignments
+            .filter(|assignment| assignment.voters().any(|voter| voter.identity == identity));
+        own.flat_map(Assignment::voters).map(|voter| voter.peer.clone()).collect()
+    }
 }
 
 #[derive(Debug)]
@@ -31,18 +52,44 @@ pub(super) struct Votes {
     promises: RangeMap<Promise>,
     pub(super) assignments: RangeMap<Assignment>,
     lease_ends: RangeMap<Duration>,
+    longest_lease: Duration,
     /// The highest term that this node has seen, for any id.
     pub(super) highest_term: u64,
 }
 
 impl Votes {
-    pub(super) fn new(id_space: IdSpace) -> Self {
+    pub(super) fn new(id_space: IdSpace, stored: StoredVotes) -> Self {
+        // A candidate promises its own term first, so it never uses a term twice.
+        let terms = stored.promises.iter().map(|(_, promise)| promise.proposal.term);
         Self {
-            promises: RangeMap::new(id_space),
-            assignments: RangeMap::new(id_space),
+            highest_term: terms.max().unwrap_or_default(),
+            promises: RangeMap::from_starts(id_space, stored.promises),
+            assignments: RangeMap::from_starts(id_space, stored.assignments),
             lease_ends: RangeMap::new(id_space),
-            highest_term: 0,
+            longest_lease: stored.longest_lease,
         }
+    }
+
+    pub(super) fn stored(&self) -> StoredVotes {
+        StoredVotes {
+            promises: self.promises.to_starts(),
+            assignments: self.assignments.to_starts(),
+            longest_lease: self.longest_lease,
+        }
+    }
+
+    /// Whether a promise or an assignment has changed since the last call.
+    pub(super) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.promises.has_changed)
+            | std::mem::take(&mut self.assignments.has_changed)
+    }
+
+    /// Storing each renewal would cost a sync per round. Instead, a restarted node assumes that it
+    /// confirmed a lease for every id just now. Otherwise it could help to elect a new owner while
+    /// the old one still answers finds.
+    pub(super) fn assume_leases(&mut self, now: Duration) {
+        let end = now.saturating_add(self.longest_lease);
+        self.lease_ends.update(Interval::new(Id(0), Id(0)), |old| *old = end);
     }
 
     pub(super) fn has_promised(&self, interval: Interval, proposal: Proposal) -> bool {
@@ -82,19 +129,30 @@ impl ReplicatedStore {
         let is_prepare = step == Step::Prepare;
         let is_commit = matches!(step, Step::Commit { .. });
         self.votes.highest_term = self.votes.highest_term.max(proposal.term);
+        // Promise each term to one candidate only, and never go back to an earlier term. Any two
+        // majorities share a voter, so no two candidates can win the same id in the same term.
         let may_promise = |(_, old): &(Interval, &Promise)| old.proposal.term < proposal.term;
         if is_prepare && self.votes.promises.parts(interval).iter().all(may_promise) {
             let promise = Promise { proposal, has_discarded: false };
             self.votes.promises.update(interval, |old| *old = promise);
         }
+        // Every later step needs that promise, and so does every write. Once a majority has
+        // promised, the previous owner finds no quorum, so the items that the candidate fetches
+        // include every write that will ever be acknowledged in an earlier term.
         let is_granted = self.votes.has_promised(interval, proposal);
         match step {
+            // A node outside the old group may have missed a removal whose tombstone has expired.
+            // If it kept its copy, the key would come back.
             Step::Discard(parts) if is_granted => self.discard(interval, &parts),
+            // The candidate may crash halfway through its commit. The next one then can't tell
+            // which group has the latest writes, so it must learn about both, and ask both.
             Step::Accept(assignments) if is_granted => {
                 for (part, assignment) in assignments {
                     self.votes.assignments.update(part, |known| known.merge(&assignment));
                 }
             }
+            // A commit is a fact, so record it even after promising a later term. But confirm no
+            // lease then: the later candidate waits only for the lease that the promise reported.
             Step::Commit { group, lease, replicated } => {
                 let groups = vec![group];
                 self.learn(
@@ -104,6 +162,10 @@ impl ReplicatedStore {
                 if is_granted {
                     let end = ring.now().saturating_add(lease);
                     self.votes.lease_ends.update(interval, |old| *old = end.max(*old));
+                    self.journal.is_state_due |= self.votes.longest_lease < lease;
+                    self.votes.longest_lease = self.votes.longest_lease.max(lease);
+                    // A tombstone may go only when the whole group has it, or the replica that
+                    // missed it would bring the key back.
                     let before = Timestamp { term: proposal.term, counter: replicated };
                     self.store.expire(ring.now(), interval, before);
                 }
@@ -113,12 +175,13 @@ impl ReplicatedStore {
         let lease_end = self.votes.lease_ends.parts(interval).into_iter().map(|(_, end)| *end);
         Vote {
             is_granted,
-            incarnation: self.voter.incarnation,
+            identity: self.voter.identity,
             highest_term: self.votes.highest_term,
+            // The group that the candidate knows may have been replaced. A majority of that group
+            // has accepted its successor, so at least one promise says so.
             assignments: if is_prepare { self.votes.known(interval) } else { Vec::new() },
             lease: lease_end.max().unwrap_or_default().saturating_sub(ring.now()),
             fingerprint: is_commit.then(|| self.store.fingerprint(interval)),
-            suspects_any_node: ring.suspects_any_node(),
             info: NodeInfo {
                 has_space: self.store.bytes() < self.config.bytes_limit,
                 ..ring.node_info()
@@ -129,7 +192,7 @@ impl ReplicatedStore {
     fn discard(&mut self, interval: Interval, parts: &[Interval]) {
         if !self.votes.promises.get(interval.to).has_discarded {
             self.votes.promises.update(interval, |promise| promise.has_discarded = true);
-            parts.iter().for_each(|part| self.store.clear(*part));
+            parts.iter().for_each(|part| self.clear(*part));
         }
     }
 
@@ -141,6 +204,7 @@ impl ReplicatedStore {
         let term = assignment.term;
         self.votes.highest_term = self.votes.highest_term.max(term);
         self.votes.assignments.update(interval, |known| known.merge(assignment));
+        // This node may have missed that election. It must still reject all earlier terms.
         self.votes.promises.update(interval, |promise| {
             if promise.proposal.term < term {
                 promise.proposal = Proposal { term, candidate: NO_CANDIDATE };
@@ -149,9 +213,9 @@ impl ReplicatedStore {
         if assignment.includes(&self.voter) {
             return;
         }
-        for (part, known) in self.votes.assignments.parts(interval) {
+        for (part, known) in self.votes.known(interval) {
             if known.term == term && self.store.has_items(part) {
-                self.store.clear(part);
+                self.clear(part);
                 // A later election may have copied these items here, so it must begin again.
                 self.votes
                     .promises

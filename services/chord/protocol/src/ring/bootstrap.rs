@@ -4,13 +4,15 @@
 //!
 //! A node creates a ring only if it has no contacts, or if all its contacts report that they are
 //! joining too. Silence is not enough: silent contacts might belong to an existing ring behind a
-//! partition, and a new ring would report the existing ring's keys as missing.
+//! partition, and a new ring would report the existing ring's keys as missing. A node that has
+//! ever been a member creates no ring at all: see `restart.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use protocol::{Outbox, RequestId};
 
+use super::restart::Restart;
 use super::{Phase, Purpose, Ring, Upcall};
 use crate::{Event, Id, Neighbors, NodeInfo, Peer, PeerRequest};
 
@@ -22,16 +24,17 @@ const TIMED_OUT_LIMIT: usize = 64;
 #[derive(Debug)]
 pub(super) struct Bootstrap {
     pub(super) contacts: Vec<Peer>,
-    /// A random number that changes each time the process starts.
-    pub(super) incarnation: u64,
-    /// Identifies the ring by the incarnation of the node that created it.
+    /// A random number that changes only when the node starts without stored data.
+    pub(super) identity: u64,
+    /// Identifies the ring by the identity of the node that created it.
     pub(super) ring: Option<u64>,
+    pub(super) restart: Option<Restart>,
 }
 
 impl Bootstrap {
-    pub(super) fn new(me: Id, mut contacts: Vec<Peer>, incarnation: u64) -> Self {
+    pub(super) fn new(me: Id, mut contacts: Vec<Peer>, identity: u64) -> Self {
         contacts.retain(|peer| peer.id != me);
-        Self { contacts, incarnation, ring: None }
+        Self { contacts, identity, ring: None, restart: None }
     }
 }
 
@@ -54,16 +57,23 @@ pub(super) struct Joining {
 
 impl Ring {
     pub(super) fn create_or_join(&mut self, out: &mut Outbox<Self>) {
+        if self.resume(out) {
+            return; // restart.rs
+        }
+        let create_after = self.config.create_after.filter(|_| self.bootstrap.restart.is_none());
         let now = self.now;
         let me = self.config.me.id;
         let report_time = self.config.lease();
         let Phase::Joining(joining) = &mut self.phase else { return };
         let since = *joining.silent_since.get_or_insert(now);
         let Some(at) = joining.next.checked_rem(self.bootstrap.contacts.len()) else {
-            return self.create(out);
+            if create_after.is_some() && since + self.config.create_alone_after <= now {
+                self.create(out);
+            }
+            return;
         };
         // If several nodes are joining, the one with the smallest id starts the ring.
-        let may_create = self.config.create_after.is_some_and(|wait| since + wait <= now)
+        let may_create = create_after.is_some_and(|wait| since + wait <= now)
             && self.bootstrap.contacts.iter().all(|peer| me < peer.id)
             && joining.yields_until <= now;
         let is_joining =
@@ -111,7 +121,7 @@ impl Ring {
     }
 
     pub(super) fn report_creation(&mut self, out: &mut Outbox<Self>) {
-        self.bootstrap.ring = Some(self.bootstrap.incarnation);
+        self.bootstrap.ring = Some(self.bootstrap.identity);
         out.notify(Upcall::Created);
         out.notify(Upcall::Event(Event::RingCreated));
         self.report_join(None, out);
@@ -131,9 +141,17 @@ impl Ring {
         if !peers.is_empty() || !self.is_member() {
             self.bootstrap.contacts = peers;
         }
+        if !self.is_member() {
+            self.add_remembered_contacts(); // restart.rs
+        }
     }
 
-    /// A member has sent a message to this joining node, so there is a ring to join.
+    /// Whether this node has never been a member, and so may still join any ring.
+    pub(super) fn is_newcomer(&self) -> bool {
+        matches!(self.phase, Phase::Joining(_)) && self.bootstrap.restart.is_none()
+    }
+
+    /// A node that belongs to a ring has sent a message. If this node is joining, it joins there.
     pub(super) fn on_ring_seen(&mut self, from: &Peer, ring: u64, out: &mut Outbox<Self>) {
         let Phase::Joining(joining) = &mut self.phase else { return };
         joining.silent_since = Some(self.now);

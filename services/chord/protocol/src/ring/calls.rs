@@ -83,7 +83,7 @@ impl Calls {
 
 impl Ring {
     pub(super) fn send(&self, to: &Peer, body: Body, out: &mut Outbox<Self>) {
-        let ring = self.bootstrap.ring.filter(|_| !matches!(self.phase, Phase::Joining(_)));
+        let ring = self.bootstrap.ring.filter(|_| !self.is_newcomer());
         out.send(to.node(), Message { from: self.me().clone(), to: to.clone(), ring, body });
     }
 
@@ -151,10 +151,11 @@ impl Ring {
         if to != *self.me() || from.id == self.me().id || matches!(self.phase, Phase::Left) {
             return self.calls.ignored += 1;
         }
-        match (&self.phase, ring) {
-            (Phase::Joining(_), Some(ring)) => self.on_ring_seen(&from, ring, out),
-            (_, Some(_)) if ring != self.bootstrap.ring => return self.calls.ignored += 1,
-            (_, _) => (),
+        if let Some(ring) = ring {
+            if !self.is_newcomer() && Some(ring) != self.bootstrap.ring {
+                return self.calls.ignored += 1;
+            }
+            self.on_ring_seen(&from, ring, out);
         }
         self.before_message(&from, &body, out); // additions.rs
         match body {
@@ -232,6 +233,7 @@ impl Ring {
         self.calls.pending.remove(&request_id);
         out.disarm(RingTimer::Rpc(request_id));
         if let PeerResponse::Info(info) = &mut response {
+            self.forget_old_address(&from, out); // restart.rs
             self.note_departure(&from, info, sent_at, out);
             out.notify(Upcall::HasSpace(from.id, info.has_space));
         }

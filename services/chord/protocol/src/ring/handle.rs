@@ -68,19 +68,15 @@ impl RingHandle {
         self.effects.notify(Upcall::Event(event));
     }
 
-    /// A random number that changes each time the process starts.
-    pub(crate) fn incarnation(&self) -> u64 {
-        self.ring.bootstrap.incarnation
+    /// A random number that changes only when the node starts without stored data.
+    pub(crate) fn identity(&self) -> u64 {
+        self.ring.bootstrap.identity
     }
 
     /// Whether the node is alone, or its successor knows about it.
     pub(crate) fn is_accepted(&self) -> bool {
         let is_alone = self.successors().is_empty() && self.predecessor().is_none();
         is_alone || self.ring.zave.accepted_by == Some(self.successor().id)
-    }
-
-    pub(crate) fn suspects_any_node(&self) -> bool {
-        self.ring.detector.suspected().next().is_some()
     }
 }
 

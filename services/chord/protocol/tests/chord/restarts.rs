@@ -1,8 +1,8 @@
-//! More nodes crash at once than the ring is guaranteed to survive.
+//! Nodes restart without their disks. The model covers restarts with them.
 
 use std::collections::BTreeSet;
 
-use chord_protocol::{Chord, Event, Id, Notification};
+use chord_protocol::{Chord, Event, Id, Notification, Request};
 use protocol::NodeId;
 use simulator::Simulator;
 
@@ -11,12 +11,22 @@ use crate::slow_links::full_ring;
 
 const NODES: [u64; 6] = [2, 16, 24, 25, 26, 31];
 
-/// Crashes three nodes, starts some of them again, and returns the ends of the reported intervals.
-fn crash_three(ring: &mut Simulator<Chord>, restarted: &[u64]) -> BTreeSet<u64> {
-    [24, 26, 2].into_iter().for_each(|id| ring.crash(NodeId(id)));
-    restarted.iter().for_each(|id| ring.start(NodeId(*id)));
+fn wipe(ring: &mut Simulator<Chord>, ids: &[u64]) {
+    for node in ids.iter().copied().map(NodeId) {
+        ring.crash(node);
+        ring.wipe(node);
+        ring.start(node);
+    }
+}
+
+fn waiting(ring: &Simulator<Chord>) -> BTreeSet<u64> {
+    ring.nodes().filter(|(_, chord)| chord.ready().is_none()).map(|(node, _)| node.0).collect()
+}
+
+/// Runs the ring for a while, and returns the ends of the intervals that may have lost keys.
+fn run(ring: &mut Simulator<Chord>) -> BTreeSet<u64> {
     let mut losses = BTreeSet::new();
-    ring.run_until(ms(50_000), |_, step| {
+    ring.run_until(ring.now() + ms(30_000), |_, step| {
         for notification in &step.notifications {
             if let Notification::Event(Event::KeysMayBeLost(interval)) = notification {
                 losses.insert(interval.to.0);
@@ -27,22 +37,20 @@ fn crash_three(ring: &mut Simulator<Chord>, restarted: &[u64]) -> BTreeSet<u64> 
 }
 
 #[test]
-fn ring_continues_and_reports_when_all_crashed_nodes_have_restarted() {
-    for seed in 0..10 {
+fn keys_of_a_wiped_majority_are_unavailable_until_an_operator_forgets_it() {
+    for seed in 0..3 {
         let mut ring = full_ring(seed, &NODES, 1);
-        // The groups of the three other intervals have lost only one node.
-        assert_eq!(crash_three(&mut ring, &[24, 26, 2]), [24, 26, 2].into(), "seed {seed}");
+        wipe(&mut ring, &[24, 26, 2]);
+        assert_eq!(run(&mut ring), [].into(), "seed {seed}");
+        // The groups of the three other intervals have lost only two nodes.
+        assert_eq!(waiting(&ring), [24, 26, 2].into(), "seed {seed}");
+        for id in waiting(&ring) {
+            ring.request(NodeId(id), Request::Forget(vec![Id(24), Id(26), Id(2)]));
+        }
+        assert_eq!(run(&mut ring), [24, 26, 2].into(), "seed {seed}");
+        assert_eq!(waiting(&ring), [].into(), "seed {seed}");
         for (node, chord) in ring.nodes() {
-            assert!(chord.ready().is_some(), "seed {seed}: {node} serves no keys");
             assert!(chord.value(Id(node.0), &b"key".as_slice().into()).is_some(), "seed {seed}");
         }
     }
-}
-
-/// The silent node may be cut off with the only copy of a write.
-#[test]
-fn ring_waits_while_one_of_them_is_silent() {
-    let mut ring = full_ring(0, &NODES, 1);
-    assert_eq!(crash_three(&mut ring, &[24, 26]), [].into());
-    assert!(ring.nodes().any(|(_, chord)| chord.ready().is_none()));
 }

@@ -34,8 +34,6 @@ struct TestNode {
     timeout: Duration,
     /// The ring of the other nodes.
     ring: Option<u64>,
-    /// The incarnation of the other nodes.
-    incarnation: u64,
 }
 
 impl TestNode {
@@ -53,7 +51,6 @@ impl TestNode {
             counts: Vec::new(),
             timeout: ms(0),
             ring: None,
-            incarnation: 1,
         };
         test.handle(Input::Start);
         test
@@ -62,6 +59,7 @@ impl TestNode {
     fn handle(&mut self, input: Input<Chord>) {
         let mut out = Outbox::default();
         self.node.step(self.now, input, &mut out);
+        let mut writes = 0;
         for effect in out.drain() {
             match effect {
                 Effect::Send(_, Message { to, body, .. }) => match body {
@@ -80,8 +78,12 @@ impl TestNode {
                     }
                 }
                 Effect::Notify(notification) => self.notifications.push(notification),
-                Effect::Disarm(_) | Effect::Persist(_) | Effect::Write(_) => (),
+                Effect::Disarm(_) | Effect::Persist(_) => (),
+                Effect::Write(_) => writes += 1,
             }
+        }
+        if 0 < writes {
+            self.handle(Input::Synced(writes));
         }
     }
 
@@ -121,7 +123,7 @@ impl TestNode {
             let response = match request {
                 PeerRequest::Notify | PeerRequest::GetInfo => PeerResponse::Info(info),
                 PeerRequest::Compare { .. } => PeerResponse::Compared(None),
-                PeerRequest::Vote { .. } => granted(self.incarnation, info),
+                PeerRequest::Vote { .. } => granted(from.id.0, info),
                 PeerRequest::NextHop { .. }
                 | PeerRequest::Execute { .. }
                 | PeerRequest::GetAssignments(_)
@@ -222,15 +224,14 @@ fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
     NodeInfo { member: true, leaving: false, predecessor, successors, has_space: true }
 }
 
-fn granted(incarnation: u64, info: NodeInfo) -> PeerResponse {
+fn granted(identity: u64, info: NodeInfo) -> PeerResponse {
     PeerResponse::Voted(Vote {
         is_granted: true,
-        incarnation,
+        identity,
         highest_term: 0,
         assignments: Vec::new(),
         lease: ms(0),
         fingerprint: None,
-        suspects_any_node: false,
         info,
     })
 }
@@ -482,7 +483,7 @@ fn comparison_terminates_although_the_stores_keep_changing() {
     let renew_lease = |test: &mut TestNode, at| {
         test.stabilize_at(at);
         test.requests.retain(|(.., request)| matches!(request, PeerRequest::Vote { .. }));
-        test.respond(24, granted(1, member_info(None, Vec::new())));
+        test.respond(24, granted(24, member_info(None, Vec::new())));
     };
     renew_lease(&mut test, seconds(1));
     let mut rounds = 0;
@@ -742,7 +743,7 @@ fn request_that_carries_a_large_item_gets_a_longer_timeout() {
     test.respond(24, PeerResponse::Replicated);
     test.stabilize_at(seconds(1));
     test.requests.retain(|(.., request)| matches!(request, PeerRequest::Vote { .. }));
-    test.respond(24, granted(1, member_info(None, Vec::new())));
+    test.respond(24, granted(24, member_info(None, Vec::new())));
     test.respond(24, PeerResponse::Compared(Some(Vec::new())));
     let missing_keys = vec![(Id(12), "key".into())];
     test.respond(
@@ -750,24 +751,4 @@ fn request_that_carries_a_large_item_gets_a_longer_timeout() {
         PeerResponse::Reconciled { missing_keys, newer_items: Vec::new(), more: false },
     );
     assert_eq!(test.timeout, ms(1_500));
-}
-
-/// The others may have elected a later group behind a partition before they crashed.
-#[test]
-fn only_survivor_of_a_group_waits_while_it_suspects_any_node() {
-    for (timeouts, is_ready) in [(0, true), (3, false)] {
-        let mut test = TestNode::with_successors(16, 8, &[24, 30, 40, 50]);
-        for _ in 0..timeouts {
-            test.handle(Input::Unreachable(peer(8).node()));
-        }
-        // All its successors restart, and a new predecessor causes an election.
-        test.incarnation += 1;
-        test.receive_request(12, 1, PeerRequest::Notify);
-        for round in 1..=10 {
-            test.stabilize_at(ms(500 * round));
-            test.requests.retain(|(to, ..)| *to != peer(8));
-            test.agree();
-        }
-        assert_eq!(test.node.ready().is_some(), is_ready, "after {timeouts} timeouts");
-    }
 }

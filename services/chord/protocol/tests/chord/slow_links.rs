@@ -1,6 +1,8 @@
 //! A node that joins over slow links gets each key once, and no node suspects another.
 
-use chord_protocol::{Action, Chord, Config, Event, Id, Message, Mode, Notification, Request};
+use chord_protocol::{
+    Action, Chord, Config, Event, Id, Message, Mode, Notification, Request, StoredNode,
+};
 use protocol::{NodeId, RequestId};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -11,9 +13,15 @@ use crate::{ms, operation, peer};
 /// Returns a stable ring of these nodes on a circle of 32 ids, with a value at every id.
 pub(crate) fn full_ring(seed: u64, nodes: &[u64], value_bytes: usize) -> Simulator<Chord> {
     let contacts: Vec<_> = nodes.iter().copied().map(peer).collect();
-    let mut ring = Simulator::new(seed, nodes.iter().copied().map(NodeId), move |me, _, seed| {
-        Chord::new(Config::new(peer(me.0), 5), contacts.clone(), StdRng::seed_from_u64(seed))
-    });
+    let mut ring =
+        Simulator::new(seed, nodes.iter().copied().map(NodeId), move |me, records, seed| {
+            Chord::restore(
+                Config::new(peer(me.0), 5),
+                contacts.clone(),
+                StoredNode::from(records),
+                StdRng::seed_from_u64(seed),
+            )
+        });
     ring.run_until(ms(20_000), |_, _| ());
     for id in 0..32 {
         let save = operation(Id(id), b"key".as_slice(), Action::Save(vec![7; value_bytes].into()));

@@ -30,7 +30,7 @@ fn ring(ids: &[u64], bits: u32) -> Vec<ObservedNode> {
             "ready": {"after": before, "to": id},
             "keys": 0, "replica_keys": 0, "bytes": 0, "bytes_limit": 1, "pending_writes": 0,
             "lookups": 0, "member_count": count, "on_ring": true, "suspected": [],
-            "incarnation": id, "term": 1, "group": [], "group_size": 5, "awaited": [],
+            "identity": id, "term": 1, "group": [], "group_size": 5, "awaited": [],
             "totals": Totals::default()});
         ObservedNode::new(&format!("chord/{id}"), view)
     };
@@ -198,7 +198,7 @@ fn ring_is_not_checked_while_a_node_joins_or_leaves() {
 
 #[test]
 fn ring_has_recovered_when_all_groups_consist_of_running_processes() {
-    let voter = |incarnation: &u64| json!({ "peer": peer(1), "incarnation": incarnation });
+    let voter = |identity: &u64| json!({ "peer": peer(1), "identity": identity });
     for (group, expected) in [(&[1, 2][..], true), (&[1], false), (&[1, 9], false)] {
         let mut ring = ring(&[1, 2], 5);
         view(&mut ring, 1)["group"] = group.iter().map(voter).collect();

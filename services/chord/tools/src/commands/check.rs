@@ -141,7 +141,7 @@ fn has_passed(guarantees: &[Guarantee], doubts: &[String]) -> bool {
     doubts.is_empty() && guarantees.iter().all(|guarantee| guarantee.passed == Some(true))
 }
 
-/// Reports the intervals that may have lost writes because too many nodes crashed.
+/// Reports the intervals that may have lost writes because an operator forgot their nodes.
 async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
     let session = context.session;
     for (address, state) in snapshot.states() {
@@ -150,7 +150,7 @@ async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
         let name = context.name(&state.node);
         for Interval { after, to } in view.damaged {
             let loss = format!("writes to ids ({after}, {to}] may have been lost");
-            session.progress(format!("{name} carried on after too many crashes, so {loss}")).await;
+            session.progress(format!("{name} was told to forget a quorum, so {loss}")).await;
         }
     }
 }

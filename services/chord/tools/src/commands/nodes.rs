@@ -45,12 +45,12 @@ pub(super) struct Quit {
     pub(super) node: String,
 }
 
-/// Continue without nodes that have stopped for good or lost their keys
+/// Continue without nodes whose disks are gone for good
 ///
-/// A ring that has lost too many nodes waits for them, because they may only be partitioned. It
-/// also waits when all the nodes in a group have restarted, because their keys are gone. Run this
-/// command without arguments to see which nodes it is waiting for. Name a node only if it has
-/// stopped or restarted: forgetting a partitioned or paused node loses writes.
+/// A ring that has lost too many nodes waits for them, because they may have the only copies of the
+/// latest writes. Run this command without arguments to see which nodes it is waiting for. Name a
+/// node only if it has lost its directory, or if you will never start it with that directory again:
+/// forgetting a partitioned, paused or stopped node loses writes.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble chord forget
@@ -66,6 +66,11 @@ impl Forget {
         if snapshot.is_textbook() {
             let reason = "the textbook ring has no replicas, so it can't forget a node";
             return Err(Failure::new(reason).remedy(advice::start("chord")));
+        }
+        if !snapshot.states().any(|(_, state)| state.phase == "member") {
+            let remedy = "start the nodes that have them, or start afresh by emptying the \
+                          directories of all nodes and any registry";
+            return Err(Failure::new("no running node has any keys").remedy(remedy));
         }
         let awaited = snapshot.states().flat_map(|(_, state)| &state.awaited);
         let awaited: BTreeSet<_> = awaited.collect();
@@ -98,7 +103,14 @@ impl Forget {
         for address in waiting {
             context.node_at(address)?.forget(&ids).await.map_err(explain("forget"))?;
         }
-        let text = format!("the ring continues without {}", join_or_dash(&self.nodes));
+        let rest: Vec<_> = awaited.iter().filter(|peer| !ids.contains(&peer.id)).collect();
+        let forgotten = join_or_dash(&self.nodes);
+        let text = if rest.is_empty() {
+            format!("the ring continues without {forgotten}")
+        } else {
+            let rest = join_or_dash(rest.iter().map(|peer| context.describe(peer)));
+            format!("the ring has given up on {forgotten}, but may still wait for {rest}")
+        };
         context.session.respond(text, json!({ "forgotten": ids })).await;
         Ok(())
     }
@@ -184,7 +196,7 @@ impl Quit {
         let successor = successor.map_err(explain(&format!("quit {name}")))?;
         let text = match &successor {
             Some(peer) => format!("{name} has left; {} has its keys", context.describe(peer)),
-            None => format!("{name} has left; it was the last node, so its keys are lost"),
+            None => format!("{name} has left; it was the last node, so no other has its keys"),
         };
         context.session.respond(text, json!({ "left": name, "successor": successor })).await;
         Ok(())

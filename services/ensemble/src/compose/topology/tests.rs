@@ -407,7 +407,7 @@ fn named_service_is_planned_with_its_dependencies_only() {
     let topology = built_in(&[]);
     for (names, expected) in [
         (&["console"][..], &["console"][..]),
-        (&["chord-2"], &["chord-registry", "chord-1", "chord-2"]),
+        (&["chord-2"], &["chord-registry", "chord-2"]),
         (&["overlay-a", "text"], &["console", "overlay-a", "text"]),
     ] {
         let plan = topology.plan(&profiles(names)).expect("a plan");
