@@ -123,9 +123,8 @@ pub(crate) fn to_resume(
 ) -> Sizes {
     let mut resumed = Sizes::new();
     for (system, size) in sizes {
-        let (Some(resize), Some(scaling)) = (size.unfinished, plan.scalings.get(system)) else {
-            continue;
-        };
+        let Some(resize) = size.unfinished else { continue };
+        let Some(scaling) = plan.scalings.get(system) else { continue };
         let starting = plan.units.iter().filter_map(|unit| scaling.number_of(&unit.service));
         if waits && size.nodes as usize <= starting.count() {
             resumed.insert(system.clone(), *size);
