@@ -32,13 +32,13 @@ pub(crate) static WORKLOAD: Workload = Workload {
     finish: None,
     check: |history| vec![checkers::check_replies(history), checkers::check_no_loss(history)],
     limits: &[
-        ("broker/correct-replies", "A request may be processed twice"),
+        ("broker/correct-replies", "None"),
         (
             "broker/no-lost-requests",
-            "A broker that crashes loses its pending requests. A request fails if it waits longer \
-             than BROKER_REQUEST_TIMEOUT_MS",
+            "A request fails if the broker stops or is full, if three workers die while processing \
+             it, or after BROKER_REQUEST_TIMEOUT_MS",
         ),
-        ("broker/no-loss", "The counters reset when the broker restarts"),
+        ("broker/no-loss", "A broker that crashes forgets its pending requests"),
     ],
     nemesis: NemesisConfig {
         max_faulty: |nodes| nodes,

@@ -71,13 +71,10 @@ const DEFAULT: Workload = Workload {
         ),
         (
             "gossip/last-writer-wins",
-            "Only if all members had received the earlier write, or if that write is at least 5 s \
-             older and the clocks differ by less than that",
+            "Only if all members have the earlier write and none restarts without it, or if that \
+             write is at least 5 s older and the clocks differ by less than that",
         ),
-        (
-            "gossip/no-invented-values",
-            "A write that a client retries at another member may be applied twice",
-        ),
+        ("gossip/no-invented-values", "None"),
         (
             "gossip/no-false-deaths",
             "A network fault or a pause of 1 s at any member can cause a member to be wrongly \

@@ -50,12 +50,13 @@ const DEFAULT: Workload = Workload {
     limits: &[
         (
             "multicast/same-sequence",
-            "Fewer than half of the nodes may crash at once, because nothing is stored on disk",
+            "Fewer than half of the nodes may crash at once, and never all initial members; a node \
+             that misses more than 1 MiB reports a gap",
         ),
         (
             "multicast/uniform-agreement",
-            "A node that rejoins receives only the last 1 MiB of messages, and reports a gap to \
-             its watches",
+            "Fewer than half of the nodes may crash at once, and never all initial members; a node \
+             that rejoins receives only the last 1 MiB",
         ),
         (
             "multicast/fifo-order",
@@ -63,13 +64,25 @@ const DEFAULT: Workload = Workload {
              state",
         ),
         ("multicast/integrity", "None"),
-        ("multicast/availability", "After a pause of at most 10 s"),
+        (
+            "multicast/availability",
+            "After a pause of at most 10 s; the majority must include an initial member, and a \
+             restarted node counts only once it has rejoined",
+        ),
         (
             "multicast/progress",
-            "Within 30 s after the faults end; a node that cannot reach a majority accepts nothing",
+            "Within 30 s after the faults end; a node must reach a majority, or every node if half \
+             of them have crashed",
         ),
-        ("multicast/total-order", "Fewer than half of the nodes may crash at once"),
-        ("multicast/majority", "None"),
+        (
+            "multicast/total-order",
+            "Fewer than half of the nodes may crash at once, and never all initial members",
+        ),
+        (
+            "multicast/majority",
+            "In a group that has grown, the initial members can form a new group if they all \
+             restart at once",
+        ),
     ],
     nemesis: NemesisConfig {
         kinds: FaultKind::IN_MEMORY,

@@ -45,8 +45,8 @@ pub(crate) static WORKLOAD: Workload = Workload {
         ("overlay/missing-reported", "Processes behind a missing one are not named"),
         (
             "overlay/only-faulty-missing",
-            "A process counts as faulty if it pauses until the deadline or for \
-             OVERLAY_FAILURE_TIMEOUT_MS",
+            "A process also counts as faulty if it is at its request limit, is too slow for the \
+             deadline, or pauses for OVERLAY_FAILURE_TIMEOUT_MS",
         ),
         (
             "overlay/correct-result",

@@ -53,17 +53,18 @@ pub(crate) static WORKLOAD: Workload = Workload {
             "pipeline/no-loss",
             "A master that is killed or replaced can lose the one number that it is processing",
         ),
-        ("pipeline/results", "The registry keeps the last 100 results"),
+        (
+            "pipeline/results",
+            "The registry keeps the last 100 results, and its file must not be lost or rolled back",
+        ),
         (
             "pipeline/progress",
-            "Results may pause for up to 12 s, and the registry and the source must also be alive",
+            "Results may pause for up to 12 s; the registry and the source must also be reachable, \
+             and the registry's disk must not be full",
         ),
         ("pipeline/squares", "None"),
-        ("pipeline/outcomes", "The counters reset when the master restarts"),
-        (
-            "pipeline/epochs",
-            "A master that was replaced may still believe that it is active in its old epoch",
-        ),
+        ("pipeline/outcomes", "A master that crashes forgets the number that is in progress"),
+        ("pipeline/epochs", "The registry's file must not be lost or rolled back"),
     ],
     nemesis: NemesisConfig {
         role: "pipeline",

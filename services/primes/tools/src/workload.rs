@@ -30,16 +30,15 @@ pub(crate) static WORKLOAD: Workload = Workload {
     limits: &[
         (
             "primes/correct-responses",
-            "Above 64 bits the test is probabilistic, but no composite number is known to pass it",
+            "A 10 ms delay within a connection's first line splits it in two; above 64 bits the \
+             test is probabilistic, but no composite is known to pass it",
         ),
         (
             "primes/progress",
-            "Within 10 s, provided that an earlier fault has not broken the connection",
+            "Within 10 s, unless an earlier fault has broken the connection or slow requests keep \
+             all workers busy",
         ),
-        (
-            "primes/busy-workers",
-            "Numbers that fit in 64 bits use a worker only for an explanation or a sleep",
-        ),
+        ("primes/busy-workers", "None"),
     ],
     nemesis: NemesisConfig::of_processes("primes"),
     at_endpoints: None,

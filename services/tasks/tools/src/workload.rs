@@ -51,7 +51,8 @@ pub(crate) static WORKLOAD: Workload = Workload {
     limits: &[
         (
             "tasks/end-once",
-            "A master, its database and a worker must return; a task fails after 20 lost workers",
+            "A master and a worker must return, with a database that is not lost or rolled back; a \
+             task fails after 20 lost workers; results expire after 7 days",
         ),
         (
             "tasks/really-ran",
@@ -59,17 +60,15 @@ pub(crate) static WORKLOAD: Workload = Workload {
         ),
         (
             "tasks/no-needless-retry",
-            "A worker counts as lost when its lease ends; a failed command repeats with --attempts",
+            "A worker counts as lost when it stops or its lease ends; --attempts, `retry` and a \
+             rolled-back database also repeat a command",
         ),
         (
             "tasks/one-attempt",
-            "A machine that is paused for half a lease kills too late; outside Linux, so does \
-             a paused shim",
+            "A machine that is paused for 30 s or half a lease kills too late; outside Linux, so \
+             does a paused shim; the database must not be rolled back",
         ),
-        (
-            "tasks/at-most-once",
-            "It ends as lost if its worker dies, or if its assignment does not arrive in time",
-        ),
+        ("tasks/at-most-once", "The database must not be rolled back"),
         SLOTS_LIMIT,
         NO_OVERLAP_LIMIT,
     ],

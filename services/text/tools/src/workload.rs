@@ -39,9 +39,12 @@ pub(crate) static WORKLOAD: Workload = Workload {
     finish: Some(|client| Box::pin(finish(client))),
     check: |history| vec![check_correctness(history), check_no_lost_requests(history)],
     limits: &[
-        ("text/correct-responses", "The text can be at most 1 MiB long"),
+        ("text/correct-responses", "None"),
         ("text/progress", "Within 10 s"),
-        ("text/one-outcome", "The counters reset when the server restarts"),
+        (
+            "text/one-outcome",
+            "A request has neither outcome if the server crashes while handling it",
+        ),
     ],
     nemesis: NemesisConfig::of_processes("text"),
     at_endpoints: None,

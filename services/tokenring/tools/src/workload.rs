@@ -42,31 +42,35 @@ pub(crate) static WORKLOAD: Workload = Workload {
     limits: &[
         (
             "tokenring/mutual-exclusion",
-            "A holder whose whole machine is paused notices too late; clock rates must differ by \
-             at most 3 %",
+            "No holder's whole machine is paused, clock rates differ by at most 3%, a majority \
+             keeps its disks, and no disk is rolled back",
         ),
         (
             "tokenring/command-ends",
-            "A command whose whole machine is paused is killed too late; macOS and Windows have \
-             more limits",
+            "Any fault that allows two holders breaks this too, as does killing the wrapper, shim \
+             and watchdog together; macOS and Windows have more limits",
         ),
         (
             "tokenring/fencing-order",
-            "A majority must keep its disks; a node that has not joined yet counts as one without \
-             a disk",
+            "A majority must keep its disks, and no disk is rolled back; a node that has not \
+             joined yet counts as one without a disk",
         ),
-        ("tokenring/minority", "After the token timeout of 4.5 s; until then the majority waits"),
+        (
+            "tokenring/minority",
+            "After the token timeout of 4.5 s; in a ring that has grown, a majority of the initial \
+             members must keep their disks",
+        ),
         (
             "tokenring/progress",
-            "After the token timeout, or twice that in a one-way partition; the test allows 5 s \
-             more",
+            "After the token timeout, or twice that in a one-way partition; a node with an empty \
+             disk counts as down; the test allows 5 s more",
         ),
         (
             "tokenring/no-starvation",
             "Holders must release the lock; a node that can't hear the holder rejects its \
              clients; the test allows 60 s",
         ),
-        ("tokenring/unique", "A majority must keep its disks"),
+        ("tokenring/unique", "A majority must keep its disks, and no disk is rolled back"),
         ("tokenring/monotonic", "A restarted node shows 0 until it hears of the token"),
     ],
     nemesis: NemesisConfig {

@@ -42,15 +42,31 @@ pub(crate) static WORKLOAD: Workload = Workload {
     finish: Some(|client| Box::pin(finish(client))),
     check: checkers::check,
     limits: &[
-        ("transfer/whole", "Stop-and-wait has no hash, so it relies on the UDP checksum"),
-        ("transfer/durable", "An upload that fails may still be stored; power loss is not tested"),
-        ("transfer/progress", "Within 60 s for 300 kB, if the client waits that long"),
+        (
+            "transfer/whole",
+            "Damage to a stored file goes unnoticed; stop-and-wait has no hash, so it relies on \
+             the UDP checksum",
+        ),
+        (
+            "transfer/durable",
+            "The server's disk must not be lost, damaged or rolled back; an upload that fails may \
+             still replace the file",
+        ),
+        (
+            "transfer/progress",
+            "Within 60 s for 300 kB, if the client waits that long; a server with a full disk or \
+             no free session rejects it",
+        ),
         (
             "transfer/stop-and-wait",
-            "It may need a second attempt after a pause of 3 s; a server with a key rejects it",
+            "It may need a second attempt after a pause of 3 s; a server with a key, a full disk \
+             or no free session rejects it",
         ),
-        ("transfer/one-outcome", "The counters reset when the server restarts"),
-        ("transfer/limit", "The limit is TRANSFER_SESSIONS"),
+        (
+            "transfer/one-outcome",
+            "A server that crashes records no outcome for its running transfers",
+        ),
+        ("transfer/limit", "None"),
     ],
     nemesis: NemesisConfig {
         // The server abandons a transfer after 10 s of silence, and after 3 s in the handshake and

@@ -47,10 +47,7 @@ pub(crate) static TEXTBOOK: Textbook = Textbook {
                 "Only if the earlier write is at least 5 s older, and the clocks differ by less \
                  than that",
             ),
-            (
-                "gossip/no-invented-values",
-                "A write that a client retries at another member may be applied twice",
-            ),
+            ("gossip/no-invented-values", "None"),
             ("gossip/symmetric-peers", "After 10 s without a change, and until a node restarts"),
         ],
         // The views show no fault, because no node detects one.
