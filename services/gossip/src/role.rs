@@ -16,7 +16,7 @@ use crate::compat;
 use crate::service::{Service, peer};
 
 /// Nodes with another version of the messages are rejected.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 const DEFAULT_ADDRESS: &str = "127.0.0.1:50101";
 /// The mean time between two words in the original spec (`docs/origin.md`).
 const COMPAT_WORD_INTERVAL: Duration = Duration::from_secs(30);

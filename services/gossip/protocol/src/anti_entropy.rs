@@ -105,9 +105,10 @@ impl Gossip {
 
     /// Returns a checksum of all versions that does not depend on their order.
     pub fn checksum(&self) -> u64 {
-        self.versions().fold(0, |checksum, Version { time, author }| {
+        self.versions().fold(0, |checksum, Version { time, author, boot }| {
+            let writer = author.0 ^ u64::from(boot) << 32;
             // The finalizer of SplitMix64.
-            let mut bits = time.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ author.0;
+            let mut bits = time.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ writer;
             bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
             bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
             checksum ^ bits ^ (bits >> 31)

@@ -58,14 +58,15 @@ impl Gossip {
         // The wall clock orders writes whose authors are partitioned from each other.
         let time = self.group.me().started_ms + now.as_millis() as u64;
         let me = self.group.me().node;
-        let version = Version { time: time.max(next), author: me };
+        let boot = self.group.me().started_ms as u32;
+        let version = Version { time: time.max(next), author: me, boot };
         let rumor = Rumor { version, key, text: text.unwrap_or_default(), deleted };
         self.on_rumors(now, me, vec![ForwardedRumor { rumor, round: 0 }], out);
         self.await_reports(now, request_id, version, out);
     }
 
     /// The hybrid logical clock, which is our form of the paper's `Now`. It begins at the start
-    /// time of the process, so that a restarted node does not repeat its versions.
+    /// time of the process, so that a restarted node's writes win against its earlier ones.
     pub(crate) fn clock(&self) -> u64 {
         self.site.store.latest_time.max(self.group.me().started_ms)
     }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::STORE_LIMIT;
 
-/// The timestamp and the author of a rumor. A node uses each timestamp once, so versions are
+/// The timestamp and the author of a rumor. A process uses each timestamp once, so versions are
 /// unique.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
@@ -27,6 +27,11 @@ pub struct Version {
     pub time: u64,
     /// The node that published the rumor. It breaks ties.
     pub author: NodeId,
+    /// The low bits of the author's start time. A restarted node may use a timestamp again if
+    /// another node's clock is ahead. If the versions were equal too, each member would keep the
+    /// rumor that it got first, and anti-entropy would never see a difference.
+    #[serde(default)]
+    pub boot: u32,
 }
 
 impl fmt::Debug for Version {
@@ -124,7 +129,7 @@ mod tests {
     fn rumor(time: u64, key: &str) -> Rumor {
         let key = (!key.is_empty()).then(|| key.into());
         Rumor {
-            version: Version { time, author: NodeId(1) },
+            version: Version { time, author: NodeId(1), boot: 0 },
             key,
             text: "".into(),
             deleted: time == 3,

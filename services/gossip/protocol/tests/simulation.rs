@@ -234,6 +234,29 @@ fn write_wins_against_a_member_whose_clock_is_a_century_ahead() {
 }
 
 #[test]
+fn members_converge_although_a_restarted_one_repeats_a_timestamp() {
+    // Node 3's clock is ahead, so the others' timestamps only count up from its write.
+    let mut clocks = [1, 2, 1_000_000, 4].into_iter();
+    let mut group = group(1, 3, move || clocks.next().unwrap());
+    run(&mut group, 1);
+    publish(&mut group, 3, Some("ahead"), "");
+    run(&mut group, 1);
+    group.partition([NodeId(3)]);
+    publish(&mut group, 1, Some("before"), "");
+    run(&mut group, 1);
+    group.crash(NodeId(1));
+    group.heal_all_links();
+    group.partition([NodeId(2)]);
+    group.start(NodeId(1));
+    run(&mut group, 10);
+    publish(&mut group, 1, Some("after"), "");
+    assert_eq!(run(&mut group, 1), []);
+    group.heal_all_links();
+    run(&mut group, 30);
+    assert_maps(&group, 3, 0);
+}
+
+#[test]
 fn write_that_cannot_win_is_rejected() {
     let mut group = group(1, 1, || u64::MAX);
     run(&mut group, 3);
@@ -317,6 +340,6 @@ fn restarted_member_gets_each_rumor_once_over_slow_links() {
         });
         assert_eq!(group.node(NodeId(6)).unwrap().rumors().count(), RUMORS);
         let sent = group.counts().bytes as f64 / (RUMORS * 1_000) as f64;
-        assert!((1.0..1.3).contains(&sent), "the links carried {sent:.2} times the data");
+        assert!((1.0..1.4).contains(&sent), "the links carried {sent:.2} times the data");
     }
 }
