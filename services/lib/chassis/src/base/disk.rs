@@ -121,11 +121,7 @@ impl Directory {
     /// is about to act on what it reads, so this syncs first: otherwise, a power loss could bring
     /// back an older file.
     pub fn create(path: &Path) -> io::Result<Self> {
-        let is_new = !path.is_dir();
         trust::create_directory(path, 0o700)?;
-        if is_new {
-            Self::open(&path.join(".."))?.sync()?;
-        }
         let directory = Self::open(path)?;
         directory.sync()?;
         Ok(directory)

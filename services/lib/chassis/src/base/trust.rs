@@ -15,6 +15,7 @@ use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf, absolute};
 
+use crate::base::disk::Directory;
 use crate::base::platform::{Control, DirBuilderExt as _, control};
 use crate::base::settings::Environment;
 
@@ -28,8 +29,7 @@ const SETTING: &str = "ENSEMBLE_CHECK_PATHS";
 ///
 /// Another user controls the path or can add files to the directory, or it cannot be created.
 pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
-    reserve_directory(path, mode)?;
-    DirBuilder::new().recursive(true).mode(mode).create(path)
+    create_durably(path, mode, || reserve_directory(path, mode))
 }
 
 /// Like [`create_directory`], but creates only what another user could otherwise create first: a
@@ -59,8 +59,28 @@ pub fn reserve_directory(path: &Path, mode: u32) -> io::Result<()> {
 ///
 /// Another user controls the path, or the directory cannot be created.
 pub fn create_possibly_shared_directory(path: &Path, mode: u32) -> io::Result<()> {
-    resolve(path, Some(mode))?;
-    DirBuilder::new().recursive(true).mode(mode).create(path)
+    create_durably(path, mode, || resolve(path, Some(mode)).map(drop))
+}
+
+/// Creates a directory once `reserve` has accepted it, and syncs the parent of every directory that
+/// was missing. Otherwise a power loss could remove one of them along with the synced files inside.
+fn create_durably(
+    path: &Path,
+    mode: u32,
+    reserve: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    let is_missing = |ancestor: &&Path| !Path::new(".").join(ancestor).exists();
+    let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
+    reserve()?;
+    DirBuilder::new().recursive(true).mode(mode).create(path)?;
+    for directory in missing {
+        match Directory::open(&directory.join("..")) {
+            // This user may write to the parent, but not read it.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => (),
+            parent => parent?.sync()?,
+        }
+    }
+    Ok(())
 }
 
 /// Checks the path of a single file, and returns it with all links resolved. If the file is
