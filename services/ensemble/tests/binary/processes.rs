@@ -59,10 +59,16 @@ fn detached_cluster_holds_none_of_its_callers_files() {
 }
 
 #[test]
-fn idle_http2_client_is_not_waited_for_at_shutdown() {
+fn idle_clients_are_not_waited_for_at_shutdown() {
     let mut sandbox = Sandbox::new();
     sandbox.up(&["text"]);
     let address = sandbox.ps()["services"].as_array().unwrap().last().unwrap()["address"].clone();
+    let mut stalled = TcpStream::connect(address.as_str().unwrap()).unwrap();
+    let head = "POST /ensemble.text.v1.TextService/Reverse HTTP/1.1\r\nhost: localhost\r\n\
+        content-type: application/grpc\r\ncontent-length: 9\r\nexpect: 100-continue\r\n\r\n";
+    stalled.write_all(head.as_bytes()).unwrap();
+    // The server now waits for the body.
+    stalled.read_exact(&mut [0]).unwrap();
     let mut client = TcpStream::connect(address.as_str().unwrap()).unwrap();
     let empty_settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     client

@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use crate::base::status::{Outcome, code_name};
 use crate::server::body_limits::{BufferPool, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
-use crate::server::idle::ActiveCalls;
+use crate::server::idle::{ActiveCall, ActiveCalls, WatchedBody};
 use crate::server::routes::{ResponseFuture, Routes};
 use crate::telemetry::call_counts::{self, CallCounts};
 use crate::telemetry::traffic::Counter;
@@ -105,7 +105,7 @@ pub(crate) struct Call {
     /// The place of a long-lived call among those of its connection.
     slot: Option<OwnedSemaphorePermit>,
     /// Makes a shutdown wait for this call.
-    _active: Option<ActiveCalls>,
+    active: Option<ActiveCall>,
 }
 
 impl Calls {
@@ -173,14 +173,14 @@ impl Calls {
         // a shutdown waits for them only while messages flow.
         let is_open_ended =
             request.uri().path().starts_with("/grpc.") || (kind.is_streaming && kind.starts_trace);
-        let _active = (!is_open_ended).then(|| active.clone());
+        let active = (!is_open_ended).then(|| active.begin());
         Call {
             calls: self.clone(),
             kind: *kind,
             request: served,
             deadline: None,
             slot: None,
-            _active,
+            active,
         }
     }
 }
@@ -211,6 +211,8 @@ impl Call {
                 return Body::new(body);
             }
             let body = LimitedBody::new(body, self.kind.is_streaming, &self.calls.buffers);
+            let active = self.active.as_ref().filter(|_| !self.kind.is_streaming);
+            let body = WatchedBody::request(body, active);
             let clients = self.kind.position.map(|_| self.calls.clients.clone());
             Body::new(body.map_frame(move |frame| {
                 if let Some((clients, bytes)) = clients.as_ref().zip(frame.data_ref()) {
@@ -255,6 +257,7 @@ impl Call {
             {
                 body = Body::new(TracedBody { body, span: self.request.span().detached() });
             }
+            let body = WatchedBody::response(body, self.active.as_ref());
             Body::new(body.map_frame(move |frame| {
                 if let Some(trailers) = frame.trailers_ref() {
                     self.record_status(trailers);
