@@ -7,9 +7,11 @@ use anyhow::{Result, ensure};
 use command::is_of_system;
 use system::Textbook;
 
+use super::sizes;
 use crate::compose::plan::{TEXTBOOK, Unit};
+use crate::compose::sizes::Scaling;
 use crate::context::Context;
-use crate::supervisor::state::State;
+use crate::supervisor::state::{State, StateDirectory};
 
 /// Returns a context that passes the variable to the roles if the option is given.
 pub(crate) fn select(context: &Context, is_textbook: bool) -> Context {
@@ -72,13 +74,26 @@ pub(crate) fn check_versions(units: &[Unit], state: &State) -> Result<()> {
     Ok(())
 }
 
-/// Fails if a system runs in a textbook version with fixed members.
-pub(crate) fn check_scaling(system: &str, state: &State) -> Result<()> {
+/// Fails if a system runs in a textbook version whose size must not change.
+pub(crate) fn check_scaling(
+    system: &str,
+    scaling: &Scaling,
+    state: &State,
+    directory: &StateDirectory,
+) -> Result<()> {
+    if runs_textbook(state, system) != Some(true) {
+        return Ok(());
+    }
     let is_fixed = catalog::textbook(system).is_some_and(|textbook| !textbook.can_scale);
     ensure!(
-        !is_fixed || runs_textbook(state, system) != Some(true),
+        !is_fixed,
         "textbook {system} has fixed members; run `ensemble down {system} --volumes`, then \
          `ensemble up {system} --textbook --nodes NUMBER`"
+    );
+    ensure!(
+        !(scaling.keeps_size && sizes::has_data(directory, scaling)),
+        "{system} also has data from the default mode, which needs its present size; delete that \
+         with `ensemble down {system} --volumes`, or use another cluster with --name"
     );
     Ok(())
 }

@@ -141,16 +141,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         );
         bail!("{system} is not running; start it with `ensemble up {system} --nodes NUMBER`");
     };
-    textbook::check_scaling(system, &state)?;
-    let is_textbook =
-        |node: &ServiceState| node.is_textbook && scaling.number_of(&node.service).is_some();
-    ensure!(
-        !(scaling.keeps_size
-            && state.services.iter().any(is_textbook)
-            && sizes::has_data(&directory, scaling)),
-        "{system} also has data from the default mode, which needs its present size; delete that \
-         with `ensemble down {system} --volumes`, or use another cluster with --name"
-    );
+    textbook::check_scaling(system, scaling, &state, &directory)?;
     let _lock = directory.lock_size(system)?;
     let size = sizes::present(&topology, &directory, system)?;
     let resize = nodes.resolve(size);
