@@ -153,7 +153,9 @@ fn origin(meta: &Meta) -> Origin {
 
 #[cfg(test)]
 mod tests {
-    use chord_protocol::{Id, Membership, Peer, StoredVotes};
+    use chord_protocol::{Chord, Config, Id, Membership, Peer, StoredVotes};
+    use rand::SeedableRng as _;
+    use rand::rngs::StdRng;
 
     use super::*;
 
@@ -174,6 +176,27 @@ mod tests {
     fn identity_in(path: &Path, ring: &str) -> anyhow::Result<u64> {
         let (_, stored) = Storage::open(path, ring)?;
         Ok(stored.membership().unwrap().identity)
+    }
+
+    /// The sample is from a single node that saved `kept` and `gone`, removed `gone`, and was
+    /// killed. Most of the log's trailing zeros have been removed.
+    #[test]
+    fn directory_of_format_1_keeps_its_keys() {
+        let directory = tempfile::tempdir().unwrap();
+        for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format-1")).unwrap() {
+            let file = file.unwrap();
+            fs::write(directory.path().join(file.file_name()), fs::read(file.path()).unwrap())
+                .unwrap();
+        }
+        let (_, stored) = Storage::open(directory.path(), "'ensemble' without a registry").unwrap();
+        let Membership { me, bits, .. } = stored.membership().unwrap().clone();
+        assert_eq!(&*me.address, "127.0.0.1:45001");
+        let random = StdRng::seed_from_u64(0);
+        let node = Chord::restore(Config::new(me, bits), Vec::new(), stored, random);
+        let value = node.value(Id(2_189_310_299_878_276_472), &"kept".into());
+        assert_eq!(value, Some(&"value".into()));
+        let view = protocol::Protocol::view(&node);
+        assert_eq!(view.keys + view.replica_keys, 1);
     }
 
     #[test]
