@@ -5,6 +5,7 @@ mod clients;
 mod cluster;
 mod finds;
 mod idle;
+mod restart;
 mod saves;
 mod scale;
 
@@ -37,6 +38,8 @@ enum Part {
     Finds,
     /// Saves per second and their latency
     Saves,
+    /// The time until a node with a full store serves again after a crash
+    Restart,
     /// The rate under `ensemble up`, with and without traces
     Up,
     /// The time until `ensemble up` has twenty healthy nodes
@@ -100,6 +103,7 @@ fn main() -> ExitCode {
             Part::Idle => idle::measure(schedule).await,
             Part::Finds => finds::measure(schedule).await,
             Part::Saves => saves::measure(schedule).await,
+            Part::Restart => restart::measure(schedule).await,
             Part::Up => {
                 let load = async |up: &Up, time| scale::find(&up.nodes("CHORD", 6), 64, time).await;
                 up::measure("chord", "finds by 64 clients", options.quick, load).await
