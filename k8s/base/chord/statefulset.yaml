@@ -2,7 +2,7 @@
 #
 # The id of a node is the SHA-1 of its address, so there is no registry. Each node keeps its
 # votes and keys on a volume, and a stopping node hands over its keys. You can change `replicas` at
-# any time.
+# any time, down to two.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

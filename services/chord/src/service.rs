@@ -211,10 +211,10 @@ impl Service {
     pub(crate) async fn leave_on_shutdown(self, mut stop: Shutdown) {
         let quit = async {
             wait_until_true(&self.0.quitting).await;
-            self.hand_over().await;
+            self.hand_over(Request::Leave).await;
         };
         tokio::select! {
-            () = stop.requested() => self.leave().await,
+            () = stop.requested() => self.leave(Request::Stop).await,
             () = quit => (),
         }
         if let Some(registry) = &self.0.node.registry {
@@ -225,18 +225,18 @@ impl Service {
     }
 
     /// Leaves the ring, and waits until the other nodes have taken over its keys.
-    async fn hand_over(&self) {
+    async fn hand_over(&self, request: Request) {
         if !self.0.leaving.send_replace(true) {
             info!("leaving the ring");
         }
         self.0.ready.send_replace(false);
-        self.0.inbox.put(Input::Request(Request::Leave)).await;
+        self.0.inbox.put(Input::Request(request)).await;
         wait_until_true(&self.0.left).await;
     }
 
     /// Leaves the ring. Warns if the other nodes do not take over its keys in time.
-    async fn leave(&self) {
-        if tokio::time::timeout(LEAVE_TIMEOUT, self.hand_over()).await.is_err() {
+    async fn leave(&self, request: Request) {
+        if tokio::time::timeout(LEAVE_TIMEOUT, self.hand_over(request)).await.is_err() {
             warn!(
                 timeout = ?LEAVE_TIMEOUT,
                 "the other nodes have not taken over all keys; they treat this stop as a crash"
@@ -255,7 +255,7 @@ impl Service {
             () = wait_until_true(&self.0.leaving) => return std::future::pending().await,
         };
         // Hand the keys over first.
-        self.leave().await;
+        self.leave(Request::Leave).await;
         Err(rejection.into())
     }
 

@@ -58,6 +58,7 @@ pub(crate) fn describe_request(request: &Request) -> String {
     match request {
         Request::Execute(_, operation, ..) => describe_operation(operation),
         Request::Leave => "leave".to_owned(),
+        Request::Stop => "stop".to_owned(),
         Request::Forget(ids) => format!("forget {}", list(ids)),
         Request::Cancel(_) | Request::SetContacts(_) | Request::WrongPeer(_) => {
             format!("{request:?}")

@@ -135,6 +135,7 @@ impl Model for ChordModel {
         ),
         Parameter::advanced("lookups", "Concurrent lookups per node", [1, 4_096, 4_096]),
         Parameter::advanced("padding", "Bytes added to each value", [0, 0, VALUE_LIMIT as u64 / 2]),
+        Parameter::advanced("signals", "Remove nodes with SIGTERM, 0 or 1", [0, 0, 1]),
         Parameter::advanced("check_ring", "Check One Ring at every step, 0 or 1", [0, 0, 1]),
         Parameter::advanced("check_elections", "Check each election, 0 or 1", [0, 0, 1]),
     ];
@@ -256,7 +257,7 @@ impl Model for ChordModel {
 
     fn leave(&mut self, call: Call, cluster: &Simulator<Chord>) -> Option<(NodeId, Request)> {
         self.checker.on_leave(call.node, cluster);
-        Some((call.node, Request::Leave))
+        Some((call.node, if self.setup.is_on("signals") { Request::Stop } else { Request::Leave }))
     }
 
     fn exits_after(&self, notification: &Notification) -> bool {

@@ -114,7 +114,10 @@ pub(crate) const ALL: &[RandomTest<ChordModel>] = &[
     RandomTest {
         name: "restarts",
         seeds: 60,
-        setup: |random| setup(random, "tombstone=2300"),
+        setup: |random| {
+            let signals = random.random_range(0..=1);
+            setup(random, &format!("tombstone=2300 signals={signals}"))
+        },
         generate: |test| {
             let has_partitions = test.random().random_bool(0.3);
             let network = "jitter=400 sync=10";

@@ -107,6 +107,7 @@ impl Chord {
             Request::SetContacts(all) => ring.step(Input::Request(RingRequest::SetContacts(all))),
             Request::WrongPeer(peer) => ring.step(Input::Request(RingRequest::WrongPeer(peer))),
             Request::Leave => self.storage.leave(ring),
+            Request::Stop => self.storage.stop(ring),
             Request::Forget(ids) => self.storage.forget(&ids, ring),
         }
     }

@@ -19,6 +19,9 @@ pub enum Request {
     WrongPeer(Peer),
     /// Waits until other nodes have the keys, then leaves the ring.
     Leave,
+    /// Like [`Self::Leave`], for a node that may be back with its disk. It keeps its keys if they
+    /// would otherwise have only one copy.
+    Stop,
     /// Declares that these nodes have stopped permanently, so that this node's election can
     /// continue without them. If they are in fact still running, acknowledged writes can be lost.
     Forget(Vec<Id>),
@@ -33,7 +36,7 @@ pub enum Notification {
     Joined(Neighbors),
     /// The node has received the keys of all its groups for the first time.
     Ready,
-    /// The node has left and handed over its keys. Follows [`Request::Leave`] once.
+    /// The node may exit now. Follows [`Request::Leave`] or [`Request::Stop`] once.
     Left,
     /// An event for logs and the console.
     Event(Event),

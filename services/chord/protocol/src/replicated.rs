@@ -92,6 +92,8 @@ pub(crate) struct ReplicatedStore {
     damaged: Vec<Interval>,
 
     votes: Votes,
+    /// Whether the node is leaving only because its process has to stop.
+    is_stopping: bool,
     /// The intervals whose current owners the node is looking up, by lookup id.
     inquiries: BTreeMap<RequestId, Interval>,
 }
@@ -140,6 +142,7 @@ impl ReplicatedStore {
             forgotten: BTreeSet::new(),
             damaged: Vec::new(),
             votes: Votes::new(id_space, votes),
+            is_stopping: false,
             inquiries: BTreeMap::new(),
         }
     }
@@ -300,9 +303,14 @@ impl Storage for ReplicatedStore {
         ring.begin_leaving();
     }
 
+    fn stop(&mut self, ring: &mut RingHandle) {
+        self.is_stopping |= !ring.is_leaving();
+        ring.begin_leaving();
+    }
+
     /// A leaving node first completes its writes. It then notifies its neighbors and its groups,
-    /// and keeps voting in their elections until no group includes it. If every node that it knows
-    /// is leaving too, the whole ring is shutting down, and the keys stay on their disks.
+    /// and keeps voting in their elections until no group includes it. If too few nodes remain to
+    /// take its keys, the whole ring is shutting down, and the keys stay on this node's disk.
     fn continue_leaving(&mut self, ring: &mut RingHandle) {
         let Some(since) = ring.leaving_since().filter(|_| self.writes.is_empty()) else { return };
         self.end_term(ring);
@@ -317,8 +325,9 @@ impl Storage for ReplicatedStore {
         let may_be_added =
             self.votes.has_open_promise() && ring.now() < since + self.config.lease();
         let is_released = own.is_empty() && !may_be_added;
-        let is_last =
-            ring.successors().is_empty() && others.iter().all(|peer| ring.has_left(peer.id));
+        let staying = others.iter().filter(|peer| !ring.has_left(peer.id));
+        let heirs: BTreeSet<_> = staying.chain(ring.successors()).map(|peer| peer.id).collect();
+        let is_last = heirs.len() < if self.is_stopping { 2 } else { 1 };
         ring.announce_leave(others);
         if is_released || is_last {
             ring.finish_leaving();

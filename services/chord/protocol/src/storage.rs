@@ -63,6 +63,11 @@ pub(crate) trait Storage: Debug + Send {
 
     fn leave(&mut self, ring: &mut RingHandle);
 
+    /// Without a disk, stopping is the same as leaving.
+    fn stop(&mut self, ring: &mut RingHandle) {
+        self.leave(ring);
+    }
+
     /// Called after every step that leaves no local caller waiting.
     fn continue_leaving(&mut self, ring: &mut RingHandle);
 

@@ -26,12 +26,12 @@ async fn leaving_node_hands_over_its_keys_and_exits() {
         ring.until_registered(|ids| ids.len() == others).await;
         ring.assert_all_found(&keys).await;
     };
-    let id = ring.state(1).await.node.id;
+    ring.nodes[1].signal(Signal::TERM);
+    assert_has_left(&mut ring, 1, 2).await;
+    // Unlike a signal, `quit` may leave a single node.
+    let id = ring.state(2).await.node.id;
     let quit = ring.shell().succeed(&format!("quit {id}")).await.text;
     assert!(quit.contains(" has its keys"), "{quit}");
-    assert_has_left(&mut ring, 1, 2).await;
-    // A signal has the same effect.
-    ring.nodes[2].signal(Signal::TERM);
     assert_has_left(&mut ring, 2, 1).await;
     let quit = ring.shell().succeed(&format!("quit {}", ring.nodes.address(3))).await.text;
     assert!(

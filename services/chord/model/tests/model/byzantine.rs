@@ -313,6 +313,7 @@ impl ByzantineNode {
             }
             PeerRequest::Vote { .. } => PeerResponse::Voted(Vote {
                 is_granted: self.random.random_bool(0.8),
+                is_stopping: self.random.random(),
                 identity: 0,
                 highest_term: self.number(),
                 assignments: self.assignments(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chord_model::{ChordModel, Members};
-use chord_protocol::{IdSpace, Notification};
+use chord_protocol::{Id, IdSpace, Notification};
 use protocol::NodeId;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
@@ -55,6 +55,26 @@ fn survivor_of_a_replaced_group_waits_for_the_nodes_behind_a_partition() {
     for seed in 0..10 {
         let setup = format!("nodes=5 stabilize=100 latency=1 jitter=400 seed={seed}");
         assert_eq!(violated(&setup, commands), None, "{setup}");
+    }
+}
+
+/// The ring is shut down slowly enough for each node to hand over its keys, or in a hurry.
+#[test]
+fn nodes_that_are_stopped_one_by_one_survive_the_loss_of_the_last_disk() {
+    for (seed, pause_ms) in [3_000, 3_000, 300, 30, 10, 0].into_iter().enumerate() {
+        let setup = format!("nodes=3 stabilize=100 latency=1 signals=1 seed={seed}");
+        let mut run = Run::<ChordModel>::start(&setup).unwrap();
+        let stops = format!("remove n1;run {pause_ms}ms;remove n8;run 1s");
+        run.execute(&format!("request n1 save 9 x;run 1s;{stops}")).unwrap();
+        assert_eq!(run.cluster().nodes().count(), 1, "{setup}: the nodes have not exited");
+        run.execute("wipe n14;start n1 n8;run 3s").unwrap();
+        for node in ["n1", "n8", "n14"] {
+            run.execute(&format!("request {node} forget n14")).unwrap();
+        }
+        run.execute("run 3s").unwrap();
+        let copies = run.cluster().nodes().filter(|(_, node)| node.ready().is_some());
+        let copies = copies.filter(|(_, node)| node.value(Id(9), &"9".into()).is_some());
+        assert_eq!(copies.count(), 3, "{setup}");
     }
 }
 

@@ -277,6 +277,11 @@ impl ReplicatedStore {
         match term.stage {
             // Former voters get the commit only so that they delete their items.
             Stage::Commit if !term.replicas.contains(from) => (),
+            // If nodes that are stopped one by one handed their keys to the last, that node's disk
+            // would hold the only copy of everything. So this candidate treats the voter as down.
+            Stage::Prepare if vote.is_stopping && term.replicas.is_empty() => {
+                term.promises.remove(from);
+            }
             Stage::Prepare if vote.is_granted => {
                 term.promises.add(from, vote, ring.now());
                 self.prepare(ring);

@@ -54,6 +54,10 @@ impl Promises {
         self.promised.insert(from.clone(), (vote.identity, vote.info));
     }
 
+    pub(super) fn remove(&mut self, from: &Peer) {
+        self.promised.remove(from);
+    }
+
     fn old_groups(&self) -> impl Iterator<Item = &Group> {
         self.assignments
             .parts(self.interval)

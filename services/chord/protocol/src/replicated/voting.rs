@@ -182,6 +182,7 @@ impl ReplicatedStore {
             assignments: if is_prepare { self.votes.known(interval) } else { Vec::new() },
             lease: lease_end.max().unwrap_or_default().saturating_sub(ring.now()),
             fingerprint: is_commit.then(|| self.store.fingerprint(interval)),
+            is_stopping: self.is_stopping,
             info: NodeInfo {
                 has_space: self.store.bytes() < self.config.bytes_limit,
                 ..ring.node_info()

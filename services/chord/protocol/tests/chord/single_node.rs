@@ -226,6 +226,7 @@ fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
 
 fn granted(identity: u64, info: NodeInfo) -> PeerResponse {
     PeerResponse::Voted(Vote {
+        is_stopping: false,
         is_granted: true,
         identity,
         highest_term: 0,
