@@ -35,7 +35,8 @@ const FINAL_TIMEOUT: Duration = Duration::from_secs(60);
 const FINAL_CLIENTS: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-const DISK_LIMIT: &str = "No disk is rolled back, and no operator forgets a quorum";
+const READ_LIMIT: &str =
+    "No disk is rolled back, no quorum is forgotten, and clock rates differ by under 10%";
 const STABLE_LIMIT: &str = "A ring is stable after 30 stabilization rounds (15 s) without a change";
 
 /// The fault test of the hash table.
@@ -49,21 +50,23 @@ const DEFAULT: Workload = Workload {
     finish: Some(|client| Box::pin(use_every_node(client))),
     check: checkers::check,
     limits: &[
-        ("chord/no-lost-keys", DISK_LIMIT),
-        (
-            "chord/no-stale-values",
-            "No disk is rolled back, no quorum is forgotten, and clock rates differ by under 10%",
-        ),
+        ("chord/no-lost-keys", READ_LIMIT),
+        ("chord/no-stale-values", READ_LIMIT),
         (
             "chord/later-write-wins",
             "No disk is rolled back and no quorum is forgotten; timed-out writes may land later",
         ),
-        ("chord/removed-keys", DISK_LIMIT),
-        ("chord/first-save-wins", DISK_LIMIT),
+        (
+            "chord/removed-keys",
+            "No disk is rolled back, no quorum is forgotten, clock rates differ by under 10%, and \
+             no message is delayed for 10 minutes",
+        ),
+        ("chord/first-save-wins", "No disk is rolled back, and no operator forgets a quorum"),
         ("chord/written-values", "None"),
         (
             "chord/progress",
-            "Each group needs r live nodes (all, if it has fewer), and a majority of its disks",
+            "Each group needs r live nodes (all, if it has fewer), a majority of its disks, and \
+             free space",
         ),
         (
             "test/failover",
