@@ -36,7 +36,7 @@ impl Log {
     /// Creates a log whose first frame has this payload, which must not be empty.
     pub fn create(directory: &Directory, origin: Origin, payload: &[u8]) -> anyhow::Result<()> {
         let failed = |error| directory.io_error("create the log", &error);
-        directory.remove(watermark::NAME).map_err(failed)?;
+        watermark::write(directory, origin, 0).map_err(failed)?;
         let mut frame = [&[0; FRAME_HEADER], payload].concat();
         segment::header(origin, 1).seal(Header::LENGTH as u64, 1, &mut frame);
         Segment::create(directory, origin, 1, MIN_BYTES, &frame).map(drop).map_err(failed)

@@ -31,7 +31,7 @@ pub struct Replay {
     directory: Arc<Directory>,
     origin: Origin,
     frame_number: u64,
-    /// `None` if its file is damaged.
+    /// `None` if its file is missing or damaged.
     watermark: Option<u64>,
     /// The last segment with frames, and its content up to the end of the last one.
     current: Option<(Header, Bytes)>,
@@ -91,6 +91,11 @@ impl Replay {
         self.watermark.replace(0).is_none_or(|watermark| self.frame_number < watermark)
     }
 
+    /// Accepts a log from before there were watermarks.
+    pub fn allow_missing_watermark(&mut self) {
+        self.watermark.get_or_insert(0);
+    }
+
     /// Truncates an incomplete frame, removes unneeded segments, and opens the log for writing.
     ///
     /// # Errors
@@ -99,7 +104,8 @@ impl Replay {
     pub fn into_log(self) -> anyhow::Result<Log> {
         let (header, valid) = self.current.as_ref().expect("the first segment has a frame");
         let Some(watermark) = self.watermark else {
-            return Err(self.directory.damage_error(watermark::NAME, "it has the wrong checksum"));
+            let reason = "it is missing, or has the wrong checksum";
+            return Err(self.directory.damage_error(watermark::NAME, reason));
         };
         if self.frame_number < watermark {
             let reason = format!(

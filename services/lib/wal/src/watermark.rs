@@ -37,10 +37,10 @@ pub(crate) struct Watermark {
 }
 
 impl Watermark {
-    /// Returns the stored frame number, 0 if there is no file yet, or `None` if it is damaged.
+    /// Returns the stored frame number, or `None` if the file is missing or damaged.
     pub(crate) fn read(directory: &Directory, origin: Origin) -> anyhow::Result<Option<u64>> {
         let bytes = match fs::read(directory.path.join(NAME)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Some(0)),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| directory.io_error("read the watermark", &error))?,
         };
         let number = bytes.first_chunk().copied().map(u64::from_le_bytes);
@@ -49,8 +49,7 @@ impl Watermark {
 
     /// Durably replaces the file, and starts the thread that syncs later changes.
     pub(crate) fn create(directory: &Directory, origin: Origin, number: u64) -> io::Result<Self> {
-        let file =
-            Arc::new(directory.create(NAME, |file| file.write_all(&encode(origin, number)))?);
+        let file = Arc::new(write(directory, origin, number)?);
         let (sync_requests, requests) = mpsc::sync_channel(1);
         let synced = file.clone();
         thread::Builder::new().name("wal-watermark".into()).spawn(move || {
@@ -70,6 +69,11 @@ impl Watermark {
             Err(TrySendError::Disconnected(())) => Err(io::Error::other("an earlier sync failed")),
         }
     }
+}
+
+/// Durably creates or replaces the file.
+pub(crate) fn write(directory: &Directory, origin: Origin, number: u64) -> io::Result<File> {
+    directory.create(NAME, |file| file.write_all(&encode(origin, number)))
 }
 
 fn encode(origin: Origin, number: u64) -> Vec<u8> {

@@ -17,14 +17,14 @@ async fn torn_write_keeps_all_durable_records() {
     let mut model = Model::default();
     let mut workload = Workload::new(3);
     let log = &files(original.path(), "log-")[0];
+    let watermark = fs::read(original.path().join("watermark")).unwrap();
     let mut states = vec![model.clone()];
     let mut ends = vec![written(log)];
     for index in 1..=60 {
         let value = vec![7; usize::try_from(workload.random_below(600)).unwrap()];
         let mut records = vec![append(index, &value)];
         if index % 7 == 0 {
-            let term = raft_protocol::Term(index);
-            records.insert(0, Record::HardState(term, None));
+            records.insert(0, Record::HardState(raft_protocol::Term(index), None));
         }
         records.iter().for_each(|record| model.apply(record));
         storage.persist(records).await.unwrap();
@@ -41,8 +41,7 @@ async fn torn_write_keeps_all_durable_records() {
         let mut torn = bytes[..torn_at].to_vec();
         let missing_bytes = ends[durable + 1] - torn_at;
         match number % 4 {
-            // The file is shorter, or ends with zeros, with random bytes, or with missing
-            // blocks.
+            // The file is shorter, or ends with zeros, with random bytes, or with missing blocks.
             0 => (),
             1 => torn.resize(bytes.len(), 0),
             2 => {
@@ -60,6 +59,7 @@ async fn torn_write_keeps_all_durable_records() {
         }
         let directory = tempfile::tempdir().unwrap();
         fs::copy(original.path().join("meta"), directory.path().join("meta")).unwrap();
+        fs::write(directory.path().join("watermark"), &watermark).unwrap();
         let file = directory.path().join(log.file_name().unwrap());
         fs::write(&file, torn).unwrap();
         let (storage, recovered) = open(directory.path());

@@ -57,6 +57,15 @@ async fn damaged_snapshot_is_rejected() {
 }
 
 #[tokio::test]
+async fn log_without_its_watermark_is_rejected() {
+    let directory = tempfile::tempdir().unwrap();
+    store(directory.path(), [append(1, b"value")]).await;
+    let file = directory.path().join("watermark");
+    fs::remove_file(&file).unwrap();
+    assert_rejected(directory.path(), &file, 0);
+}
+
+#[tokio::test]
 async fn damaged_meta_is_rejected() {
     let original = tempfile::tempdir().unwrap();
     fill(original.path()).await;
