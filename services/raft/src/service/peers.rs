@@ -372,6 +372,16 @@ impl Hooks for LinkChecks {
             );
             return Err(rejection("OTHER_INITIAL_MEMBERS", message));
         }
+        if lock(&membership.state).clusters.is_foreign(&theirs.founders) {
+            let message = format!(
+                "nodes {} and {} have the data of different stores; if one of them is a member of \
+                 the other's store, remove it with `ensemble raft member remove`, then start it \
+                 with an empty directory",
+                node.id.0, peer.id.0
+            );
+            membership.record_rejection(peer.id, Some(&message));
+            return Err(rejection("OTHER_STORE", message));
+        }
         // Recorded first, so that this node never looks accepted while it stores its decision.
         let is_replaced =
             theirs.your_identity.is_some_and(|identity| identity != node.storage.identity());
@@ -387,15 +397,6 @@ impl Hooks for LinkChecks {
         }
         if is_replaced {
             return Err(rejection(CALLED_NODE_IS_NEW, other_directory(node.id)));
-        }
-        if lock(&membership.state).clusters.is_foreign(&theirs.founders) {
-            let message = format!(
-                "nodes {} and {} have the data of different stores; to move a node to another \
-                 store, start it with an empty directory",
-                node.id.0, peer.id.0
-            );
-            membership.record_rejection(peer.id, Some(&message));
-            return Err(rejection("OTHER_STORE", message));
         }
         membership.record_rejection(peer.id, None);
         membership.record_meeting(peer, theirs);

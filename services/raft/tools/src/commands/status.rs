@@ -76,8 +76,8 @@ pub(crate) fn require_one_cluster(rows: &[Row]) -> Result<(), Failure> {
         };
         if let Some(other) = statuses().find(knows_old_data) {
             let failure = Failure::new(format!(
-                "nodes {0} and {1} belong to different clusters, because node {0} has lost its \
-                 data or was recovered",
+                "nodes {0} and {1} belong to different clusters, because one of them has lost its \
+                 data, was recovered, or has another store's directory",
                 leader.id, other.id
             ));
             return Err(failure.remedy("decide which data to keep, and wipe the other nodes"));
