@@ -69,16 +69,16 @@ pub(crate) async fn run(
     directory.check_writable()?;
     preflight::check(&plan, running_certs).await?;
     sizes::store(&topology, directory, Some(&state), &sizes)?;
-    let signals = stop_signals()?;
+    // With --detach, a signal ends only this command.
+    let signals = (!arguments.detach).then(stop_signals).transpose()?;
     let added = AddedServices::start(plan, directory, context).await?;
-    if arguments.detach {
-        scale::resume(&interrupted, arguments.timeout, context).await;
-        added.wait(arguments.timeout).await?;
-        warn_about_foreground(arguments, &state);
-        Ok(ExitCode::SUCCESS)
-    } else {
-        added.follow(signals, arguments.is_quiet).await
+    if let Some(signals) = signals {
+        return added.follow(signals, arguments.is_quiet).await;
     }
+    scale::resume(&interrupted, arguments.timeout, context).await;
+    added.wait(arguments.timeout).await?;
+    warn_about_foreground(arguments, &state);
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Says that `--detach` cannot make services outlive the command that runs their cluster.
