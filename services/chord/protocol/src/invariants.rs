@@ -48,11 +48,6 @@ impl<'a> Invariants<'a> {
         Self { id_space, members, duplicates }
     }
 
-    /// Whether there are no members.
-    pub fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
     /// Zave's invariant: there is exactly one ring (AtLeastOneRing, AtMostOneRing), it is in order
     /// (OrderedRing), and every member that is not on it leads to it (ConnectedAppendages).
     pub fn one_ring(&self) -> Vec<String> {

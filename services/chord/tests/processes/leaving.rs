@@ -158,8 +158,7 @@ async fn joining_node_is_alive_but_not_ready() {
     let found = ring.client_with_deadline(2, Duration::from_millis(300)).find(b"k", None).await;
     assert!(matches!(found, Err(Error::Unavailable(_))), "{found:?}");
     let checked = ring.shell().run("check").await;
-    assert_eq!(checked.failure.unwrap().code, 3);
-    assert!(checked.text.ends_with("\nno node is a member\n"), "{}", checked.text);
+    assert_eq!(checked.failure.unwrap().code, 4);
 
     ring.nodes.run(1);
     ring.wait_until_stable().await;

@@ -69,6 +69,9 @@ impl Arguments {
                 doubts.push(format!("{} {waiting}", context.name(&state.node)));
             }
         }
+        if snapshot.states().all(|(_, state)| state.phase != "member") {
+            doubts.push("no node is a member".to_owned());
+        }
         // A node without an id is not on the ring, and can only say what it waits for.
         let mut others = context.session.nodes("chord-node");
         others.retain(|node| snapshot.states().all(|(address, _)| address != node.address));
@@ -98,9 +101,6 @@ impl Arguments {
         let rings: BTreeSet<_> = states.iter().map(|state| (&state.ring, state.bits)).collect();
         if rings.len() > 1 {
             one_ring.push(format!("the nodes belong to different rings (name, m): {rings:?}"));
-        }
-        if invariants.is_empty() {
-            one_ring.push("no node is a member".to_owned());
         }
         let title = "There is one ordered ring, and every member is on it or points to it";
         let mut all = vec![check("chord/one-ring", title, one_ring)];
