@@ -68,7 +68,8 @@ async fn registry(chassis: Chassis) -> anyhow::Result<()> {
     // If none of the earlier nodes can still be running or has data, this is a new ring.
     let is_new = table.len() == 0 && (chassis.common.textbook || !storage.has_ring());
     let order = if is_new { settings.order()? } else { Vec::new() };
-    let order = JoinOrder::new(&order, &chassis.connector)?;
+    // A node that is already running calls this often.
+    let order = JoinOrder::new(&order, settings.lease / 3, &chassis.connector)?;
     let registry = Registry::new(table, storage, order, &chassis);
     let services = registry_services(&registry);
     tokio::spawn(registry.clone().remove_expired());

@@ -1,8 +1,11 @@
 //! Admits a ring's first nodes in a fixed order, no matter which process starts first. Ids depend
 //! on the order of registration, so a fixed order gives each node the same id in every run.
+//!
+//! The first node creates the ring. If both it and the registry have lost their disks, that would
+//! be a second, empty ring. So it waits until the others have had time to report their data.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
@@ -25,10 +28,19 @@ pub(crate) struct JoinOrder {
     previous: Mutex<BTreeMap<Arc<str>, NodeClient>>,
     listed: Vec<Arc<str>>,
     deadline: Instant,
+    /// The listed nodes that have not called yet.
+    unheard: Mutex<BTreeSet<Arc<str>>>,
+    /// How long the first node waits for them, and when it began to.
+    patience: Duration,
+    first_call: OnceLock<Instant>,
 }
 
 impl JoinOrder {
-    pub(crate) fn new(addresses: &[Arc<str>], connector: &Connector) -> anyhow::Result<Self> {
+    pub(crate) fn new(
+        addresses: &[Arc<str>],
+        patience: Duration,
+        connector: &Connector,
+    ) -> anyhow::Result<Self> {
         let mut previous = BTreeMap::new();
         for (first, second) in addresses.iter().zip(addresses.iter().skip(1)) {
             let client = NodeClient::new(connector.clone(), first, WAIT_TIMEOUT)?;
@@ -38,7 +50,15 @@ impl JoinOrder {
             previous: Mutex::new(previous),
             listed: addresses.to_vec(),
             deadline: Instant::now() + ORDER_TIMEOUT,
+            unheard: Mutex::new(addresses.iter().cloned().collect()),
+            patience,
+            first_call: OnceLock::new(),
         })
+    }
+
+    /// Records that a node has told the registry whether it has data.
+    pub(super) fn note_call(&self, address: &str) {
+        locked(&self.unheard).remove(address);
     }
 
     /// Waits until the node before this one is ready, and returns false after [`WAIT_TIMEOUT`]. A
@@ -46,6 +66,9 @@ impl JoinOrder {
     pub(super) async fn wait_for_turn(&self, address: &str) -> bool {
         if !self.listed.iter().any(|listed| **listed == *address) {
             return locked(&self.previous).is_empty() || self.deadline <= Instant::now();
+        }
+        if *self.listed[0] == *address {
+            return timeout(WAIT_TIMEOUT, self.until_others_have_called()).await.is_ok();
         }
         let Some(previous) = locked(&self.previous).get(address).cloned() else { return true };
         let ready = Span::unsampled().scope(async {
@@ -58,5 +81,12 @@ impl JoinOrder {
         }
         locked(&self.previous).remove(address);
         true
+    }
+
+    async fn until_others_have_called(&self) {
+        let since = *self.first_call.get_or_init(Instant::now);
+        while !locked(&self.unheard).is_empty() && since.elapsed() < self.patience {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 }

@@ -148,10 +148,7 @@ impl Registration {
     /// What [`Self::obtain_id`] waits for, and how to end the wait.
     pub(crate) fn waiting(&self) -> String {
         if self.is_early.load(Ordering::Relaxed) {
-            return format!(
-                "waits for the node before it in CHORD_ORDER; {}",
-                advice::start("chord")
-            );
+            return format!("waits for other nodes in CHORD_ORDER; {}", advice::start("chord"));
         }
         format!(
             "waits for an id from the registry at {}; {}",
@@ -177,7 +174,7 @@ impl Registration {
                 Ok(assigned) => return Ok(assigned),
                 Err(Failure::Rejected(rejection)) if rejection.reason == OUT_OF_TURN => {
                     if !self.is_early.swap(true, Ordering::Relaxed) {
-                        info!("waiting for the node before this one in the registry's CHORD_ORDER");
+                        info!("waiting for other nodes in the registry's CHORD_ORDER");
                     }
                     backoff.reset();
                 }

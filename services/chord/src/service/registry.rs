@@ -126,9 +126,10 @@ impl Registry {
         if let Some(ring) = request.ring {
             self.check_ring(ring).await?;
         }
+        self.0.order.note_call(&address);
         // A node with data must not wait, because the node before it may need its vote.
         if id.is_none() && request.ring.is_none() && !self.0.order.wait_for_turn(&address).await {
-            let message = format!("the node before {address} in CHORD_ORDER is not ready yet");
+            let message = format!("it is not yet the turn of {address} in CHORD_ORDER");
             return Err(status_with_reason(Code::Unavailable, OUT_OF_TURN, message));
         }
         self.expire();
@@ -180,11 +181,10 @@ impl Registry {
         if self.0.storage.record_ring(ring).await.map_err(failed)? {
             return Ok(());
         }
-        let message = format!(
-            "its data directory belongs to another ring; give this node an empty directory, or, if \
-             it has the data that you want, stop the other ring and delete the registry's {}",
-            self.0.storage.ring_path.display()
-        );
+        let message = "its data directory belongs to another ring; give this node an empty \
+            directory, or, if it has the data that you want, stop the registry and the other \
+            ring's nodes, empty their directories, and start them again"
+            .to_owned();
         Err(status_with_reason(Code::AlreadyExists, "OTHER_RING", message))
     }
 

@@ -30,7 +30,7 @@ pub(crate) struct RegistryStorage {
     id_space: IdSpace,
     /// The content of the file, once this process has written it.
     stored: Arc<Mutex<Option<Reservations>>>,
-    pub(super) ring_path: PathBuf,
+    ring_path: PathBuf,
     ring: OnceCell<u64>,
 }
 
@@ -45,7 +45,13 @@ impl RegistryStorage {
         let is_shared = directory == Path::new(DEFAULT_DIRECTORY);
         let ring_path =
             if is_shared { path.with_extension("ring") } else { directory.join("ring") };
-        let failed = || format!("cannot read {}", ring_path.display());
+        let failed = || {
+            let path = ring_path.display();
+            format!(
+                "cannot read {path}; if it is damaged, delete it, and start the nodes that have \
+                 data first"
+            )
+        };
         let ring = match fs::read_to_string(&ring_path) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             text => Some(text.with_context(failed)?.parse().with_context(failed)?),

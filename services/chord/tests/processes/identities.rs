@@ -33,7 +33,7 @@ async fn node_that_starts_early_waits_for_its_turn_and_gets_the_same_id() {
     let order = ring.nodes.addresses(1..=2).join(",");
     ring.run_registry(&[("CHORD_ORDER", &order)]).await;
     ring.nodes.run(2);
-    until_logged(&ring.nodes[2], "waiting for the node before this one").await;
+    until_logged(&ring.nodes[2], "waiting for other nodes").await;
     // During a long wait, a temporary server has the node's port.
     until_logged(&ring.nodes[2], "serving health checks").await;
     ring.nodes.run(1);

@@ -37,6 +37,21 @@ async fn restarted_nodes_find_each_other_without_their_seed() {
 }
 
 #[tokio::test]
+async fn first_node_creates_no_ring_after_losing_its_disk_together_with_the_registry() {
+    let mut ring = TestRing::stable(8, 3).await;
+    let keys = ring.fill().await;
+    ring.nodes.kill_all();
+    ring.wipe_registry();
+    fs::remove_dir_all(ring.directory(1)).unwrap();
+    let order = ring.nodes.addresses(1..=3).join(",");
+    ring.run_registry(&[("CHORD_ORDER", &order), ("CHORD_LEASE_MS", "180000")]).await;
+    ring.nodes.run(1);
+    until_logged(&ring.nodes[1], "waiting for other nodes").await;
+    ring.nodes.run_all(2..=3);
+    ring.assert_all_found(&keys).await;
+}
+
+#[tokio::test]
 async fn registry_keeps_out_new_rings_and_the_directories_of_others() {
     let mut ring = TestRing::stable(5, 1).await;
     let keys = ring.fill().await;

@@ -111,6 +111,12 @@ impl TestRing {
         self.registry.as_mut().expect("the ring has a registry").kill(());
     }
 
+    pub(crate) fn wipe_registry(&mut self) {
+        self.kill_registry();
+        let directory = self.registry.as_ref().expect("the ring has a registry").directory();
+        std::fs::remove_dir_all(directory).unwrap();
+    }
+
     pub(crate) fn registry_address(&self) -> &'static str {
         self.registry.as_ref().expect("the ring has a registry").address(())
     }

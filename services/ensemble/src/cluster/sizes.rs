@@ -34,8 +34,7 @@ pub(crate) fn choose(
             continue;
         }
         let is_running = is_running(scaling, running);
-        let has_members_on_disk =
-            (scaling.join.is_some() || scaling.keeps_size) && has_data(directory, scaling);
+        let has_members_on_disk = scaling.stores_members() && has_data(directory, scaling);
         if !is_running && !has_members_on_disk {
             sizes.insert(system.clone(), topology.size(system, requested)?);
             continue;

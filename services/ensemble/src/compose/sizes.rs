@@ -69,6 +69,11 @@ impl Size {
 }
 
 impl Scaling {
+    /// Whether the nodes' data depends on which nodes there are.
+    pub(crate) fn stores_members(&self) -> bool {
+        self.join.is_some() || self.keeps_size
+    }
+
     /// Returns the number in the name of a node, if the service is one of this system's.
     pub(crate) fn number_of(&self, service: &str) -> Option<u32> {
         self.nodes.keys().find_map(|prefix| number_of(service, prefix))

@@ -55,23 +55,25 @@ pub(crate) fn check_members(
         starting.contains(name) || present.iter().any(runs)
     };
     for (system, scaling) in scalings {
-        if scaling.join.is_none() || scaling.count(starting) == 0 {
+        if !scaling.stores_members() || scaling.count(starting) == 0 {
             continue;
         }
         // A system that has never started has no data either.
         let Some(size) = directory.size(system)? else { continue };
         let is_among =
             |count, name: &String| scaling.number_of(name).is_some_and(|number| number <= count);
-        let is_initial = |name: &String| is_among(size.initial, name);
+        // Without a join setting, no node knows the others, so any of them may start the cluster.
+        let has_initial_members = scaling.join.is_some();
+        let is_initial = |name: &String| has_initial_members && is_among(size.initial, name);
         let mut with_data = directory.volumes_of(scaling);
         with_data.retain(|(name, path)| is_among(size.nodes, name) && has_files(path));
-        if starting.iter().any(is_initial)
+        if (!has_initial_members || starting.iter().any(is_initial))
             && !with_data.iter().any(|(name, _)| is_initial(name) || will_run(name))
             && let Some((name, _)) = with_data.iter().min()
         {
             bail!(
-                "the initial members of {system} have lost their data and would start a second, \
-                 empty cluster without {name}; start all nodes with `ensemble up {system}`, or \
+                "the starting nodes of {system} have no data, and could form a second, empty \
+                 cluster without {name}; start all nodes with `ensemble up {system}`, or \
                  delete the remaining data with `ensemble down {system} --volumes`"
             );
         }

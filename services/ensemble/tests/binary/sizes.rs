@@ -179,6 +179,15 @@ fn partitioned_node_leaves_only_after_the_others_have_its_keys() {
 }
 
 #[test]
+fn blank_chord_node_does_not_start_without_the_nodes_that_have_data() {
+    let sandbox = Sandbox::new();
+    sandbox.succeed(&words("up chord --nodes 2 --detach"));
+    sandbox.succeed(&["down"]);
+    sandbox.succeed(&words("down chord-1 --volumes"));
+    sandbox.fail_with(&words("up chord-1 --detach"), 1, "second, empty cluster");
+}
+
+#[test]
 #[ignore = "takes half a minute; CI runs it with --ignored"]
 fn every_other_system_grows_and_shrinks_under_load() {
     let _turn = take_turn();
