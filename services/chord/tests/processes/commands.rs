@@ -56,7 +56,10 @@ async fn lookups_show_the_responsible_node_and_their_path() {
 
 #[tokio::test]
 async fn nodes_are_shown_selected_and_stopped() {
-    let mut ring = TestRing::stable(5, 6).await;
+    // A node whose lease expires on a busy machine would move to the end of the registry's list.
+    let mut ring = TestRing::new(5);
+    ring.run_registry(&[("CHORD_LEASE_MS", "600000")]).await;
+    ring.grow(6).await;
     let registry = ring.registry_address();
     let addresses = ring.nodes.addresses(1..=6);
     let address = |number: usize| addresses[number - 1].clone();

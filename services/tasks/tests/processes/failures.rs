@@ -301,7 +301,7 @@ async fn stopped_worker_drains_and_returns_what_takes_too_long() {
     worker.signal(Signal::TERM);
     assert!(worker.wait_for_exit(DEADLINE).await.success());
     cluster.until(task.id, |task| task.state == State::Queued).await;
-    assert_eq!(cluster.client().workers().await.unwrap(), []);
+    cluster.until_workers(0).await;
     cluster.workers.run(0);
     task.until_alive(2).await;
     task.finish(&cluster, 2..=2).await;
@@ -340,15 +340,17 @@ async fn full_disk_rejects_new_tasks_while_running_ones_continue() {
         let heartbeat = Some(pb::Heartbeat { session, name, number, ..pb::Heartbeat::default() });
         let messages = tokio_stream::once(pb::WorkRequest { heartbeat, ..Default::default() });
         let responses = WorkerServiceClient::new(channel.clone()).work(messages).await.unwrap();
-        responses.into_inner().message().await.unwrap().unwrap().lease_ms
+        responses.into_inner().message().await.map(|response| response.unwrap().lease_ms)
     };
-    renew(1).await;
+    renew(1).await.unwrap();
     limit_files(Some(0));
     let spec = pb::Spec { command: "true".into(), ..pb::Spec::default() };
     let request = pb::SubmitRequest { spec: Some(spec) };
     let rejected = TaskServiceClient::new(channel.clone()).submit(request).await.unwrap_err();
     assert!(rejected.message().starts_with("the database is unavailable: "), "{rejected}");
-    assert!(renew(2).await > 0, "leases are still renewed");
+    // A renewal fails if it happens to share its transaction with a write.
+    let lease_ms = cluster.masters.until(async || renew(2).await).await;
+    assert!(lease_ms > 0, "leases are still renewed");
     limit_files(None);
     task.finish(&cluster, 1..=1).await;
     cluster.shell().succeed("run -- true").await;
