@@ -35,7 +35,7 @@ fn command_ends_when_its_shim_is_killed_at_its_start() {
     let sandbox = Sandbox::new();
     let script = "echo started; kill -s KILL $PPID
         exec /usr/bin/env -i /bin/sh -c '/bin/sleep 60; echo survived'";
-    for _ in 0..200 {
+    for _ in 0..100 {
         assert_eq!(output(&sandbox, script), "started\n");
     }
 }

@@ -21,7 +21,7 @@ use crate::shrink::shrink;
 use crate::words::list;
 
 /// After the first counterexample of a bug, this many more seeds are tried for an earlier one.
-const MORE_SEEDS: u64 = 100;
+pub(crate) const MORE_SEEDS: u64 = 100;
 /// A counterexample with at most this many actions lists them all.
 const SHORT_SCRIPT_ACTIONS: usize = 12;
 
@@ -232,6 +232,16 @@ impl Simulation {
     ///
     /// There is no such bug, or no run has caught it.
     pub fn catch_bug(&self, name: &str, seed: Option<u64>) -> Result<Counterexample> {
+        self.search_for_bug(name, seed, MORE_SEEDS)
+    }
+
+    /// Like [`Self::catch_bug`], but tries only `more_seeds` after the first violation.
+    pub(crate) fn search_for_bug(
+        &self,
+        name: &str,
+        seed: Option<u64>,
+        more_seeds: u64,
+    ) -> Result<Counterexample> {
         let bug = self.bugs().into_iter().find(|bug| bug.name == name).with_context(|| {
             let known = list(self.bugs().iter().map(|bug| bug.name));
             format!("unknown bug '{name}' (available: {known})")
@@ -241,7 +251,7 @@ impl Simulation {
         let mut first_catch = None;
         let mut best: Option<(u64, Attempt)> = None;
         for (attempts, seed) in (1..).zip(seeds) {
-            if first_catch.is_some_and(|first| first + MORE_SEEDS < attempts) {
+            if first_catch.is_some_and(|first| first + more_seeds < attempts) {
                 break;
             }
             let deadline = best.as_ref().map(|(_, best)| best.plan.end);

@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 
 use crate::lesson::{BROKEN_ASSUMPTION, Lesson};
 use crate::rule::Excerpt;
-use crate::simulation::{Counterexample, Simulation, TestSummary};
+use crate::simulation::{Counterexample, MORE_SEEDS, Simulation, TestSummary};
 
 /// A challenge must stay unsolved for this many events if the reader does nothing.
 const CHALLENGE_EVENTS: usize = 3_000;
@@ -126,8 +126,10 @@ fn describe(found: &Counterexample) -> String {
 /// They do not.
 pub fn assert_bugs_are_caught(simulation: &Simulation) {
     in_parallel(simulation.bugs(), |bug| {
-        let found =
-            simulation.catch_bug(bug.name, None).unwrap_or_else(|error| panic!("{error:#}"));
+        // Users get the earliest of many violations, but finding it takes many more runs.
+        let more_seeds = if runs_all_seeds() { MORE_SEEDS } else { 0 };
+        let found = simulation.search_for_bug(bug.name, None, more_seeds);
+        let found = found.unwrap_or_else(|error| panic!("{error:#}"));
         let script = &found.script;
         println!("The bug {} (seeds tried: {}):\n{}\n", bug.name, found.attempts, describe(&found));
         assert!(!found.events.is_empty(), "the page cannot open {script}");

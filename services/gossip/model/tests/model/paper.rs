@@ -4,6 +4,7 @@
 
 use gossip_model::{Figures, GossipModel, average};
 use gossip_protocol::Config;
+use simulator::testing::runs_all_seeds;
 use simulator::{Run, Stop};
 
 const SITES: f64 = 1_000.0;
@@ -14,6 +15,11 @@ fn simulate(setup: &str, rumors: usize) -> Result<Figures, Stop> {
     let figures = average(&mut Run::start(&format!("textbook nodes={SITES} {setup}"))?, rumors)?;
     println!("{setup}: {figures}");
     Ok(figures)
+}
+
+/// A row takes seconds in an unoptimized build, so by default the one for k = 2 stands for all.
+fn sample<T>(rows: &[T]) -> &[T] {
+    if runs_all_seeds() { rows } else { &rows[1..2] }
 }
 
 #[track_caller]
@@ -31,7 +37,7 @@ fn assert_residue(figures: &Figures, expected: f64, rumors: usize) {
 /// Each row has k, the residue s and the traffic m. The paper simulates cycles in lockstep, as the
 /// nodes do without jitter.
 fn assert_table(variation: &str, rows: &[(u32, f64, f64)]) -> Result<(), Stop> {
-    for &(k, residue, traffic) in rows {
+    for &(k, residue, traffic) in sample(rows) {
         let rumors = if k == 1 { 30 } else { 10 };
         let figures = simulate(&format!("{variation} k={k} jitter=0"), rumors)?;
         assert_residue(&figures, residue, rumors);
@@ -67,7 +73,7 @@ fn pull_with_feedback_and_counter_gives_table_3() -> Result<(), Stop> {
 /// The equation assumes one contact at a time, which the jitter of the network provides.
 #[test]
 fn feedback_and_coin_solve_the_residue_equation() -> Result<(), Stop> {
-    for (k, rumors) in [(1, 30), (2, 10), (3, 10)] {
+    for &(k, rumors) in sample(&[(1, 30), (2, 10), (3, 10)]) {
         let next = |s: f64, _| (-f64::from(k + 1) * (1.0 - s)).exp();
         let residue = (0..100).fold(0.0, next);
         let figures = simulate(&format!("k={k}"), rumors)?;

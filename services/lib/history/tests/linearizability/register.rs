@@ -162,6 +162,7 @@ fn burst_of_unknown_writes_does_not_exhaust_the_search() {
 }
 
 #[test]
+#[ignore = "takes ten seconds without optimization; CI runs it with --ignored"]
 fn search_that_gives_up_is_inconclusive() {
     // Every subset of the concurrent writes is tried before the impossible read.
     let operation = |input, output| Operation { input, invoked: 0, response: Some((1, output)) };
