@@ -13,6 +13,7 @@ use tonic::transport::server::Router;
 use tonic::{Response, Status};
 
 use crate::process::free_address;
+use crate::wait::until_ok;
 
 /// A fault in one call.
 #[derive(Clone, Debug)]
@@ -102,7 +103,9 @@ impl Server {
     pub async fn serve(&mut self, services: Router) {
         let listener = match self.listener.take() {
             Some(listener) => listener,
-            None => TcpListener::bind(self.address).await.expect("its port"),
+            // A process that another test is starting holds a copy of the old listener until it
+            // has executed its program.
+            None => until_ok(async || TcpListener::bind(self.address).await).await,
         };
         let connections = self.connections.clone();
         let (accepted, incoming) = mpsc::channel(16);
