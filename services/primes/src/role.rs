@@ -20,7 +20,7 @@ chassis::settings! {
         /// The name under which this node appears in the console.
         id: String = "1",
         /// The number of threads that test numbers larger than 64 bits.
-        workers: usize = "2" in 1..,
+        workers: usize = "2" in 1..=4096,
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests real servers on loopback, with the native client and with legacy clients.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use proto::compat::split_server::{Split, SplitServer};
 use serde_json::Value;
 use testing::collector::{Collector, ReceivedSpan, caller, children_named};
 use testing::commands::Shell;
-use testing::process::{Process, free_address, port_of};
+use testing::process::{Process, free_address, isolated, port_of};
 use testing::server::Server;
 use testing::wait::DEADLINE;
 use text::MAX_TEXT_BYTES;
@@ -45,6 +47,16 @@ async fn requests_fail_over_to_the_next_server_when_one_dies() {
     first.child.kill().expect("it runs");
     assert_eq!(client.split("a,b", ",").await.expect("a response"), ["a", "b"]);
     assert_eq!(client.are_prime(&[2, 10, 14_567]).await.expect("a response"), [true, false, false]);
+}
+
+#[test]
+fn setting_that_is_not_utf8_is_rejected() {
+    let mut server = isolated(env!("CARGO_BIN_EXE_text-server"));
+    // Ignoring the directory would turn off TLS, and fail only at the address.
+    server.env("ENSEMBLE_TLS_DIR", OsStr::from_bytes(b"caf\xe9")).env("TEXT_ADDRESS", "nowhere");
+    let error = server.output().expect("it runs").stderr;
+    let error = String::from_utf8_lossy(&error);
+    assert!(error.contains("ENSEMBLE_TLS_DIR must be valid UTF-8"), "{error}");
 }
 
 #[tokio::test]

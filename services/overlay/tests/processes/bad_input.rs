@@ -38,6 +38,7 @@ async fn invalid_settings_are_named_with_a_remedy() {
         ('A', [("ENSEMBLE_LISTEN", "203.0.113.1:1")], "set ENSEMBLE_TLS_DIR"),
         ('A', [("ENSEMBLE_TLS_DIR", "/nowhere")], "tls.crt"),
         ('A', [("ENSEMBLE_LOG", "overlay=loud")], "ENSEMBLE_LOG"),
+        ('A', [("ENSEMBLE_LOG", "warning")], "ENSEMBLE_LOG"),
         ('A', [("ENSEMBLE_THREADS", "0")], "ENSEMBLE_THREADS must be at least 1"),
         ('A', [("OVERLAY_FAILURE_TIMEOUT_MS", "1")], "OVERLAY_FAILURE_TIMEOUT_MS (1ms) must"),
     ] {

@@ -146,7 +146,7 @@ settings! {
         /// `hostname` to use the name of the host or container. The default is a random id.
         instance: Option<String> = "",
         /// The number of worker threads. One is fastest when several processes share the cores.
-        threads: usize = "1" in 1..,
+        threads: usize = "1" in 1..=1024,
         /// A directory containing `tls.crt`, `tls.key` and `ca.crt`. If set, every connection uses
         /// mutual TLS with certificates from this authority. The files are reloaded when they
         /// change.
@@ -210,11 +210,13 @@ impl FromIterator<(String, String)> for Environment {
 }
 
 impl Environment {
-    /// Reads the variables of this process, except those that are empty or not UTF-8.
+    /// Reads the variables of this process, except those that are empty. Bytes that aren't UTF-8
+    /// become replacement characters, which [`Self::read`] rejects. Dropping such a variable could
+    /// silently turn off TLS or a token.
     #[expect(clippy::disallowed_methods, reason = "the one place that reads the environment")]
     pub fn of_process() -> Self {
-        let text = |value: std::ffi::OsString| value.into_string().ok();
-        env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect()
+        let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
+        env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
     }
 
     /// Returns the value of a variable.
@@ -250,6 +252,10 @@ impl Environment {
                 "{name} is not a setting; the valid settings are {}",
                 known.join(", ")
             );
+        }
+        for name in &known {
+            let is_text = !self.get(name).unwrap_or_default().contains(char::REPLACEMENT_CHARACTER);
+            ensure!(is_text, "{name} must be valid UTF-8");
         }
         // Most of envy's errors name no variable. It reads one at a time, so the last is at fault.
         let last = Cell::new(("", ""));

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::io::{self, IsTerminal as _};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use serde_json::{Map, Value};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
@@ -31,10 +31,17 @@ const LIBRARIES: [&str; 8] =
 /// Parses `ENSEMBLE_LOG`. `debug` and `trace` apply to a library only if the filter names it.
 pub(super) fn filter(common: &CommonSettings) -> anyhow::Result<Targets> {
     let usage = || {
-        format!("ENSEMBLE_LOG must be a log level or filter, such as info, but is '{}'", common.log)
+        format!(
+            "ENSEMBLE_LOG must be a log level or filter, such as warn or info,raft=debug, but is \
+             '{}'",
+            common.log
+        )
     };
     let filter: Targets = common.log.parse().with_context(usage)?;
-    let Some(default) = filter.default_level() else { return Ok(filter) };
+    // A misspelled level would count as the name of a module, and silence all the others.
+    let mut words = common.log.split(',').filter(|directive| !directive.contains('='));
+    ensure!(words.all(|word| word.parse::<LevelFilter>().is_ok()), usage());
+    let default = filter.default_level().unwrap_or(LevelFilter::ERROR);
     let libraries = LIBRARIES.map(|library| (library, default.min(Level::INFO.into())));
     Ok(Targets::new().with_default(default).with_targets(libraries).with_targets(filter))
 }
