@@ -49,7 +49,7 @@ async fn receive(listener: &TcpListener, status: &str) -> (BTreeMap<String, Stri
 
 #[tokio::test]
 async fn signed_webhook_is_repeated_until_it_is_accepted_also_by_the_next_master() {
-    let listener = TcpListener::bind(free_address()).await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/hook", listener.local_addr().unwrap());
     let settings = [("TASKS_WEBHOOK", &*url), ("TASKS_WEBHOOK_KEY", "whsec_a2V5")];
     let mut cluster = JobRunner::start(1, &settings);
@@ -57,10 +57,11 @@ async fn signed_webhook_is_repeated_until_it_is_accepted_also_by_the_next_master
     let (first, _) = receive(&listener, "502 Bad Gateway").await;
     until_logged(&cluster.masters[0], "cannot deliver a notification").await;
     cluster.masters.kill(0);
-    // A request of the dead master may still wait at the old listener.
-    let address = listener.local_addr().unwrap();
-    drop(listener);
-    let listener = TcpListener::bind(address).await.unwrap();
+    // Discards the dead master's waiting requests. Closing the listener would not free its port at
+    // once, because a process that another test is starting holds a copy of it.
+    let listener = listener.into_std().unwrap();
+    while listener.accept().is_ok() {}
+    let listener = TcpListener::from_std(listener).unwrap();
     cluster.masters.run(0);
     let (headers, body) = receive(&listener, "200 OK").await;
     let header = |name: &str| &*headers[name];
