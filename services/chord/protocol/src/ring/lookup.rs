@@ -238,7 +238,7 @@ impl Ring {
                 let found = found.filter(|peer| !self.detector.is_gone(peer.id));
                 self.finish_fix_fingers(index, found.as_ref());
             }
-            Goal::Merge => self.on_other_ring(found.as_ref(), out), // merging.rs
+            Goal::Merge => self.finish_strong_stabilize(found.as_ref(), out), // merging.rs
             Goal::Find(caller) => out.notify(Upcall::Found(caller, found)),
             Goal::Deliver(_) => (),
         }

@@ -55,7 +55,7 @@ impl Ring {
 
     /// If the lookup found a closer successor than the current one, that node belongs to another
     /// ring. Once one node has crossed over, `stabilize` zips the rest together.
-    pub(super) fn on_other_ring(&mut self, found: Option<&Peer>, out: &mut Outbox<Self>) {
+    pub(super) fn finish_strong_stabilize(&mut self, found: Option<&Peer>, out: &mut Outbox<Self>) {
         let closer = found.filter(|peer| self.is_before_successor(peer.id));
         self.ask_before_adopting(closer, out);
     }
