@@ -83,9 +83,11 @@ struct ForgetSilentNodes(BTreeSet<NodeId>);
 impl Mutation<Chord> for ForgetSilentNodes {
     fn input(&mut self, chord: &Chord, input: Input<Chord>) -> Option<Input<Chord>> {
         if matches!(input, Input::Timeout(Timer::Rpc(_))) && chord.ring().successors().len() < 2 {
-            let ids: Vec<_> = chord.view().awaited.iter().map(|peer| peer.id).collect();
+            let mut ids: Vec<_> = chord.view().awaited.iter().map(|peer| peer.id).collect();
             if !ids.is_empty() {
                 self.0.extend(ids.iter().copied().map(NodeId::from));
+                // Its own id gives up on the groups that it doesn't know, too.
+                ids.push(chord.ring().me().id);
                 return Some(Input::Request(Request::Forget(ids)));
             }
         }

@@ -98,8 +98,13 @@ async fn survivor_waits_until_the_other_node_is_forgotten() {
         text => Err(anyhow!(text)),
     })
     .await;
-    ring.shell().succeed(&format!("forget {}", ring.nodes.address(2))).await;
+    let error = ring.shell().fail("forget 7", 1).await;
+    assert!(error.contains("not waiting for 7"), "{error}");
+    // An earlier, interrupted run may have forgotten node 7.
+    let forget = format!("forget 7 {}", ring.nodes.address(2));
+    assert_eq!(ring.shell().succeed(&forget).await.json[0]["forgotten"].to_string(), "[26]");
     ring.assert_all_found(&keys).await;
+    assert!(ring.shell().fail(&forget, 1).await.contains("nothing to forget"));
     assert!(ring.client(1).save(b"newer", b"value", false, None).await.unwrap().outcome);
 }
 

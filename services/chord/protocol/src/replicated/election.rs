@@ -369,17 +369,20 @@ impl ReplicatedStore {
     /// The voters without which the election cannot continue.
     pub(super) fn awaited_voters(&self) -> Vec<Voter> {
         let term = self.term.as_ref().filter(|term| term.stage == Stage::Prepare);
-        term.map(|term| term.promises.missing().cloned().collect()).unwrap_or_default()
+        let missing = term.into_iter().flat_map(|term| term.promises.missing());
+        missing.filter(|voter| !self.forgotten.contains(*voter)).cloned().collect()
     }
 
-    /// The operator declares that these nodes have stopped for good.
+    /// The operator declares that these nodes have stopped for good. This node's own id stands for
+    /// a group that no reachable node knows, because nobody can name that group's voters.
     pub(super) fn give_up_voters(&mut self, ids: &[Id], ring: &mut RingHandle) {
         let Some(term) = self.term.as_mut().filter(|term| term.stage == Stage::Prepare) else {
             return;
         };
         let voters = term.promises.missing().filter(|voter| ids.contains(&voter.peer.id));
         self.forgotten.extend(voters.cloned());
-        term.promises.accepts_loss = true;
+        // Forgetting another node says nothing about an unknown group, which may only be stopped.
+        term.promises.accepts_loss |= ids.contains(&self.config.me.id);
         self.prepare(ring);
     }
 }

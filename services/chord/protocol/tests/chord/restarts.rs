@@ -1,13 +1,13 @@
-//! Nodes restart without their disks. The model covers restarts with them.
+//! When restarted nodes serve again. The model checks that restarts lose no keys.
 
 use std::collections::BTreeSet;
 
 use chord_protocol::{Chord, Event, Id, Notification, Request};
-use protocol::NodeId;
+use protocol::{NodeId, Protocol as _};
 use simulator::Simulator;
 
-use crate::ms;
 use crate::slow_links::full_ring;
+use crate::{ms, peer};
 
 const NODES: [u64; 6] = [2, 16, 24, 25, 26, 31];
 
@@ -44,6 +44,11 @@ fn keys_of_a_wiped_majority_are_unavailable_until_an_operator_forgets_it() {
         assert_eq!(run(&mut ring), [].into(), "seed {seed}");
         // The groups of the three other intervals have lost only two nodes.
         assert_eq!(waiting(&ring), [24, 26, 2].into(), "seed {seed}");
+        // A node's advice to the operator must move on to what is still missing.
+        ring.request(NodeId(26), Request::Forget(vec![Id(24)]));
+        assert_eq!(run(&mut ring), [].into(), "seed {seed}");
+        let awaited = ring.node(NodeId(26)).unwrap().view().awaited;
+        assert_eq!(awaited, [peer(2), peer(26)], "seed {seed}");
         for id in waiting(&ring) {
             ring.request(NodeId(id), Request::Forget(vec![Id(24), Id(26), Id(2)]));
         }

@@ -339,14 +339,33 @@ fn promise_ends_the_writes_of_earlier_terms() {
     assert!(!test.replicate(50, 5) && !test.vote(50, Step::Prepare));
 }
 
-#[test]
-fn candidate_searches_for_the_old_group_before_it_gives_up_the_keys() {
+/// Node 16 has joined a ring in which no node knows the group of its keys.
+fn candidate_without_an_old_group() -> TestNode {
     let mut test = TestNode::start(Config::new(peer(16), BITS), &[24]);
     test.respond(24, PeerResponse::NextHop(Some((peer(24), Reason::Responsible))));
     test.respond(24, lone_member());
     test.receive_request(8, 1, PeerRequest::Notify);
     test.agree();
-    test.handle(Input::Request(Request::Forget(Vec::new())));
+    test
+}
+
+#[test]
+fn candidate_keeps_waiting_for_an_unknown_group_when_another_node_is_forgotten() {
+    let mut test = candidate_without_an_old_group();
+    test.handle(Input::Request(Request::Forget(vec![Id(99)])));
+    for round in 1..=4 {
+        test.stabilize_at(ms(500 * round));
+        test.agree();
+        assert_eq!(test.node.ready(), None, "after round {round}");
+    }
+}
+
+#[test]
+fn candidate_searches_for_the_old_group_before_it_gives_up_the_keys() {
+    let mut test = candidate_without_an_old_group();
+    test.handle(Input::Request(Request::Forget(vec![Id(16)])));
+    // A later command doesn't take the decision back.
+    test.handle(Input::Request(Request::Forget(vec![Id(99)])));
     for round in 1..=2 {
         test.agree();
         assert_eq!(test.node.ready(), None, "before round {round}");

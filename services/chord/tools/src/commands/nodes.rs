@@ -51,6 +51,9 @@ pub(super) struct Quit {
 /// latest writes. Run this command without arguments to see which nodes it is waiting for. Name a
 /// node only if it has lost its directory, or if you will never start it with that directory again:
 /// forgetting a partitioned, paused or stopped node loses writes.
+///
+/// If no running node knows where a waiting node's keys were stored, pass that node's own id. It
+/// then continues without those keys.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble chord forget
@@ -74,24 +77,18 @@ impl Forget {
         }
         let awaited = snapshot.states().flat_map(|(_, state)| &state.awaited);
         let awaited: BTreeSet<_> = awaited.collect();
-        let id = |name: &String| {
-            let named =
-                awaited.iter().find(|peer| *peer.address == **name || context.name(peer) == *name);
-            named.map(|peer| peer.id).or_else(|| name.parse().map(Id).ok()).ok_or_else(|| {
-                Failure::new(format!("the ring is not waiting for {name}"))
-                    .remedy("run `ensemble chord forget` to see which nodes it is waiting for")
-            })
-        };
-        let ids = self.nodes.iter().map(id).collect::<Result<Vec<_>, _>>()?;
-        let waiting = snapshot.states().filter(|(_, state)| !state.ready);
-        let waiting: Vec<_> = waiting.map(|(address, _)| address).collect();
-        if ids.is_empty() {
+        let waiting: Vec<_> = snapshot.states().filter(|(_, state)| !state.ready).collect();
+        if self.nodes.is_empty() {
             let names = join_or_dash(awaited.iter().map(|peer| context.describe(peer)));
             let awaited: BTreeSet<_> = awaited.iter().map(|peer| peer.id).collect();
-            let text = if awaited.is_empty() {
+            let text = if !awaited.is_empty() {
+                format!("the ring is waiting for {names}")
+            } else if waiting.is_empty() {
                 "the ring is not waiting for any node".to_owned()
             } else {
-                format!("the ring is waiting for {names}")
+                "the ring is not waiting for any known node; `ensemble ps` shows why some nodes \
+                 are not ready"
+                    .to_owned()
             };
             context.session.respond(text, json!({ "awaited": awaited })).await;
             return Ok(());
@@ -99,12 +96,12 @@ impl Forget {
         if waiting.is_empty() {
             return Err(Failure::new("all nodes are ready, so there is nothing to forget"));
         }
-        ensure_none_is_cut_off(&ids, &snapshot, context)?;
-        for address in waiting {
+        let (names, ids) = self.select(&awaited, &snapshot, context).await?;
+        for (address, _) in waiting {
             context.node_at(address)?.forget(&ids).await.map_err(explain("forget"))?;
         }
         let rest: Vec<_> = awaited.iter().filter(|peer| !ids.contains(&peer.id)).collect();
-        let forgotten = join_or_dash(&self.nodes);
+        let forgotten = join_or_dash(names);
         let text = if rest.is_empty() {
             format!("the ring continues without {forgotten}")
         } else {
@@ -113,6 +110,39 @@ impl Forget {
         };
         context.session.respond(text, json!({ "forgotten": ids })).await;
         Ok(())
+    }
+
+    /// Returns the arguments that name an awaited node or are a waiting node's id, and their ids.
+    /// The others are skipped, because an interrupted run may have forgotten them already.
+    async fn select(
+        &self,
+        awaited: &BTreeSet<&Peer>,
+        snapshot: &RingSnapshot,
+        context: &Context<'_>,
+    ) -> Result<(Vec<&String>, Vec<Id>), Failure> {
+        let id_of = |name: &String| {
+            let is_named = |peer: &&&Peer| *peer.address == **name || context.name(peer) == *name;
+            let named = awaited.iter().find(is_named);
+            named.map(|peer| peer.id).or_else(|| name.parse().map(Id).ok())
+        };
+        let mut ids: Vec<_> = self.nodes.iter().filter_map(id_of).collect();
+        ensure_none_is_cut_off(&ids, snapshot, context)?;
+        let is_waiting = |id: Id| {
+            let mut members = snapshot.states().filter(|(_, state)| state.phase == "member");
+            members.any(|(_, state)| state.node.id == id && !state.ready)
+        };
+        ids.retain(|id| awaited.iter().any(|peer| peer.id == *id) || is_waiting(*id));
+        let (selected, skipped): (Vec<_>, Vec<_>) =
+            self.nodes.iter().partition(|name| id_of(name).is_some_and(|id| ids.contains(&id)));
+        if !skipped.is_empty() {
+            let reason = format!("the ring is not waiting for {}", join_or_dash(skipped));
+            if selected.is_empty() {
+                let remedy = "run `ensemble chord forget` to see which nodes it is waiting for";
+                return Err(Failure::new(reason).remedy(remedy));
+            }
+            context.session.progress(reason).await;
+        }
+        Ok((selected, ids))
     }
 }
 
