@@ -177,11 +177,13 @@ impl Storage for ReplicatedStore {
     }
 
     /// A node is the first voter of its own group, the second of its predecessor's, and so on. It
-    /// has all its keys when a committed group has it at each of these positions.
+    /// has all its keys when a committed group has it at each of these positions. A group that
+    /// it knows only from its disk doesn't count, because that group may have been replaced.
     fn has_all_keys(&self, ring: &RingHandle) -> bool {
         let Some(term) = self.leased_term(ring) else { return false };
         let assignments = self.votes.assignments.all().into_iter();
-        let committed = assignments.filter(|(_, assignment)| assignment.is_committed);
+        let current = assignments.filter(|(part, _)| *self.votes.has_confirmed.get(part.to));
+        let committed = current.filter(|(_, assignment)| assignment.is_committed);
         let groups = committed.flat_map(|(_, assignment)| &assignment.groups);
         let position = |group: &Group| group.voters.iter().position(|voter| *voter == self.voter);
         let positions: BTreeSet<_> = groups.filter_map(position).collect();

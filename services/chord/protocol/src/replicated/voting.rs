@@ -52,6 +52,8 @@ pub(super) struct Votes {
     promises: RangeMap<Promise>,
     pub(super) assignments: RangeMap<Assignment>,
     lease_ends: RangeMap<Duration>,
+    /// The ids for which this node has confirmed a lease since it started.
+    pub(super) has_confirmed: RangeMap<bool>,
     longest_lease: Duration,
     /// The highest term that this node has seen, for any id.
     pub(super) highest_term: u64,
@@ -66,6 +68,7 @@ impl Votes {
             promises: RangeMap::from_starts(id_space, stored.promises),
             assignments: RangeMap::from_starts(id_space, stored.assignments),
             lease_ends: RangeMap::new(id_space),
+            has_confirmed: RangeMap::new(id_space),
             longest_lease: stored.longest_lease,
         }
     }
@@ -160,10 +163,7 @@ impl ReplicatedStore {
                     &Assignment { term: proposal.term, is_committed: true, groups },
                 );
                 if is_granted {
-                    let end = ring.now().saturating_add(lease);
-                    self.votes.lease_ends.update(interval, |old| *old = end.max(*old));
-                    self.journal.is_state_due |= self.votes.longest_lease < lease;
-                    self.votes.longest_lease = self.votes.longest_lease.max(lease);
+                    self.confirm_lease(interval, lease, ring.now());
                     // A tombstone may go only when the whole group has it, or the replica that
                     // missed it would bring the key back.
                     let before = Timestamp { term: proposal.term, counter: replicated };
@@ -188,6 +188,14 @@ impl ReplicatedStore {
                 ..ring.node_info()
             },
         }
+    }
+
+    fn confirm_lease(&mut self, interval: Interval, lease: Duration, now: Duration) {
+        let end = now.saturating_add(lease);
+        self.votes.lease_ends.update(interval, |old| *old = end.max(*old));
+        self.votes.has_confirmed.update(interval, |confirmed| *confirmed = true);
+        self.journal.is_state_due |= self.votes.longest_lease < lease;
+        self.votes.longest_lease = self.votes.longest_lease.max(lease);
     }
 
     fn discard(&mut self, interval: Interval, parts: &[Interval]) {
