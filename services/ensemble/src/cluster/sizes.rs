@@ -47,7 +47,10 @@ pub(crate) fn choose(
             };
             match size.unfinished.filter(is_interrupted) {
                 // The option says whether to finish that change or to undo it.
-                Some(resize) => size.unfinished = Some(Resize { to: nodes, ..resize }),
+                Some(resize) => {
+                    let is_forced = resize.is_forced && resize.to == nodes;
+                    size.unfinished = Some(Resize { to: nodes, is_forced, ..resize });
+                }
                 None => ensure!(
                     nodes == size.nodes,
                     contradiction(system, scaling, size, nodes, is_running)
@@ -128,10 +131,9 @@ pub(crate) fn to_resume(
         if waits && size.nodes as usize <= starting.count() {
             resumed.insert(system.clone(), *size);
         } else {
-            let advice = format!(
-                "`ensemble scale {system} {}` has not finished; run it again once the nodes are up",
-                resize.to
-            );
+            let command = resize.command(system);
+            let advice =
+                format!("`{command}` has not finished; run it again once the nodes are up");
             eprintln!("ensemble: {}", directory.address_commands(&advice));
         }
     }

@@ -100,13 +100,14 @@ enum Change {
 
 impl Change {
     /// Repeating an interrupted `-2` finishes that change, instead of removing two more nodes.
-    fn resolve(self, size: Size) -> Resize {
-        let starting_at = |from: u32| match self {
-            Self::To(to) => Resize { from, to },
-            Self::By(difference) => Resize { from, to: from.saturating_add_signed(difference) },
+    fn resolve(self, size: Size, is_forced: bool) -> Resize {
+        let target = |from: u32| match self {
+            Self::To(to) => to,
+            Self::By(difference) => from.saturating_add_signed(difference),
         };
-        let repeated = size.unfinished.filter(|resize| *resize == starting_at(resize.from));
-        repeated.unwrap_or_else(|| starting_at(size.nodes))
+        let repeated = size.unfinished.filter(|resize| resize.to == target(resize.from));
+        let from = repeated.map_or(size.nodes, |resize| resize.from);
+        Resize { from, to: target(from), is_forced }
     }
 }
 
@@ -144,7 +145,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     textbook::check_scaling(system, scaling, &state, &directory)?;
     let _lock = directory.lock_size(system)?;
     let size = sizes::present(&topology, &directory, system)?;
-    let resize = nodes.resolve(size);
+    let resize = nodes.resolve(size, *force);
     let nodes = resize.to;
     scaling.check(system, size.scaled_to(nodes))?;
     let membership = catalog::membership(system);
@@ -166,11 +167,8 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         waits_for_work: timeout.is_none(),
     };
     if let Err(error) = scaled.reconcile(size.with_unfinished(Some(resize))).await {
-        let force = if *force { " --force" } else { "" };
-        bail!(
-            "{error:#}\nThe change is not finished. Run `ensemble scale {system} {nodes}{force}` \
-             to continue it."
-        );
+        let command = resize.command(system);
+        bail!("{error:#}\nThe change is not finished. Run `{command}` to continue it.");
     }
     let elapsed = short(started.elapsed());
     let from = if size.nodes == nodes { String::new() } else { format!(" from {}", size.nodes) };
@@ -180,18 +178,28 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
 
 /// Continues the changes that were interrupted when these systems stopped. Until then, a node that
 /// has already been removed would never become healthy.
-pub(super) async fn resume(sizes: &Sizes, timeout: u64, context: &Context) {
+///
+/// # Errors
+///
+/// A change fails again. The other systems' changes are still made.
+pub(super) async fn resume(sizes: &Sizes, timeout: u64, context: &Context) -> Result<()> {
+    let mut failures = Vec::new();
     for (system, size) in sizes {
-        let Some(Resize { to, .. }) = size.unfinished else { continue };
-        eprintln!("ensemble: continuing `ensemble scale {system} {to}`, which was interrupted");
-        let nodes = Some(Change::To(to));
-        let arguments =
-            Arguments { system: system.clone(), nodes, force: false, timeout: Some(timeout) };
-        // The system may be healthy at its present size.
+        let Some(resize) = size.unfinished else { continue };
+        let command = resize.command(system);
+        eprintln!("ensemble: continuing `{command}`, which was interrupted");
+        let arguments = Arguments {
+            system: system.clone(),
+            nodes: Some(Change::To(resize.to)),
+            force: resize.is_forced,
+            timeout: Some(timeout),
+        };
         if let Err(error) = Box::pin(run(&arguments, context)).await {
-            eprintln!("ensemble: {error:#}");
+            failures.push(format!("{system} was started, but `{command}` failed: {error:#}"));
         }
     }
+    ensure!(failures.is_empty(), failures.join("\n"));
+    Ok(())
 }
 
 /// A running system whose size changes.

@@ -55,6 +55,17 @@ pub(crate) struct Size {
 pub(crate) struct Resize {
     pub(crate) from: u32,
     pub(crate) to: u32,
+    /// Whether the user asked for it with `--force`.
+    #[serde(default)]
+    pub(crate) is_forced: bool,
+}
+
+impl Resize {
+    /// Returns the command that continues this change.
+    pub(crate) fn command(self, system: &str) -> String {
+        let force = if self.is_forced { " --force" } else { "" };
+        format!("ensemble scale {system} {}{force}", self.to)
+    }
 }
 
 impl Size {

@@ -90,16 +90,25 @@ fn interrupted_change_is_finished_by_up_and_by_the_same_difference() {
     // With a node paused, the command gets no further than the removal above.
     let paused = sandbox.pids()["raft-1"];
     send(paused, Signal::STOP);
-    let scale = sandbox.spawn(sandbox.command(&words("scale raft -1")));
+    let scale = sandbox.spawn(sandbox.command(&words("scale raft -1 --force")));
     let size = sandbox.home().join("raft.size");
-    eventually("the change is stored", || fs::read_to_string(&size).ok()?.find("unfinished"));
+    let change = r#""to":2,"is_forced":true"#;
+    eventually("the change is stored", || fs::read_to_string(&size).ok()?.find(change));
     send(scale, Signal::KILL);
     send(paused, Signal::CONT);
     sandbox.succeed(&["down"]);
     assert!(sandbox.succeed(&words("up raft --detach")).contains("3 services are healthy"));
 
-    // This is what `scale raft -2` stores after the first of its two nodes has left.
-    fs::write(&size, r#"{"initial":3,"nodes":2,"unfinished":{"from":3,"to":1}}"#).unwrap();
+    // This is what `scale raft -2 --force` stores after the first of its two nodes has left.
+    sandbox.succeed(&["down"]);
+    let stored = r#"{"initial":3,"nodes":2,"unfinished":{"from":3,"to":1,"is_forced":true}}"#;
+    fs::write(&size, stored).unwrap();
+    // The lock makes the change fail, although both nodes are healthy.
+    let lock = fs::File::create(sandbox.home().join("raft.size.lock")).unwrap();
+    lock.lock().unwrap();
+    let up = words("up raft --nodes 1 --detach");
+    sandbox.fail_with(&up, 1, "`ensemble scale raft 1 --force` failed");
+    lock.unlock().unwrap();
     assert!(sandbox.succeed(&words("scale raft -2 --timeout 200")).contains(" to 1 after"));
     assert_eq!(sandbox.succeed(&words("raft --timeout=60 get city")), "Kazan");
 }
@@ -125,7 +134,8 @@ fn data_of_another_cluster_or_version_is_neither_deleted_nor_overlooked() {
     }
     run("down");
 
-    run("up raft --textbook --detach");
+    // The nodes start, but `up` can't finish the change that failed above either.
+    sandbox.fail_with(&words("up raft --textbook --detach"), 1, "would delete both");
     sandbox.fail_with(&words("scale raft 1"), 1, "would delete both");
     run("down");
 

@@ -75,7 +75,7 @@ pub(crate) async fn run(
     if let Some(signals) = signals {
         return added.follow(signals, arguments.is_quiet).await;
     }
-    scale::resume(&interrupted, arguments.timeout, context).await;
+    scale::resume(&interrupted, arguments.timeout, context).await?;
     added.wait(arguments.timeout).await?;
     warn_about_foreground(arguments, &state);
     Ok(ExitCode::SUCCESS)

@@ -61,7 +61,7 @@ pub(crate) async fn run(
     while state().await?.is_none() {
         sleep(POLL_INTERVAL).await;
     }
-    scale::resume(interrupted, arguments.timeout, context).await;
+    scale::resume(interrupted, arguments.timeout, context).await?;
     let state = wait_until_healthy(arguments.timeout, state).await?;
     let text = context.palette.apply(summary(&state, started.elapsed(), directory));
     let hint = directory.address_commands("stop it with `ensemble down`");
