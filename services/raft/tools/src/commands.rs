@@ -189,13 +189,7 @@ impl Run for Raft {
             Self::Member(command) => command.run(session, client).await?,
             Self::Maintenance(command) => command.run(session, client).await?,
             Self::Backups(command) => command.run(session, client).await?,
-            Self::Check(check) => {
-                // Each of two separate clusters would pass the other checks.
-                let rows = status::rows(session, client).await;
-                status::require_one_cluster(&rows).map_err(|failure| failure.code(VIOLATED))?;
-                contents::compare(session, client, &rows).await?;
-                check.run(session, &PANEL, probe(client, &rows)).await?;
-            }
+            Self::Check(check) => run_check(&check, session, client).await?,
             Self::Getleader => getleader(session, client).await?,
             Self::Setval { key, text } => {
                 let request = pb::SetValRequest { key, value: text.join(" ") };
@@ -211,6 +205,15 @@ impl Run for Raft {
         }
         Ok(())
     }
+}
+
+async fn run_check(check: &Check, session: &Session, client: &Client) -> Result<(), Failure> {
+    // Each of two separate clusters would pass the other checks.
+    let rows = status::rows(session, client).await;
+    status::require_one_cluster(&rows).map_err(|failure| failure.code(VIOLATED))?;
+    let inconclusive = contents::compare(session, client, &rows).await?;
+    check.run(session, &PANEL, probe(client, &rows)).await?;
+    inconclusive.map_or(Ok(()), Err)
 }
 
 /// The request that `check` sends: a linearizable read, which needs a leader with a majority. A

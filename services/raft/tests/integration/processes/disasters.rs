@@ -1,11 +1,12 @@
 //! Lost disks, old copies of a disk and new addresses never produce a second history.
 
+use std::cmp::Ordering;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use proto::ensemble::raft::v1 as pb;
-use proto::etcdserverpb::MemberListRequest;
-use raft::client::members;
+use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, MemberListRequest};
+use raft::client::{Client, members};
 use testing::commands::Shell;
 use testing::wait::{until, until_logged, until_ok};
 
@@ -119,6 +120,66 @@ async fn follower_with_an_older_copy_of_its_directory_catches_up() {
     cluster.wait_for_replication().await;
     let found = cluster.client().send_to(cluster.nodes.address(follower), get_stale("k")).await;
     assert_eq!(found.unwrap().kvs[0].version, 21);
+}
+
+/// Writes a key, and discards all earlier revisions.
+async fn put_and_compact(client: &Client) {
+    let revision = client.session().send(put("k", "v")).await.unwrap().header.unwrap().revision;
+    // The compaction may have been executed even if its response is lost.
+    let _ = client.send(CompactionRequest { revision, ..Default::default() }).await;
+}
+
+#[tokio::test]
+async fn check_compares_the_keys_of_nodes_that_keep_compacting() {
+    let cluster = RaftCluster::start(3, &[]).await;
+    cluster.wait_for_replication().await;
+    let client = cluster.client();
+    let shell = Shell::new(raft_tools::SYSTEM.commands, &cluster.addresses());
+    let writes = async {
+        for _ in 0..30 {
+            put_and_compact(&client).await;
+        }
+    };
+    let (output, ()) = tokio::join!(shell.run("check --during 0.1"), writes);
+    // On a busy machine, an election can make the other checks inconclusive.
+    let reason = output.failure.map(|failure| failure.reason).unwrap_or_default();
+    assert!(!reason.contains("keys"), "{reason}");
+}
+
+#[tokio::test]
+async fn check_does_not_pass_when_a_compaction_hides_different_keys() {
+    let behind = grown(1, 2).await;
+    let mut ahead = RaftCluster::start(1, &[]).await;
+    // With a node 1 in both stores, the recorded identities would already tell them apart.
+    ahead.grow(3).await;
+    ahead.remove(1).await;
+    ahead.nodes.kill(1);
+    for _ in 0..10 {
+        put_and_compact(&ahead.client()).await;
+    }
+    let both = [ahead.nodes.address(3), behind.nodes.address(2)].map(str::to_owned);
+    let shell = Shell::new(raft_tools::SYSTEM.commands, &both);
+    let fails_with =
+        async |code: u8, text: &str| match shell.run("check --during 0.1").await.failure {
+            Some(failure) if failure.code == code && failure.reason.contains(text) => Ok(()),
+            other => Err(anyhow::anyhow!("{other:?}")),
+        };
+    until_ok(async || fails_with(4, "cannot compare the keys").await).await;
+
+    // Deleting a missing key adds an entry, but no revision.
+    let delete = DeleteRangeRequest { key: "missing".into(), ..Default::default() };
+    until_ok(async || {
+        loop {
+            behind.wait_for_replication().await;
+            let lagging = match behind.status(2).await.applied.cmp(&ahead.status(3).await.applied) {
+                Ordering::Less => &behind,
+                Ordering::Greater => &ahead,
+                Ordering::Equal => break fails_with(3, "different keys after entry").await,
+            };
+            lagging.client().send(delete.clone()).await?;
+        }
+    })
+    .await;
 }
 
 #[tokio::test]
