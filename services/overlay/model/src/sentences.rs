@@ -12,83 +12,103 @@ use crate::{OverlayModel, TOPOLOGY, name};
 
 type Step<'a> = NarratedStep<'a, OverlayModel>;
 
+const FORWARD: Rule = rule!(
+    "A process adds itself to a request's hops, and forwards the request to all its children",
+    "protocol/src/leader_queue.rs",
+    forward,
+    "for Target { peer, task } in targets"
+);
+
 const SCATTER: Rule = rule!(
     "Scatter: each available child gets a part, in proportion to the workers that it reaches",
-    "protocol/src/lib.rs",
-    scatter,
+    "protocol/src/additions/splitting.rs",
+    split,
     "task.part.split"
 );
 
 const DETOUR: Rule = rule!(
     "If a team's leader is down, requests reach the team through another team leader",
-    "protocol/src/topology.rs",
-    detour,
-    "let through ="
+    "protocol/src/additions/detours.rs",
+    add_detours,
+    "let Some(through) ="
+);
+
+const ANSWER: Rule = rule!(
+    "A worker answers with its name",
+    "protocol/src/leader_queue.rs",
+    join,
+    "Role::Worker =>"
 );
 
 const WORK: Rule = rule!(
     "A worker processes its part and responds to its parent",
-    "protocol/src/lib.rs",
-    start,
-    "if self.role() != Role::Worker"
+    "protocol/src/additions/splitting.rs",
+    begin_work,
+    "if self.role() == Role::Worker"
 );
 const WORK_DONE: Rule =
-    rule!(WORK.text, "protocol/src/lib.rs", on_work_done, "self.respond_if_complete");
+    rule!(WORK.text, "protocol/src/additions/splitting.rs", on_work_done, "self.respond_if");
 
 const GATHER: Rule = rule!(
     "Gather: a process responds when it has an outcome from every child",
-    "protocol/src/lib.rs",
+    "protocol/src/leader_queue.rs",
     respond_if_complete,
-    "active.pending == 0"
+    "if active.is_working"
 );
 
 const DEADLINE: Rule = rule!(
     "Shortly before its deadline, a process responds with what it has and lists what is missing",
-    "protocol/src/lib.rs",
+    "protocol/src/additions/deadlines.rs",
     expire,
     "if let Some(active)"
 );
 
 const LIMIT: Rule = rule!(
     "At the active request limit, the leader queues new requests and other processes reject them",
-    "protocol/src/lib.rs",
+    "protocol/src/leader_queue.rs",
     admit,
-    "if self.queue.len() < self.queue_limit()"
+    "if self.queue_has_room"
 );
 
 const CANCEL: Rule = rule!(
     "A process drops work that its parent is no longer waiting for",
-    "protocol/src/lib.rs",
+    "protocol/src/additions/cancellation.rs",
     cancel,
-    "self.active_requests.remove"
+    "self.active.remove"
 );
-const LATE_WORK: Rule = rule!(CANCEL.text, "protocol/src/lib.rs", on_work_done, "let Some(active)");
+const LATE_WORK: Rule =
+    rule!(CANCEL.text, "protocol/src/additions/splitting.rs", on_work_done, "let Some(active)");
 
 const REPEATED_REQUEST: Rule = rule!(
     "Request ids show which messages are late or repeated",
     "protocol/src/lib.rs",
-    admit,
+    on_request,
     "self.callers.contains_key"
 );
-const LATE_RESPONSE: Rule = rule!(
+const LATE_RESPONSE: Rule =
+    rule!(REPEATED_REQUEST.text, "protocol/src/leader_queue.rs", on_response, "let Some((owner");
+const LATE_CANCEL: Rule = rule!(
     REPEATED_REQUEST.text,
-    "protocol/src/lib.rs",
-    on_response,
-    "let Some((request_id, subrequest"
+    "protocol/src/additions/cancellation.rs",
+    cancel,
+    "self.callers.remove"
 );
-const LATE_CANCEL: Rule =
-    rule!(REPEATED_REQUEST.text, "protocol/src/lib.rs", cancel, "self.callers.remove");
 
 const HEARTBEAT: Rule = rule!(
     "A neighbor is considered alive while heartbeats work in both directions",
-    "protocol/src/lib.rs",
-    receive,
-    "{ two_way: true } =>"
+    "protocol/src/additions/heartbeats.rs",
+    on_heartbeat,
+    "if !two_way"
 );
 const CHECK_HEARTBEATS: Rule =
-    rule!(HEARTBEAT.text, "protocol/src/lib.rs", check_heartbeats, "let silent =");
-const UNREACHABLE: Rule =
-    rule!(HEARTBEAT.text, "protocol/src/lib.rs", mark_down, "availability = Availability::Down");
+    rule!(HEARTBEAT.text, "protocol/src/additions/heartbeats.rs", check_heartbeats, "let silent =");
+
+const UNREACHABLE: Rule = rule!(
+    "A process continues without a child whose link has broken",
+    "protocol/src/leader_queue.rs",
+    on_unreachable,
+    "for id in"
+);
 
 pub(crate) fn explain(step: &Step<'_>) -> Sentence {
     let (cause, rule) = match step.trigger {
@@ -183,16 +203,19 @@ fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, Rule
 fn rule_of_request(step: &Step<'_>) -> Rule {
     let before = &step.before.view;
     let after = &step.after.view;
+    let sends_part = |(_, message): (_, &Message)| matches!(message, Message::Request { task, .. } if task.operation != Operation::Process);
     if before.totals.cancelled < after.totals.cancelled {
         CANCEL
     } else if before.active == before.active_limit {
         LIMIT
     } else if after.role == Role::Worker {
-        WORK
+        if before.active < after.active { WORK } else { ANSWER }
     } else if step.sent().any(|(to, message)| detour(to, message).is_some()) {
         DETOUR
-    } else {
+    } else if step.sent().any(sends_part) {
         SCATTER
+    } else {
+        FORWARD
     }
 }
 

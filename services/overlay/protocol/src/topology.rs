@@ -1,11 +1,11 @@
 //! Which processes are neighbors, and how requests are routed between them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::work::{Detour, Missing, Reason, Team, Teams};
+use crate::work::{Team, Teams};
 
 /// A process's role. A request passes through the roles in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -52,28 +52,6 @@ pub struct Topology {
     pub processes: BTreeMap<NodeId, ProcessInfo>,
 }
 
-/// A neighbor that receives a request.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Target {
-    /// The neighbor.
-    pub peer: NodeId,
-    /// The teams that it serves in this request.
-    pub teams: Teams,
-    /// The number of workers that it reaches, at least 1. Its part is proportional to this.
-    pub workers: usize,
-}
-
-/// The neighbors that receive a request, those that are unavailable, and the detours.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Plan {
-    /// The neighbors that receive the request.
-    pub targets: Vec<Target>,
-    /// Processes that are missing from the start.
-    pub missing: Vec<Missing>,
-    /// Teams that are reached without their leader.
-    pub detours: Vec<Detour>,
-}
-
 impl Topology {
     /// Returns the process with this name.
     pub fn named(&self, name: &str) -> Option<NodeId> {
@@ -106,47 +84,12 @@ impl Topology {
         }
     }
 
-    fn workers(&self, id: NodeId, teams: Teams) -> impl Iterator<Item = NodeId> + '_ {
+    /// Returns a process's neighbors that are workers of these teams.
+    pub(crate) fn workers(&self, id: NodeId, teams: Teams) -> impl Iterator<Item = NodeId> + '_ {
         self.process(id).neighbors.iter().copied().filter(move |&next| {
             let info = self.process(next);
             info.role == Role::Worker && teams.contains(info.team)
         })
-    }
-
-    /// Selects the neighbors to which `me` forwards a request that has visited `hops`. `alive`
-    /// returns whether a neighbor is available.
-    pub fn plan(
-        &self,
-        me: NodeId,
-        teams: Teams,
-        hops: &[NodeId],
-        detour: bool,
-        alive: impl Fn(NodeId) -> bool,
-    ) -> Plan {
-        let mut plan = Plan::default();
-        let mut wanted: BTreeMap<NodeId, Teams> = BTreeMap::new();
-        let mut down = BTreeSet::new();
-        for next in self.children(me, teams) {
-            if hops.contains(&next) {
-                plan.missing.push(Missing { process: next, reason: Reason::Visited, part: None });
-            } else if !alive(next) {
-                let reason = Reason::Unreachable;
-                plan.missing.push(Missing { process: next, reason, part: None });
-                down.insert(next);
-            } else {
-                wanted.insert(next, self.process(next).team.into());
-            }
-        }
-        if detour {
-            self.detour(me, hops, &alive, &down, &mut wanted, &mut plan);
-        }
-        for next in &self.process(me).neighbors {
-            if let Some(&teams) = wanted.get(next) {
-                let workers = self.workers(*next, teams).filter(|id| !hops.contains(id)).count();
-                plan.targets.push(Target { peer: *next, teams, workers: workers.max(1) });
-            }
-        }
-        plan
     }
 
     /// Returns the neighbors that receive a request if all are available.
@@ -156,50 +99,6 @@ impl Topology {
             let next = self.process(id);
             info.role < next.role && teams.contains(next.team)
         })
-    }
-
-    /// Adds a detour for each team whose leader is unavailable. The detour goes through another
-    /// team leader that is a neighbor of one of the team's workers.
-    fn detour(
-        &self,
-        me: NodeId,
-        hops: &[NodeId],
-        alive: &impl Fn(NodeId) -> bool,
-        down: &BTreeSet<NodeId>,
-        wanted: &mut BTreeMap<NodeId, Teams>,
-        plan: &mut Plan,
-    ) {
-        for team in Team::ALL {
-            let leads_team = |id: &NodeId| {
-                let info = self.process(*id);
-                info.role == Role::TeamLeader && info.team == team
-            };
-            if wanted.keys().any(leads_team) || !down.iter().any(leads_team) {
-                continue;
-            }
-            let through = self.process(me).neighbors.iter().copied().find(|&next| {
-                let is_usable = alive(next) && !hops.contains(&next);
-                let is_team_leader = self.process(next).role == Role::TeamLeader;
-                is_usable
-                    && is_team_leader
-                    && self.workers(next, team.into()).any(|id| !hops.contains(&id))
-            });
-            let Some(through) = through else { continue };
-            wanted.entry(through).or_default().insert(team);
-            plan.detours.push(Detour { team, through });
-            let mut unreached = BTreeSet::new();
-            for &leader in down.iter().filter(|id| leads_team(id)) {
-                unreached.extend(self.workers(leader, team.into()));
-            }
-            for worker in self.workers(through, team.into()) {
-                unreached.remove(&worker);
-            }
-            plan.missing.extend(unreached.into_iter().map(|process| {
-                let visited = hops.contains(&process);
-                let reason = if visited { Reason::Visited } else { Reason::Unreachable };
-                Missing { process, reason, part: None }
-            }));
-        }
     }
 
     /// Returns the original spec's topology (`docs/origin.md`), in which A to F are n1 to n6.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Role;
+use crate::{Reason, Report, Role};
 
 /// The state that observers see.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -54,4 +54,17 @@ pub struct Totals {
     pub total: Duration,
     /// Total time that requests spent in the queue.
     pub queued: Duration,
+}
+
+impl Totals {
+    pub(crate) fn count(&mut self, outcome: &Result<Report, Reason>) {
+        match outcome {
+            Ok(report) => {
+                self.completed += 1;
+                self.missing += report.missing.len() as u64;
+            }
+            Err(Reason::Busy) => self.rejected += 1,
+            Err(_) => self.expired += 1,
+        }
+    }
 }

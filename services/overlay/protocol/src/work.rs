@@ -142,8 +142,7 @@ impl Part {
         end <= self.total && self.total <= PAYLOAD_LIMIT as u64
     }
 
-    /// Splits this part into consecutive parts in proportion to the weights. Some may be empty. For
-    /// [`Operation::Process`], each one is a copy of this part.
+    /// Splits this part into consecutive parts in proportion to the weights. Some may be empty.
     pub fn split(&self, operation: Operation, weights: &[usize]) -> Vec<Self> {
         let sum: usize = weights.iter().sum();
         let mut parts = Vec::with_capacity(weights.len());
@@ -151,14 +150,11 @@ impl Part {
         let mut weight_so_far = 0;
         for (index, weight) in weights.iter().enumerate() {
             weight_so_far += weight;
+            let target = self.bytes.len() * weight_so_far / sum;
             let end = match operation {
-                Operation::Process => {
-                    parts.push(self.clone());
-                    continue;
-                }
                 _ if index + 1 == weights.len() => self.bytes.len(),
-                Operation::WordCount => self.word_boundary(self.bytes.len() * weight_so_far / sum),
-                Operation::Digest => self.block_boundary(self.bytes.len() * weight_so_far / sum),
+                Operation::Process | Operation::WordCount => self.word_boundary(target),
+                Operation::Digest => self.block_boundary(target),
             };
             let end = end.max(start);
             let bytes = self.bytes.slice(start..end);
@@ -368,7 +364,7 @@ impl Debug for Report {
 impl Report {
     /// Adds the report of a neighbor.
     pub fn merge(&mut self, other: Self) {
-        if !self.text.is_empty() && !other.text.is_empty() && !self.text.ends_with('|') {
+        if !self.text.is_empty() && !other.text.is_empty() {
             self.text.push(';');
         }
         self.text.push_str(&other.text);
