@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use chassis::peers::{Identity, Peer, Peers};
 use chassis::{Chassis, Environment, Inbox, Role, Settings as _, drive};
-use overlay_protocol::{Overlay, Topology};
+use overlay_protocol::{Additions, Overlay, Topology};
 use protocol::NodeId;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -100,19 +100,30 @@ fn address(environment: &Environment) -> anyhow::Result<SocketAddr> {
     let settings: Settings = environment.read()?;
     let config = config(&settings)?;
     let address = config.process(&settings.id).context("OVERLAY_ID")?.address();
-    protocol_config(&settings, NodeId(0))?;
+    protocol_config(&settings, NodeId(0), Additions::all(true))?;
     chassis::resolve(&address, &format!("process {}", settings.id))
 }
 
 /// Validates the settings of the protocol.
-fn protocol_config(settings: &Settings, me: NodeId) -> anyhow::Result<overlay_protocol::Config> {
+fn protocol_config(
+    settings: &Settings,
+    me: NodeId,
+    additions: Additions,
+) -> anyhow::Result<overlay_protocol::Config> {
     let Settings { active_limit, queue_limit, heartbeat, failure_timeout, .. } = *settings;
     ensure!(
         failure_timeout >= 2 * heartbeat,
         "OVERLAY_FAILURE_TIMEOUT_MS ({failure_timeout:?}) must be at least twice \
          OVERLAY_HEARTBEAT_MS ({heartbeat:?}), or healthy neighbors would be considered failed"
     );
-    Ok(overlay_protocol::Config { me, active_limit, queue_limit, heartbeat, failure_timeout })
+    Ok(overlay_protocol::Config {
+        me,
+        active_limit,
+        queue_limit,
+        heartbeat,
+        failure_timeout,
+        additions,
+    })
 }
 
 async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::Result<()> {
@@ -146,7 +157,8 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
         connections: BTreeMap::new(),
     };
     let mut random = StdRng::seed_from_u64(chassis::seed());
-    let protocol = Overlay::new(protocol_config(&settings, me)?, (*topology).clone(), &mut random);
+    let protocol_config = protocol_config(&settings, me, Additions::all(!chassis.common.textbook))?;
+    let protocol = Overlay::new(protocol_config, (*topology).clone(), &mut random);
     let services = service.services();
     tokio::spawn(service.clone().report_missing_neighbors());
     tokio::spawn(service.clone().drain(chassis.common.grace, chassis.shutdown.clone()));

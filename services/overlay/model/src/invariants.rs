@@ -8,7 +8,7 @@ use std::time::Duration;
 use overlay_protocol::{Event, Message, Notification, Reason, Report, View};
 use protocol::{Effect, NodeId, Protocol as _, RequestId};
 use simulator::{
-    EventCounts, Invariant, Observation, Run, Stop, Transition, Trigger, Violation, require,
+    EventCounts, Invariant, Observation, Run, Setup, Stop, Transition, Trigger, Violation, require,
 };
 
 use crate::clients::TIME_LIMIT;
@@ -48,6 +48,12 @@ const LIMITS: Invariant = Invariant::new(
 
 pub(crate) const ALL: &[Invariant] =
     &[DEADLINE, NOTHING_SILENT, CORRECT_RESULT, ROUTE, ONLY_FAULTY, RECOVERY, LIMITS];
+
+/// Explains a violation that an addition would have prevented.
+pub(crate) fn missing_addition(setup: &Setup, invariant: Invariant) -> Option<String> {
+    (invariant.name == DEADLINE.name && !setup.is_on("deadlines"))
+        .then(|| "Deadlines are turned off, so a request may wait forever".to_owned())
+}
 
 #[derive(Default)]
 pub(crate) struct Checker {

@@ -25,7 +25,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use overlay_protocol::{Config, Message, Topology};
+use overlay_protocol::{Additions, Config, Message, Topology};
 use protocol::NodeId;
 use simulator::{
     Bug, Call, EventCounts, Invariant, Label, Model, NarratedStep, Observation, Parameter,
@@ -68,6 +68,10 @@ impl Model for OverlayModel {
         Parameter::new("failure_timeout", "Failure detector timeout, ms", [20, 500, 600_000]),
         Parameter::new("active_limit", "Active request limit per node", [1, 4, 100]),
         Parameter::new("queue_limit", "Leader's queue limit", [0, 4, 200]),
+        Parameter::addition("deadlines", "Deadlines"),
+        Parameter::addition("heartbeats", "Heartbeats"),
+        Parameter::addition("detours", "Detours"),
+        Parameter::addition("cancellation", "Cancellation"),
         Parameter::advanced("random_work", "Work takes a random time, 0 or 1", [0, 0, 1]),
     ];
     const LATENCY_MS: u64 = 10;
@@ -106,6 +110,12 @@ impl Model for OverlayModel {
             queue_limit: setup.number("queue_limit") as usize,
             heartbeat: setup.duration("heartbeat"),
             failure_timeout: setup.duration("failure_timeout"),
+            additions: Additions {
+                deadlines: setup.is_on("deadlines"),
+                heartbeats: setup.is_on("heartbeats"),
+                detours: setup.is_on("detours"),
+                cancellation: setup.is_on("cancellation"),
+            },
         };
         let work_time = if setup.is_on("random_work") {
             WorkTime::Random
@@ -135,6 +145,10 @@ impl Model for OverlayModel {
 
     fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
         invariants::check_recovery(run)
+    }
+
+    fn broken_assumption(run: &Run<Self>, invariant: Invariant) -> Option<String> {
+        invariants::missing_addition(run.setup(), invariant)
     }
 
     fn on_down(&mut self, node: NodeId, _: Duration) {

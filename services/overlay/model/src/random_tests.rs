@@ -7,7 +7,10 @@ use protocol::NodeId;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use simulator::{FaultRate, Generator, HARSH_NETWORK, MILD_NETWORK, Nemesis, RandomTest, Stop};
+use simulator::{
+    FaultRate, Generator, HARSH_NETWORK, MILD_NETWORK, Model as _, Nemesis, Parameter, RandomTest,
+    Stop,
+};
 
 use crate::clients::BYTES_LIMIT;
 use crate::{LEADER, OverlayModel, TOPOLOGY, name};
@@ -44,6 +47,16 @@ pub(crate) const ALL: &[RandomTest<OverlayModel>] = &[
         seeds: 1_200,
         setup: |random| setup(HARSH_NETWORK, random),
         generate: |test| all_requests(test, Nemesis::HARSH),
+        covers: ALL_OUTCOMES,
+    },
+    RandomTest {
+        name: "additions",
+        seeds: 400,
+        setup: |random| {
+            let additions = Parameter::draw_additions(OverlayModel::PARAMETERS, random);
+            format!("{} {additions}", setup(MILD_NETWORK, random))
+        },
+        generate: |test| all_requests(test, Nemesis::MILD),
         covers: ALL_OUTCOMES,
     },
 ];

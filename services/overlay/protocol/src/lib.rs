@@ -4,6 +4,8 @@
 //!
 //! # Guarantees
 //!
+//! With all [`Additions`]:
+//!
 //! - A request ends exactly once, within its timeout: it completes, is rejected or expires.
 //! - A process has at most `active_limit` active requests. A leader queues up to `queue_limit` more
 //!   in order of arrival, with at most 256 MiB of payloads in total. Further requests are rejected
@@ -43,6 +45,7 @@ use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
+pub use self::additions::Additions;
 use self::additions::heartbeats::Liveness;
 use self::leader_queue::{ActiveRequest, NewRequest, Subrequest};
 pub use self::message::Message;
@@ -66,6 +69,8 @@ pub struct Config {
     pub heartbeat: Duration,
     /// Time without messages after which a neighbor counts as down.
     pub failure_timeout: Duration,
+    /// What runs on top of the spec's algorithm.
+    pub additions: Additions,
 }
 
 /// The timers of a process.
@@ -143,6 +148,8 @@ pub struct Overlay {
     /// The active request that each unanswered subrequest belongs to.
     subrequest_owners: BTreeMap<RequestId, RequestId>,
     last_request_id: u64,
+    /// The request that arrived last.
+    newest_request: Option<RequestId>,
     is_leaving: bool,
     /// Whether the queue has been full and is still more than half full.
     was_full: bool,
@@ -235,6 +242,7 @@ impl Overlay {
             callers: BTreeMap::new(),
             subrequest_owners: BTreeMap::new(),
             last_request_id: random.random(),
+            newest_request: None,
             is_leaving: false,
             was_full: false,
             totals: Totals::default(),
@@ -245,6 +253,11 @@ impl Overlay {
     /// Returns the active request that a subrequest is a part of.
     pub fn owner(&self, subrequest: RequestId) -> Option<RequestId> {
         self.subrequest_owners.get(&subrequest).copied()
+    }
+
+    /// Returns the id that this process gave to the request that arrived last.
+    pub fn newest_request(&self) -> Option<RequestId> {
+        self.newest_request
     }
 
     fn receive(&mut self, from: NodeId, message: Message, out: &mut Outbox<Self>) {
@@ -273,10 +286,11 @@ impl Overlay {
     ) {
         if self.callers.contains_key(&caller) {
             self.totals.ignored += 1;
-        } else if task.timeout.is_zero() {
+        } else if task.timeout.is_zero() && self.config.additions.deadlines {
             self.respond(caller, Err(Reason::TimedOut), out);
         } else {
             let id = self.next_request_id();
+            self.newest_request = Some(id);
             self.admit(NewRequest { id, caller, task, hops, arrived: self.now }, out);
         }
     }

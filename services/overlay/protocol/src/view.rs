@@ -30,7 +30,8 @@ pub struct View {
     pub oldest_wait: Duration,
     /// Statistics since the start.
     pub totals: Totals,
-    /// The neighbors by name, and whether each is alive. Older processes send it under the alias.
+    /// The neighbors by name, and whether each is considered alive; without heartbeats, all are.
+    /// Older processes send it under the alias.
     #[serde(alias = "neighbours")]
     pub neighbors: Vec<(String, bool)>,
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use overlay_protocol::{
-    Config, Event, Message, Notification, Operation, Overlay, Part, ProcessInfo, Report, Request,
-    Role, Task, Team, Teams, Timer, Topology, WordCount,
+    Additions, Config, Event, Message, Notification, Operation, Overlay, Part, ProcessInfo, Report,
+    Request, Role, Task, Team, Teams, Timer, Topology, WordCount,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use rand::SeedableRng;
@@ -20,9 +20,14 @@ fn ms(milliseconds: u64) -> Duration {
 }
 
 fn process(me: NodeId, topology: Topology) -> Overlay {
-    let heartbeat = ms(500);
-    let failure_timeout = ms(2_000);
-    let config = Config { me, active_limit: 100, queue_limit: 200, heartbeat, failure_timeout };
+    let config = Config {
+        me,
+        active_limit: 100,
+        queue_limit: 200,
+        heartbeat: ms(500),
+        failure_timeout: ms(2_000),
+        additions: Additions::all(true),
+    };
     Overlay::new(config, topology, &mut StdRng::seed_from_u64(7))
 }
 

@@ -2,7 +2,7 @@
 //! to a neighbor.
 
 use chassis::{Hop, TraceRules};
-use overlay_protocol::{Message, Overlay, Timer};
+use overlay_protocol::{Message, Overlay};
 use protocol::Effect;
 
 use super::Service;
@@ -24,11 +24,7 @@ impl TraceRules<Overlay> for Service {
         }
     }
 
-    fn newest_item(_: &Overlay, effects: &[Effect<Overlay>]) -> Option<u64> {
-        // Each request gets its deadline when it is admitted.
-        effects.iter().find_map(|effect| {
-            let Effect::Arm(Timer::Expire(request_id), _) = effect else { return None };
-            Some(request_id.0)
-        })
+    fn newest_item(overlay: &Overlay, _: &[Effect<Overlay>]) -> Option<u64> {
+        overlay.newest_request().map(|id| id.0)
     }
 }

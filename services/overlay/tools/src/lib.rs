@@ -20,16 +20,23 @@ mod graph;
 mod workload;
 
 use command::{Leader, Panel};
-use system::System;
+use system::{System, Textbook};
 
 use self::checks::OverlayChecks;
 use self::commands::COMMANDS;
 use self::fuzz::FUZZ_TARGETS;
-use self::workload::WORKLOAD;
+use self::workload::{REPAIRS, TEXTBOOK_WORKLOAD, WORKLOAD};
 
 /// The entry in the catalog.
 pub const SYSTEM: System = System {
     simulation: Some(&overlay_model::SIMULATION),
+    textbook: Some(&Textbook {
+        about: "the original spec's algorithm, without deadlines, heartbeats or detours. One \
+                stalled process blocks every request that it takes part in.",
+        can_scale: false,
+        workload: &TEXTBOOK_WORKLOAD,
+        repairs: REPAIRS,
+    }),
     // `overlay:leader` is the process that receives the requests.
     leader: Some(Leader { role: "overlay-leader", term: None }),
     fuzz_targets: FUZZ_TARGETS,

@@ -89,6 +89,32 @@ pub(crate) static WORKLOAD: Workload = Workload {
     in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
 };
 
+/// The fault test of the spec's algorithm, with the same clients, faults and checkers.
+pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
+    limits: &[
+        ("overlay/responses", "No process stalls or goes silent, and no message is lost"),
+        ("overlay/missing-reported", "Processes behind a missing one are not named"),
+        ("overlay/only-faulty-missing", "No earlier fault has left requests waiting forever"),
+        ("overlay/correct-result", "An incomplete count covers only the processed parts"),
+        ("overlay/limits", "None"),
+    ],
+    ..WORKLOAD
+};
+
+/// The guarantees that the spec's algorithm loses under faults, and what restores them.
+pub(crate) const REPAIRS: &[(&str, &str)] = &[
+    (
+        "overlay/responses",
+        "With deadlines, a process responds with a partial result instead of waiting forever. See \
+         `ensemble simulate overlay --lesson deadline`.",
+    ),
+    (
+        "overlay/only-faulty-missing",
+        "Deadlines and cancellation free the slots of requests that are stuck, so that a healthy \
+         process doesn't stay busy. See `ensemble simulate overlay --lesson deadline`.",
+    ),
+];
+
 /// The input of an operation.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Request {

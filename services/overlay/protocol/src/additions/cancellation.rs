@@ -20,11 +20,16 @@ impl Overlay {
     /// Cancels a subrequest. Even a neighbor that seems dead may be alive, with only its responses
     /// lost.
     pub(super) fn send_cancel(&self, peer: NodeId, id: RequestId, out: &mut Outbox<Self>) {
-        out.send(peer, Message::Cancel(id));
+        if self.config.additions.cancellation {
+            out.send(peer, Message::Cancel(id));
+        }
     }
 
     /// Drops a request whose caller has stopped waiting, and cancels its subrequests.
     pub(crate) fn cancel(&mut self, caller: Caller, out: &mut Outbox<Self>) {
+        if !self.config.additions.cancellation {
+            return;
+        }
         let Some(id) = self.callers.remove(&caller) else {
             // The request has already ended.
             self.totals.ignored += 1;

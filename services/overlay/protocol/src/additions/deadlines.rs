@@ -25,11 +25,15 @@ impl NewRequest {
 
 impl Overlay {
     pub(super) fn arm_deadline(&self, request: &NewRequest, out: &mut Outbox<Self>) {
-        out.arm(Timer::Expire(request.id), request.deadline() - self.now);
+        if self.config.additions.deadlines {
+            out.arm(Timer::Expire(request.id), request.deadline() - self.now);
+        }
     }
 
     pub(super) fn disarm_deadline(&self, id: RequestId, out: &mut Outbox<Self>) {
-        out.disarm(Timer::Expire(id));
+        if self.config.additions.deadlines {
+            out.disarm(Timer::Expire(id));
+        }
     }
 
     /// Gives the children the remaining time. Time in the queue counts, because the client is
@@ -59,7 +63,10 @@ impl Overlay {
     /// Keeps a request from starting after its deadline. Its timer is late if this process has been
     /// paused.
     pub(super) fn reject_overdue(&mut self, out: &mut Outbox<Self>) {
-        while let Some(oldest) = self.queue.front().filter(|oldest| oldest.deadline() <= self.now) {
+        while self.config.additions.deadlines
+            && let Some(oldest) = self.queue.front()
+            && oldest.deadline() <= self.now
+        {
             self.disarm_deadline(oldest.id, out);
             self.reject_queued(0, out);
         }

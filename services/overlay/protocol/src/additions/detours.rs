@@ -18,7 +18,7 @@ impl Overlay {
         targets: &mut Vec<Target>,
         report: &mut Report,
     ) {
-        if !request.task.detour {
+        if !(self.config.additions.detours && request.task.detour) {
             return;
         }
         for team in Team::ALL {

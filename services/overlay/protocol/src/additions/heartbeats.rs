@@ -41,6 +41,9 @@ impl Overlay {
 
     /// Gives up on the neighbors that have been silent for too long, and sends heartbeats to all.
     pub(crate) fn check_heartbeats(&mut self, out: &mut Outbox<Self>) {
+        if !self.config.additions.heartbeats {
+            return;
+        }
         out.arm(Timer::Heartbeat, self.config.heartbeat);
         let silent = self.neighbors.keys().copied().filter(|&peer| self.is_silent(peer));
         for peer in silent.collect::<Vec<_>>() {
@@ -51,8 +54,10 @@ impl Overlay {
 
     /// Tells the neighbors to send no more requests, so that none is lost in the shutdown.
     pub(crate) fn leave(&mut self, out: &mut Outbox<Self>) {
-        self.is_leaving = true;
-        self.send_heartbeats(out);
+        if self.config.additions.heartbeats {
+            self.is_leaving = true;
+            self.send_heartbeats(out);
+        }
     }
 
     fn send_heartbeats(&self, out: &mut Outbox<Self>) {
@@ -93,6 +98,10 @@ impl Overlay {
     }
 
     pub(super) fn mark_down(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
+        if !self.config.additions.heartbeats {
+            // Nothing would ever mark the neighbor as alive again.
+            return;
+        }
         let liveness = &mut self.neighbor(peer).liveness;
         if liveness.availability != Availability::Down {
             liveness.availability = Availability::Down;
