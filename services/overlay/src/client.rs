@@ -3,7 +3,7 @@
 
 mod compat;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use chassis::client::channel::{Channel, Connector, TransportError, reason, transport_error};
@@ -16,7 +16,8 @@ use tonic_types::StatusExt as _;
 
 /// The maximum size of a response, in bytes.
 const RESPONSE_LIMIT: usize = 4 << 20;
-/// A process returns a partial result at the deadline, so a call must last slightly longer.
+/// A process returns a partial result at the deadline, so a call must last slightly longer: this
+/// much, plus a round trip.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(200);
 
 pub use overlay_protocol::Range as Part;
@@ -28,6 +29,8 @@ pub use proto::ensemble::overlay::v1::{GetMetricsResponse as Metrics, Operation,
 pub struct Client {
     service: OverlayServiceClient<Channel>,
     compat: OverlayNodeClient<Channel>,
+    /// How long connecting took, which is at least one round trip.
+    round_trip: Duration,
 }
 
 /// A process's load, in the format of the protocol that it supports.
@@ -162,10 +165,11 @@ impl Client {
         address: &str,
         deadline: Duration,
     ) -> anyhow::Result<Self> {
+        let started = Instant::now();
         let channel = connector.connect(address, deadline).await?;
         let compat = OverlayNodeClient::new(channel.clone());
         let service = OverlayServiceClient::new(channel).max_decoding_message_size(RESPONSE_LIMIT);
-        Ok(Self { service, compat })
+        Ok(Self { service, compat, round_trip: started.elapsed() })
     }
 
     /// Sends a payload through the overlay and waits for the result, for at most `deadline`.
@@ -180,7 +184,8 @@ impl Client {
         team: Team,
         deadline: Duration,
     ) -> Result<Response, Error> {
-        self.forward_with_margin(payload, operation, team, deadline, RESPONSE_MARGIN).await
+        let margin = RESPONSE_MARGIN + self.round_trip;
+        self.forward_with_margin(payload, operation, team, deadline, margin).await
     }
 
     /// Like [`Self::forward`], but waits for the response until `margin` after the deadline.

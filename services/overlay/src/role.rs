@@ -19,7 +19,7 @@ use crate::lint::lint;
 use crate::service::{Calls, Metrics, Neighbors, Service};
 
 /// The version of the messages. Increase it with every incompatible change.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 chassis::settings! {
     /// The settings of a process of the overlay.

@@ -19,8 +19,8 @@ use chassis::{
     time_left,
 };
 use overlay_protocol::{
-    Event, Message, Missing, Notification, Operation, Overlay, Part, Report, Request, Task, Team,
-    Teams, Topology, View,
+    Event, MAX_TIMEOUT, Message, Missing, Notification, Operation, Overlay, Part, Report, Request,
+    Task, Team, Teams, Topology, View,
 };
 use proto::compat;
 use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
@@ -28,6 +28,8 @@ use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_server::{OverlayService, OverlayServiceServer};
 use protocol::{Input, NodeId, RequestId};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Response, Status};
 use tracing::warn;
 
@@ -88,16 +90,26 @@ impl Calls {
 impl Service {
     /// Returns the compat service, `OverlayService`, and the service for peers.
     pub(crate) fn services(&self) -> Services {
-        let compat_server = OverlayNodeServer::new(self.clone());
-        let server = OverlayServiceServer::new(self.clone());
+        let compat_server =
+            OverlayNodeServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT);
+        let server =
+            OverlayServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT);
         Services::default()
-            .with(compat_server.max_decoding_message_size(MESSAGE_LIMIT))
-            .with(server.max_decoding_message_size(MESSAGE_LIMIT))
+            .with(InterceptedService::new(compat_server, note_arrival))
+            .with(InterceptedService::new(server, note_arrival))
             .with(self.peers.service())
     }
 
     fn name(&self, id: NodeId) -> &str {
         &self.topology.process(id).name
+    }
+
+    /// Returns what is left of a call's gRPC deadline or of the timeout in its message, whichever
+    /// is shorter. A payload takes seconds on a slow link, and the client is waiting all along.
+    fn remaining_time<T>(&self, call: &tonic::Request<T>, timeout: Option<Duration>) -> Duration {
+        let upload = call.extensions().get().map(|Arrival(arrived)| arrived.elapsed());
+        let timeout = timeout.into_iter().chain(time_left(call.metadata())).min();
+        timeout.map_or(self.timeout, |timeout| timeout.saturating_sub(upload.unwrap_or_default()))
     }
 
     /// Sends a request to the protocol and waits for its outcome.
@@ -117,7 +129,7 @@ impl Service {
                 "the deadline had passed before the request arrived",
             ));
         }
-        task.timeout = task.timeout.min(wire::MAX_TIMEOUT);
+        task.timeout = task.timeout.min(MAX_TIMEOUT);
         let bytes = task.part.bytes.len();
         let pending =
             self.calls.pending.call(|request_id| Request::Forward(request_id, task, hops));
@@ -268,7 +280,9 @@ impl EffectHandler<Overlay> for Service {
             warn!(from = self.name(from), problem, "ignored an invalid message");
             return false;
         }
-        if !self.connections.contains_key(&from) {
+        // After a restart, a neighbor's first heartbeat says that it hasn't heard this process yet.
+        let is_one_way = matches!(message, Message::Heartbeat { two_way: false, .. });
+        if !is_one_way && !self.connections.contains_key(&from) {
             self.report_connected(from);
         }
         true
@@ -310,7 +324,7 @@ impl EffectHandler<Overlay> for Service {
     }
 
     fn send(&mut self, to: NodeId, message: Message, spans: HopSpans) {
-        if let Message::Request { .. } = message {
+        if let Message::Request(_) = message {
             log_limited!(INFO, "forwarded requests", "forwarded a request to {}", self.name(to));
         }
         if let Message::Response { outcome, .. } = &message {
@@ -325,6 +339,15 @@ impl EffectHandler<Overlay> for Service {
     }
 }
 
+/// When a call's headers arrived.
+#[derive(Clone, Copy)]
+struct Arrival(Instant);
+
+fn note_arrival(mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
+    request.extensions_mut().insert(Arrival(Instant::now()));
+    Ok(request)
+}
+
 fn stopping() -> Status {
     Status::unavailable("this process is stopping; try another one")
 }
@@ -335,7 +358,7 @@ impl OverlayNode for Service {
         &self,
         request: tonic::Request<compat::Request>,
     ) -> Result<Response<compat::Response>, Status> {
-        let timeout = time_left(request.metadata()).unwrap_or(self.timeout);
+        let timeout = self.remaining_time(&request, None);
         let compat::Request { payload, hops } = request.into_inner();
         let hops = wire::hops(&hops, &self.topology)?;
         let task = Task {
@@ -377,10 +400,9 @@ impl OverlayService for Service {
         &self,
         request: tonic::Request<pb::ForwardRequest>,
     ) -> Result<Response<pb::ForwardResponse>, Status> {
-        let deadline = time_left(request.metadata());
+        let requested = request.get_ref().timeout_ms.map(|ms| Duration::from_millis(u64::from(ms)));
+        let timeout = self.remaining_time(&request, requested);
         let request = request.into_inner();
-        let requested = request.timeout_ms.map(|ms| Duration::from_millis(u64::from(ms)));
-        let timeout = requested.into_iter().chain(deadline).min().unwrap_or(self.timeout);
         let hops = wire::hops(&request.hops, &self.topology)?;
         let operation = wire::operation(request.operation)?;
         let total = request.payload.len() as u64;

@@ -95,5 +95,5 @@ pub(crate) fn topology(setup: &Setup) -> Topology {
 }
 
 fn forwards_request(effects: &[Effect<Node>]) -> bool {
-    effects.iter().any(|effect| matches!(effect, Effect::Send(_, Message::Request { .. })))
+    effects.iter().any(|effect| matches!(effect, Effect::Send(_, Message::Request(_))))
 }

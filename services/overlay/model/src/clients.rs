@@ -6,6 +6,7 @@
 //! | `count one two`, `count bytes=900` | counts the given words, or generated ones |
 //! | `hash bytes=100000` | computes the digest of a generated text |
 //! | … `team=pink detour=no timeout=500ms hops=B,E` | options for the three requests above |
+//! | … `faulty=F`, `faulty=none`, `within=900ms` | who may be missing, and how long it may take |
 //! | `cancel 1` | the client that sent the run's first request disconnects |
 //! | `leave` | the process begins its graceful shutdown |
 //! | `work 200ms` | the worker takes this long for each part from now on |
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_protocol::{Operation, Part, Task, Team, Teams};
-use protocol::RequestId;
+use protocol::{NodeId, RequestId};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use simulator::Call;
@@ -23,7 +24,7 @@ use simulator::Call;
 use crate::node::{Job, Request};
 use crate::{TOPOLOGY, name};
 
-pub(crate) const BYTES_LIMIT: u64 = 100_000;
+pub(crate) const BYTES_LIMIT: u64 = 1_000_000;
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// Lines of words, a few of them very long. All generated payloads are slices of this text.
@@ -54,22 +55,22 @@ pub(crate) fn parse(call: Call, words: &[&str], timeout: Duration) -> Result<Req
     };
     let part = Part::whole(text.into());
     let task = Task { operation, teams, detour: true, part, timeout };
-    let mut job = Job { task, hops: Vec::new() };
+    let mut job = Job { task, hops: Vec::new(), faulty: None, within: None };
     options.into_iter().try_for_each(|option| set_option(&mut job, option))?;
     let is_served = job.task.teams.iter().any(|team| TOPOLOGY.serves(call.node, team));
     ensure!(is_served, "{} does not serve this team", name(call.node));
     Ok(Request::Forward(call.id, job))
 }
 
-fn set_option(Job { task, hops }: &mut Job, option: &str) -> Result<()> {
+fn set_option(Job { task, hops, faulty, within }: &mut Job, option: &str) -> Result<()> {
     match option.split_once('=') {
         Some(("team", team)) => task.teams = parse_team(team)?,
         Some(("detour", "no")) => task.detour = false,
         Some(("timeout", time)) => task.timeout = parse_time(time)?,
-        Some(("hops", names)) => {
-            let process = |hop| TOPOLOGY.named(hop).context("hops must be letters from A to F");
-            *hops = names.split(',').map(process).collect::<Result<_>>()?;
-        }
+        Some(("hops", names)) => *hops = parse_processes(names)?,
+        Some(("faulty", "none")) => *faulty = Some(Vec::new()),
+        Some(("faulty", names)) => *faulty = Some(parse_processes(names)?),
+        Some(("within", time)) => *within = Some(parse_time(time)?),
         Some(("bytes", bytes)) => {
             let bytes = bytes.parse::<u64>().ok().filter(|bytes| *bytes <= BYTES_LIMIT);
             let bytes = bytes.with_context(|| format!("bytes must be 0 to {BYTES_LIMIT}"))?;
@@ -80,6 +81,11 @@ fn set_option(Job { task, hops }: &mut Job, option: &str) -> Result<()> {
         _ => bail!("unknown option: try bytes=9, team=pink, detour=no, timeout=5ms or hops=B,E"),
     }
     Ok(())
+}
+
+fn parse_processes(names: &str) -> Result<Vec<NodeId>> {
+    let process = |name| TOPOLOGY.named(name).context("processes are letters from A to F");
+    names.split(',').map(process).collect()
 }
 
 fn parse_team(word: &str) -> Result<Teams> {

@@ -35,7 +35,11 @@ const ROUTE: Invariant = Invariant::new(
 const ONLY_FAULTY: Invariant = Invariant::new(
     "Only Faulty Missing",
     "A neighbor is unreachable only if it has gone silent, lost its link or said it is leaving. \
-     Once the faults end, results are complete.",
+     A slow or long link is no fault, and once the faults end, results are complete.",
+);
+const NOT_HELD_UP: Invariant = Invariant::new(
+    "Small Requests Get Through",
+    "A large request holds up a small one for at most a second.",
 );
 const RECOVERY: Invariant = Invariant::new(
     "Neighbors Return",
@@ -47,7 +51,7 @@ const LIMITS: Invariant = Invariant::new(
 );
 
 pub(crate) const ALL: &[Invariant] =
-    &[DEADLINE, NOTHING_SILENT, CORRECT_RESULT, ROUTE, ONLY_FAULTY, RECOVERY, LIMITS];
+    &[DEADLINE, NOTHING_SILENT, CORRECT_RESULT, ROUTE, ONLY_FAULTY, NOT_HELD_UP, RECOVERY, LIMITS];
 
 /// Explains a violation that an addition would have prevented.
 pub(crate) fn missing_addition(setup: &Setup, invariant: Invariant) -> Option<String> {
@@ -129,6 +133,7 @@ impl Checker {
             if let Notification::Completed(_, report) = notification {
                 self.counts.add("detours", report.detours.len() as u64);
                 report::check(step.node, &job, report)?;
+                check_expectations(step.node, &job, report)?;
             }
         }
         Ok(())
@@ -176,6 +181,10 @@ impl Process {
             |peer| format!("{} hears {} again but still considers it down", me(), name(peer));
         if let Trigger::Message(from, _) = step.trigger {
             self.heard.insert(*from, now);
+        } else if let Trigger::Unreachable(peer) = step.trigger {
+            // Without heartbeats, no event reports this.
+            let until = self.unavailable_until.entry(*peer).or_default();
+            *until = now.max(*until);
         }
         for effect in step.effects {
             let is_silent =
@@ -195,7 +204,7 @@ impl Process {
                 Effect::Notify(Notification::Event(Event::Up(peer))) => {
                     self.unavailable_until.insert(peer, now);
                 }
-                Effect::Send(peer, Message::Heartbeat { two_way: false }) => {
+                Effect::Send(peer, Message::Heartbeat { two_way: false, .. }) => {
                     require!(is_silent(peer), RECOVERY, "{}", ignores(peer));
                 }
                 Effect::Send(_, Message::Response { outcome: Ok(ref report), .. })
@@ -210,7 +219,7 @@ impl Process {
                 | Effect::Write(_) => (),
             }
         }
-        if let Trigger::Message(from, Message::Heartbeat { two_way: true }) = *step.trigger {
+        if let Trigger::Message(from, Message::Heartbeat { two_way: true, .. }) = *step.trigger {
             let is_down = self.unavailable_until.get(&from) == Some(&Duration::MAX);
             require!(!is_down, RECOVERY, "{}", ignores(from));
         }
@@ -240,12 +249,36 @@ impl Process {
     }
 }
 
+/// Checks what only the script knows: which processes are faulty, and which requests are small.
+fn check_expectations(node: NodeId, job: &Job, report: &Report) -> Result<(), Violation> {
+    let is_healthy = |process| job.faulty.as_ref().is_some_and(|faulty| !faulty.contains(&process));
+    for missing in &report.missing {
+        require!(
+            !is_healthy(missing.process),
+            ONLY_FAULTY,
+            "{} reports {} as missing ({}), although that process has no fault",
+            name(node),
+            name(missing.process),
+            labels::reason(missing.reason)
+        );
+    }
+    let took = report.visits.first().map_or(Duration::ZERO, |own| own.total);
+    require!(
+        job.within.is_none_or(|within| took <= within),
+        NOT_HELD_UP,
+        "{} needs {} ms for a small request",
+        name(node),
+        took.as_millis()
+    );
+    Ok(())
+}
+
 /// Whether an input says that a neighbor cannot serve requests.
 fn reports_fault(trigger: &Trigger<Node>, peer: NodeId) -> bool {
     matches!(
         *trigger,
         Trigger::Unreachable(from)
-            | Trigger::Message(from, Message::Heartbeat { two_way: false } | Message::Leaving)
+            | Trigger::Message(from, Message::Heartbeat { two_way: false, .. } | Message::Leaving)
         if from == peer
     )
 }

@@ -1,6 +1,8 @@
 //! Message labels, and descriptions of tasks and results.
 
-use overlay_protocol::{Message, Missing, Operation, Part, Reason, Report, Task, Team, View};
+use overlay_protocol::{
+    Forwarded, Message, Missing, Operation, Part, Reason, Report, Task, Team, View,
+};
 use protocol::Protocol as _;
 use simulator::{Label, list};
 
@@ -14,11 +16,11 @@ const QUOTED_PAYLOAD_LIMIT: u64 = 200;
 
 pub(crate) fn label(message: &Message) -> Label {
     let (kind, color, text, fields) = match message {
-        Message::Request { request_id, task, hops } => {
+        Message::Request(request @ Forwarded { id, task, hops, .. }) => {
             let timeout = format!("{} ms", task.timeout.as_millis());
             let fields = vec![
-                ("request id", request_id.0.to_string()),
-                ("task", describe_task(task)),
+                ("request id", id.0.to_string()),
+                ("task", describe_task(task, &forwarded_part(request))),
                 ("teams", list(task.teams.iter().map(Team::name))),
                 ("timeout", timeout.clone()),
                 ("hops", list(hops.iter().copied().map(name))),
@@ -38,22 +40,31 @@ pub(crate) fn label(message: &Message) -> Label {
         Message::Cancel(id) => {
             ("Cancel", 3, "cancel".to_owned(), vec![("request id", id.0.to_string())])
         }
-        Message::Heartbeat { two_way } => {
+        Message::Heartbeat { two_way, .. } => {
             ("Heartbeat", 6, String::new(), vec![("two way", two_way.to_string())])
         }
         Message::Leaving => ("Leaving", 6, String::new(), Vec::new()),
+        Message::Piece { offset, bytes, .. } => {
+            let fields = vec![("offset", offset.to_string()), ("bytes", bytes.len().to_string())];
+            ("Piece", 2, String::new(), fields)
+        }
+        Message::PieceReceived { offset, .. } => {
+            ("PieceReceived", 2, String::new(), vec![("offset", offset.to_string())])
+        }
     };
-    let is_response = kind == "Response";
-    let is_routine = kind == "Heartbeat";
+    let is_response = matches!(kind, "Response" | "PieceReceived");
+    let is_routine = matches!(kind, "Heartbeat" | "PieceReceived");
     Label { kind: kind.to_owned(), text, color, is_response, is_routine, fields }
 }
 
 pub(crate) fn request(request: &Request) -> String {
     match request {
-        Request::Forward(_, Job { task, hops }) if hops.is_empty() => describe_task(task),
-        Request::Forward(_, Job { task, hops }) => {
-            let hops = list(hops.iter().copied().map(name));
-            format!("{}, after visiting {hops}", describe_task(task))
+        Request::Forward(_, Job { task, hops, .. }) => {
+            let task = describe_task(task, &part(&task.part));
+            if hops.is_empty() {
+                return task;
+            }
+            format!("{task}, after visiting {}", list(hops.iter().copied().map(name)))
         }
         Request::Cancel(id) => format!("cancel request {}", id.0),
         Request::Leave => "stop gracefully".to_owned(),
@@ -71,12 +82,12 @@ pub(crate) fn node(node: &Node) -> String {
 }
 
 /// Describes a task as a command, such as `count the words in “one two”`.
-fn describe_task(task: &Task) -> String {
+fn describe_task(task: &Task, part: &str) -> String {
     match (task.operation, &task.teams.iter().collect::<Vec<_>>()[..]) {
         (Operation::Process, [team]) => format!("process with the {} team", team.name()),
         (Operation::Process, _) => "process with both teams".to_owned(),
-        (Operation::WordCount, _) => format!("count the words in {}", part(&task.part)),
-        (Operation::Digest, _) => format!("hash {}", part(&task.part)),
+        (Operation::WordCount, _) => format!("count the words in {part}"),
+        (Operation::Digest, _) => format!("hash {part}"),
     }
 }
 
@@ -108,6 +119,14 @@ pub(crate) fn part(part: &Part) -> String {
         return quote(&part.bytes);
     }
     format!("{} bytes at {}", part.bytes.len(), part.offset)
+}
+
+/// Like [`part`], for a request whose payload may have been sent ahead.
+pub(crate) fn forwarded_part(request: &Forwarded) -> String {
+    match request.bytes_in_pieces {
+        0 => part(&request.task.part),
+        bytes => format!("{bytes} bytes at {}", request.task.part.offset),
+    }
 }
 
 pub(crate) fn quote(bytes: &[u8]) -> String {

@@ -24,7 +24,7 @@ use std::convert::Infallible;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use overlay_protocol::{Additions, Config, Message, Topology};
 use protocol::NodeId;
 use simulator::{
@@ -46,6 +46,18 @@ const LEADER: NodeId = NodeId(1);
 /// The letter of a process.
 fn name(process: NodeId) -> String {
     TOPOLOGY.process(process).name.clone()
+}
+
+/// Estimates the bytes that a message occupies on a link.
+fn size(message: &Message) -> usize {
+    const HEADERS: usize = 150;
+    if let Message::Request(request) = message {
+        HEADERS + request.task.part.bytes.len()
+    } else if let Message::Piece { bytes, .. } = message {
+        HEADERS + bytes.len()
+    } else {
+        HEADERS
+    }
 }
 
 /// The processes A to F and their clients.
@@ -72,10 +84,13 @@ impl Model for OverlayModel {
         Parameter::addition("heartbeats", "Heartbeats"),
         Parameter::addition("detours", "Detours"),
         Parameter::addition("cancellation", "Cancellation"),
+        Parameter::addition("round_trip", "Deduct the round trip"),
+        Parameter::addition("pieces", "Send large payloads in pieces"),
         Parameter::advanced("random_work", "Work takes a random time, 0 or 1", [0, 0, 1]),
     ];
     const LATENCY_MS: u64 = 10;
     const REQUESTS: &[&str] = &["count one two three four five six", "process", "process pink"];
+    const ACTIONS: &[&str] = &["bandwidth 2"];
     const INVARIANTS: &[Invariant] = invariants::ALL;
     const TESTS: &[RandomTest<Self>] = random_tests::ALL;
     const BUGS: &[Bug<Node>] = bugs::ALL;
@@ -85,6 +100,8 @@ impl Model for OverlayModel {
         "scatter-gather",
         "deadline",
         "detour",
+        "round-trip",
+        "slow-link",
         "no-deadline",
         "challenge",
     ];
@@ -115,6 +132,8 @@ impl Model for OverlayModel {
                 heartbeats: setup.is_on("heartbeats"),
                 detours: setup.is_on("detours"),
                 cancellation: setup.is_on("cancellation"),
+                round_trip: setup.is_on("round_trip"),
+                pieces: setup.is_on("pieces"),
             },
         };
         let work_time = if setup.is_on("random_work") {
@@ -129,6 +148,15 @@ impl Model for OverlayModel {
         let request = clients::parse(call, words, self.setup.duration("deadline"))?;
         self.checker.on_request(call.node, &request);
         Ok(request)
+    }
+
+    fn act(run: &mut Run<Self>, words: &[&str]) -> Result<String, Stop> {
+        let megabits = words.get(1).filter(|_| words.len() == 2).and_then(|word| word.parse().ok());
+        let megabits: u64 = megabits
+            .filter(|megabits| (1..=10_000).contains(megabits))
+            .context("expected a bandwidth from 1 to 10000 Mbit/s, such as `bandwidth 2`")?;
+        run.cluster_mut().set_bandwidth(megabits * 1_000_000, size);
+        Ok(format!("Every link now carries {megabits} Mbit/s"))
     }
 
     fn state(node: &Node) -> State {

@@ -6,8 +6,8 @@ use std::fmt::{self, Debug};
 use std::time::Duration;
 
 use overlay_protocol::{
-    self as overlay, Config, Message, Notification, Operation, Overlay, Part, Range, Report,
-    SubtreeHash, Task, Topology, View, WordCount, WorkResult,
+    self as overlay, Config, Forwarded, Message, Notification, Operation, Overlay, Part, Range,
+    Report, SubtreeHash, Task, Topology, View, WordCount, WorkResult,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use rand::rngs::StdRng;
@@ -27,6 +27,10 @@ pub enum Request {
 pub struct Job {
     pub(crate) task: Task,
     pub(crate) hops: Vec<NodeId>,
+    /// The only processes that have a fault, if the script says so. No others may be missing.
+    pub(crate) faulty: Option<Vec<NodeId>>,
+    /// How soon the script expects the response.
+    pub(crate) within: Option<Duration>,
 }
 
 impl Job {
@@ -150,9 +154,13 @@ impl Node {
             Effect::Disarm(timer) => out.disarm(timer.into()),
             Effect::Send(to, message) => {
                 match message {
-                    Message::Request { request_id, .. } => self.subrequests.insert(request_id, to),
+                    Message::Request(Forwarded { id, .. })
+                    | Message::Piece { request_id: id, .. } => self.subrequests.insert(id, to),
                     Message::Cancel(request_id) => self.subrequests.remove(&request_id),
-                    Message::Response { .. } | Message::Heartbeat { .. } | Message::Leaving => None,
+                    Message::Response { .. }
+                    | Message::Heartbeat { .. }
+                    | Message::Leaving
+                    | Message::PieceReceived { .. } => None,
                 };
                 out.send(to, message);
             }

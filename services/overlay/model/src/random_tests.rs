@@ -59,6 +59,19 @@ pub(crate) const ALL: &[RandomTest<OverlayModel>] = &[
         generate: |test| all_requests(test, Nemesis::MILD),
         covers: ALL_OUTCOMES,
     },
+    RandomTest {
+        name: "slow-links",
+        seeds: 400,
+        setup: |random| {
+            let latency = random.random_range(1..=90);
+            format!(
+                "latency={latency} jitter=10 reorder=0 heartbeat=500 failure_timeout=2000 \
+                 active_limit=100"
+            )
+        },
+        generate: requests_on_slow_links,
+        covers: &[("complete", 10), ("incomplete", 10)],
+    },
 ];
 
 /// Sends plain requests to the leader and injects only partitions, to keep counterexamples simple.
@@ -70,6 +83,45 @@ fn simple_requests(test: &mut Test) -> Result<(), Stop> {
         test.run_for(Duration::from_millis(100))?;
     }
     test.recover()
+}
+
+/// One large request among small ones, on links from 2 Mbit/s with a round trip of up to 200 ms.
+/// Half of the runs have a stalled worker, which is the only process that may be missing.
+fn requests_on_slow_links(test: &mut Test) -> Result<(), Stop> {
+    let megabits = *[2, 2, 10, 100].choose(test.random()).expect("the list is not empty");
+    test.execute(&format!("bandwidth {megabits}"))?;
+    let round_trip_ms = test.setup().number("latency") * 22 / 10;
+    let stalled = ["C", "D", "F"].get(test.random().random_range(0..6_u32) as usize);
+    let faulty = stalled.unwrap_or(&"none");
+    if let Some(worker) = stalled {
+        test.execute(&format!("request {worker} work 60000ms"))?;
+    }
+    let start = Duration::from_millis(test.random().random_range(100..1_000));
+    test.run_for(start)?;
+
+    // The payload crosses two links in turn, and each needs a few round trips to get up to speed.
+    let bytes = test.random().random_range(0..=BYTES_LIMIT);
+    let link_ms = bytes * 9 / (megabits * 1_000) + 12 * round_trip_ms;
+    let timeout_ms = 2 * link_ms + 500;
+    let operation = ["process", "hash"].choose(test.random()).expect("the list is not empty");
+    test.request(
+        LEADER,
+        &format!("{operation} bytes={bytes} timeout={timeout_ms}ms faulty={faulty}"),
+    )?;
+    let end = test.now() + Duration::from_millis(timeout_ms);
+    while test.now() < end {
+        // A request travels over two links and back.
+        let within_ms = 2 * round_trip_ms + 1_000;
+        let small = match test.random().random_range(0..3) {
+            0 => format!("process faulty=none within={within_ms}ms timeout=5000ms"),
+            1 => format!("process bytes=5000 faulty=none within={within_ms}ms timeout=5000ms"),
+            _ => format!("count bytes=100 faulty={faulty} timeout={within_ms}ms"),
+        };
+        test.request(LEADER, &small)?;
+        let wait = Duration::from_millis(test.random().random_range(100..700));
+        test.run_for(wait)?;
+    }
+    test.run_for(Duration::from_secs(2))
 }
 
 /// Low limits, and workers that are sometimes slow.
@@ -113,7 +165,7 @@ fn draw_request(node: NodeId, random: &mut StdRng) -> String {
     let bytes = match random.random_range(0..8) {
         0 => 0,
         1 => random.random_range(1..20),
-        2 if operation == "hash" => random.random_range(0..=BYTES_LIMIT),
+        2 if operation == "hash" => random.random_range(0..=100_000),
         _ => random.random_range(0..1_000),
     };
     let timeout = match random.random_range(0..8) {

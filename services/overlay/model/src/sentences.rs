@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use overlay_protocol::{Event, Message, Notification, Operation, Role, Team};
+use overlay_protocol::{Event, Forwarded, Message, Notification, Operation, Role, Team};
 use protocol::NodeId;
 use simulator::{NarratedStep, Rule, Sentence, Trigger, list, rule};
 
@@ -11,6 +11,9 @@ use crate::node::Timer;
 use crate::{OverlayModel, TOPOLOGY, name};
 
 type Step<'a> = NarratedStep<'a, OverlayModel>;
+
+/// Shorter round trips are deducted too, but would only distract from the rest of the sentence.
+const NOTABLE_ROUND_TRIP_MS: u128 = 50;
 
 const FORWARD: Rule = rule!(
     "A process adds itself to a request's hops, and forwards the request to all its children",
@@ -68,6 +71,20 @@ const LIMIT: Rule = rule!(
     "protocol/src/leader_queue.rs",
     admit,
     "if self.queue_has_room"
+);
+
+const ROUND_TRIP: Rule = rule!(
+    "A child deducts the measured round trip from its timeout, so that its response is in time",
+    "protocol/src/additions/round_trip.rs",
+    deduct_round_trip,
+    "task.timeout ="
+);
+
+const PIECES: Rule = rule!(
+    "A large payload travels in pieces, and only a few of them are in flight at once",
+    "protocol/src/additions/pieces.rs",
+    send_pieces,
+    "while let Some(size)"
 );
 
 const CANCEL: Rule = rule!(
@@ -131,7 +148,10 @@ pub(crate) fn explain(step: &Step<'_>) -> Sentence {
             | Trigger::Unreachable(_)
             | Trigger::Synced
             | Trigger::Timeout(Timer::Heartbeat | Timer::Work(_))
-            | Trigger::Message(_, Message::Heartbeat { .. })
+            | Trigger::Message(
+                _,
+                Message::Heartbeat { .. } | Message::Piece { .. } | Message::PieceReceived { .. }
+            )
     );
     let node = name(step.node);
     let Some(last) = actions.pop() else {
@@ -167,7 +187,7 @@ fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, Rule
         _ if after.neighbors.iter().all(|(neighbor, _)| *neighbor != from) => {
             (format!("ignores {from}, which is not one of its neighbors"), Rule::NONE)
         }
-        Message::Request { .. } if is_ignored => {
+        Message::Request(_) if is_ignored => {
             (format!("ignores a repeated request from {from}"), REPEATED_REQUEST)
         }
         Message::Response { .. } if is_ignored => {
@@ -176,9 +196,10 @@ fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, Rule
         Message::Cancel(_) if is_ignored => {
             (format!("receives Cancel from {from} for a request that is not active"), LATE_CANCEL)
         }
-        Message::Request { task, .. } => {
-            let timeout = task.timeout.as_millis();
-            (format!("gets a request from {from} with {timeout} ms left"), rule_of_request(step))
+        Message::Request(request) => on_request(step, &from, request),
+        Message::Piece { .. } => (format!("receives a piece of a payload from {from}"), PIECES),
+        Message::PieceReceived { .. } => {
+            (format!("learns that a piece has reached {from}"), PIECES)
         }
         Message::Response { outcome: Ok(report), .. } if report.missing.is_empty() => {
             (format!("receives {} from {from}", result(report)), GATHER)
@@ -190,20 +211,35 @@ fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, Rule
             (format!("receives “{}” from {from}", reason(*why)), GATHER)
         }
         Message::Cancel(_) => (format!("drops the request that {from} has cancelled"), CANCEL),
-        Message::Heartbeat { two_way: true } => {
+        Message::Heartbeat { two_way: true, .. } => {
             (format!("receives a heartbeat from {from}"), HEARTBEAT)
         }
-        Message::Heartbeat { two_way: false } => {
+        Message::Heartbeat { two_way: false, .. } => {
             (format!("learns that {from} has not heard from it recently"), HEARTBEAT)
         }
         Message::Leaving => (format!("learns that {from} is shutting down"), HEARTBEAT),
     }
 }
 
+fn on_request(step: &Step<'_>, from: &str, request: &Forwarded) -> (String, Rule) {
+    let timeout = request.task.timeout.as_millis();
+    let cause = format!("gets a request from {from} with {timeout} ms left");
+    let round_trip = request.echo.map(|echo| step.protocol.now.saturating_sub(echo).as_millis());
+    match round_trip.filter(|round_trip| NOTABLE_ROUND_TRIP_MS <= *round_trip) {
+        Some(round_trip) => {
+            (format!("{cause}, deducts a round trip of {round_trip} ms"), ROUND_TRIP)
+        }
+        None => (cause, rule_of_request(step)),
+    }
+}
+
 fn rule_of_request(step: &Step<'_>) -> Rule {
     let before = &step.before.view;
     let after = &step.after.view;
-    let sends_part = |(_, message): (_, &Message)| matches!(message, Message::Request { task, .. } if task.operation != Operation::Process);
+    let sends_part = |(_, message): (_, &Message)| {
+        let Message::Request(request) = message else { return false };
+        request.task.operation != Operation::Process
+    };
     if before.totals.cancelled < after.totals.cancelled {
         CANCEL
     } else if before.active == before.active_limit {
@@ -221,8 +257,8 @@ fn rule_of_request(step: &Step<'_>) -> Rule {
 
 /// The team that the receiver is asked to serve in place of that team's own leader.
 fn detour(to: NodeId, message: &Message) -> Option<Team> {
-    let Message::Request { task, .. } = message else { return None };
-    task.teams.iter().find(|team| *team != TOPOLOGY.process(to).team)
+    let Message::Request(request) = message else { return None };
+    request.task.teams.iter().find(|team| *team != TOPOLOGY.process(to).team)
 }
 
 /// What the process does, one clause for each action.
@@ -250,10 +286,16 @@ fn actions(step: &Step<'_>) -> Vec<String> {
         actions.push("advances its queue".to_owned());
     }
     let parts = step.sent().filter_map(|(to, message)| {
-        let Message::Request { task, .. } = message else { return None };
-        let part = match task.operation {
+        if let Message::Piece { offset: 0, .. } = message {
+            return Some(format!("the first piece of a payload to {}", name(to)));
+        }
+        let Message::Request(request) = message else { return None };
+        let part = match request.task.operation {
             Operation::Process => "a request".to_owned(),
-            Operation::WordCount | Operation::Digest => labels::part(&task.part),
+            _ if 0 < request.bytes_in_pieces => {
+                format!("the request for {}", labels::forwarded_part(request))
+            }
+            Operation::WordCount | Operation::Digest => labels::part(&request.task.part),
         };
         let detour =
             detour(to, message).map(|team| format!(" with a detour for the {} team", team.name()));

@@ -35,7 +35,8 @@ fn extreme_setups_and_actions_raise_no_false_alarm() {
 
 #[test]
 fn invalid_requests_are_rejected() {
-    for words in ["", "process blue", "count bytes=100001", "work 61000ms", "count hops=G", "x=1"] {
+    for words in ["", "process blue", "count bytes=1000001", "work 61000ms", "count hops=G", "x=1"]
+    {
         assert!(matches!(run("", &format!("request A {words}")), Err(Stop::Invalid(_))), "{words}");
     }
     assert!(matches!(run("", "request E count one team=green"), Err(Stop::Invalid(_))));

@@ -9,6 +9,8 @@
 //! | `heartbeats.rs` | every request waits until its deadline for a process that has gone silent |
 //! | `detours.rs` | a team is lost together with its leader |
 //! | `cancellation.rs` | requests that nobody is waiting for keep their slots |
+//! | `round_trip.rs` | on a long link, a stalled worker costs its whole team |
+//! | `pieces.rs`, `window.rs` | on a slow link, a large request holds up all others |
 //!
 //! The others leave the spec's result unchanged, so they are always on:
 //!
@@ -24,8 +26,11 @@ mod detours;
 pub(crate) mod heartbeats;
 mod hooks;
 mod overload;
+pub(crate) mod pieces;
 mod reports;
+pub(crate) mod round_trip;
 mod splitting;
+mod window;
 
 /// The optional additions. Each field turns on the file of that name.
 #[derive(Clone, Copy, Debug)]
@@ -38,11 +43,22 @@ pub struct Additions {
     pub detours: bool,
     /// A process drops a request that nobody is waiting for.
     pub cancellation: bool,
+    /// A child deducts the round trip, which heartbeats measure, from its timeout.
+    pub round_trip: bool,
+    /// A large payload travels in pieces.
+    pub pieces: bool,
 }
 
 impl Additions {
     /// Turns all additions on, or all off for the spec's algorithm.
     pub fn all(on: bool) -> Self {
-        Self { deadlines: on, heartbeats: on, detours: on, cancellation: on }
+        Self {
+            deadlines: on,
+            heartbeats: on,
+            detours: on,
+            cancellation: on,
+            round_trip: on,
+            pieces: on,
+        }
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use protocol::{NodeId, Outbox, RequestId};
 
-use crate::{Caller, Message, Operation, Overlay, Range, Reason, Report, Role, Task};
+use crate::{Caller, Forwarded, Operation, Overlay, Range, Reason, Report, Role, Task};
 
 /// A request that has not started yet.
 #[derive(Debug)]
@@ -133,7 +133,7 @@ impl Overlay {
             let range = task.part.range();
             active.subrequests.push(Subrequest { peer, id, range, answer: None });
             let hops = [&request.hops[..], &[self.config.me]].concat();
-            out.send(peer, Message::Request { request_id: id, task, hops });
+            self.send_request(peer, Forwarded::new(id, task, hops), out);
         }
     }
 

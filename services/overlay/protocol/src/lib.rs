@@ -13,6 +13,8 @@
 //! - A request never visits a process twice.
 //! - A failed, slow or busy neighbor affects only its own contribution, and is named as missing.
 //!   That neighbor receives requests again as soon as heartbeats work in both directions.
+//! - A slow or long link is not a failure. From 2 Mbit/s and up to a round trip of 200 ms, a large
+//!   request delays a small one by at most a second.
 //!
 //! # Limits
 //!
@@ -47,13 +49,15 @@ use rand::rngs::StdRng;
 
 pub use self::additions::Additions;
 use self::additions::heartbeats::Liveness;
+use self::additions::pieces::Transfers;
+use self::additions::round_trip::RemoteClock;
 use self::leader_queue::{ActiveRequest, NewRequest, Subrequest};
-pub use self::message::Message;
+pub use self::message::{Forwarded, Message};
 pub use self::topology::{ProcessInfo, Role, Topology};
 pub use self::view::{Totals, View};
 pub use self::work::{
-    Detour, Missing, Operation, PAYLOAD_LIMIT, Part, Range, Reason, Report, SubtreeHash, Task,
-    Team, Teams, Visit, WordCount, WorkResult,
+    Detour, MAX_TIMEOUT, Missing, Operation, PAYLOAD_LIMIT, Part, Range, Reason, Report,
+    SubtreeHash, Task, Team, Teams, Visit, WordCount, WorkResult,
 };
 
 /// The configuration of a process.
@@ -133,6 +137,8 @@ enum Caller {
 #[derive(Debug, Default)]
 struct Neighbor {
     liveness: Liveness,
+    clock: RemoteClock,
+    transfers: Transfers,
 }
 
 /// A process of the overlay.
@@ -169,14 +175,16 @@ impl Protocol for Overlay {
         self.now = now;
         match input {
             Input::Start | Input::Timeout(Timer::Heartbeat) => self.check_heartbeats(out),
-            Input::Message(peer, _) | Input::Unreachable(peer)
+            Input::Message(peer, _) | Input::Unreachable(peer) | Input::Transferring(peer)
                 if !self.neighbors.contains_key(&peer) =>
             {
                 self.totals.ignored += 1;
             }
             Input::Message(from, message) => self.receive(from, message, out),
             Input::Unreachable(peer) => self.on_unreachable(peer, out),
-            Input::Transferring(_) | Input::Synced(_) => (),
+            // Heartbeats are waiting behind a message that is making progress.
+            Input::Transferring(peer) => self.hear(peer),
+            Input::Synced(_) => (),
             Input::Timeout(Timer::Expire(id)) => self.expire(id, out),
             Input::Request(Request::Forward(id, task, hops)) => {
                 self.on_request(Caller::Local(id), task, hops, out);
@@ -263,17 +271,36 @@ impl Overlay {
     fn receive(&mut self, from: NodeId, message: Message, out: &mut Outbox<Self>) {
         self.hear(from);
         match message {
-            Message::Request { task, .. } if !task.part.is_in_bounds() => self.totals.ignored += 1,
-            Message::Request { request_id, task, hops } => {
-                self.on_request(Caller::Peer(from, request_id), task, hops, out);
-            }
+            Message::Request(request) if !request.is_in_bounds() => self.totals.ignored += 1,
+            Message::Request(request) => self.on_forwarded(from, request, out),
             Message::Response { request_id, outcome } => {
                 self.on_response(from, request_id, outcome, out);
             }
-            Message::Cancel(id) => self.cancel(Caller::Peer(from, id), out),
-            Message::Heartbeat { two_way } => self.on_heartbeat(from, two_way, out),
+            Message::Cancel(id) => {
+                self.discard_pieces(from, id);
+                self.cancel(Caller::Peer(from, id), out);
+            }
+            Message::Heartbeat { two_way, clock } => {
+                self.read_clock(from, clock);
+                self.on_heartbeat(from, two_way, out);
+                // If all pieces in flight were lost, no acknowledgment will trigger the next one.
+                self.send_pieces(from, out);
+            }
             Message::Leaving => self.on_leaving(from, out),
+            Message::Piece { request_id, offset, bytes } => {
+                self.on_piece(from, (request_id, offset), bytes, out);
+            }
+            Message::PieceReceived { request_id, offset } => {
+                self.on_piece_received(from, (request_id, offset), out);
+            }
         }
+    }
+
+    /// Takes on a neighbor's request, whose payload has arrived.
+    fn accept(&mut self, from: NodeId, request: Forwarded, out: &mut Outbox<Self>) {
+        let Forwarded { id, mut task, hops, echo, .. } = request;
+        self.deduct_round_trip(&mut task, echo);
+        self.on_request(Caller::Peer(from, id), task, hops, out);
     }
 
     /// Passes a request to the algorithm, unless it is a duplicate or has no time left.

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum size of a payload, in bytes.
 pub const PAYLOAD_LIMIT: usize = 8 << 20;
+/// The maximum timeout of a request.
+pub const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How to process a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,13 +135,6 @@ impl Part {
     /// Returns its range in the client's payload.
     pub fn range(&self) -> Range {
         Range { offset: self.offset, length: self.bytes.len() as u64 }
-    }
-
-    /// Whether this part lies within a payload of at most [`PAYLOAD_LIMIT`] bytes. Splitting or
-    /// hashing any other part could overflow its offsets.
-    pub fn is_in_bounds(&self) -> bool {
-        let end = self.offset.saturating_add(self.bytes.len() as u64);
-        end <= self.total && self.total <= PAYLOAD_LIMIT as u64
     }
 
     /// Splits this part into consecutive parts in proportion to the weights. Some may be empty.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use overlay_protocol::{
-    Additions, Config, Event, Message, Notification, Operation, Overlay, Part, ProcessInfo, Report,
-    Request, Role, Task, Team, Teams, Timer, Topology, WordCount,
+    Additions, Config, Event, Forwarded, Message, Notification, Operation, Overlay, Part,
+    ProcessInfo, Report, Request, Role, Task, Team, Teams, Timer, Topology, WordCount,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use rand::SeedableRng;
@@ -47,7 +47,7 @@ fn step(process: &mut Overlay, input: Input<Overlay>) -> Vec<Effect<Overlay>> {
 #[test]
 fn silence_counts_only_while_the_process_runs() {
     let mut leader = process(A, Topology::two_hosts());
-    step(&mut leader, Input::Message(B, Message::Heartbeat { two_way: true }));
+    step(&mut leader, Input::Message(B, Message::Heartbeat { two_way: true, clock: ms(0) }));
     leader.on_resume(ms(60_000));
     for (now, is_down) in [(ms(62_500), false), (ms(63_500), true)] {
         let mut out = Outbox::default();
@@ -60,12 +60,20 @@ fn silence_counts_only_while_the_process_runs() {
 }
 
 #[test]
+fn neighbor_behind_a_long_message_is_not_silent() {
+    let mut leader = process(A, Topology::two_hosts());
+    step(&mut leader, Input::Transferring(E));
+    leader.step(ms(2_500), Input::Timeout(Timer::Heartbeat), &mut Outbox::default());
+    assert_eq!(leader.view().neighbors, [("B".into(), false), ("E".into(), true)]);
+}
+
+#[test]
 fn responses_and_cancellations_from_other_processes_are_ignored() {
     let mut leader = process(A, Topology::two_hosts());
     let request = Request::Forward(RequestId(1), task(Operation::Process), Vec::new());
     let sent = step(&mut leader, Input::Request(request)).into_iter().filter_map(|effect| {
-        let Effect::Send(to, Message::Request { request_id, .. }) = effect else { return None };
-        Some((to, request_id))
+        let Effect::Send(to, Message::Request(request)) = effect else { return None };
+        Some((to, request.id))
     });
     let subrequests: Vec<_> = sent.collect();
     let [(B, b_request), (E, e_request)] = subrequests[..] else { panic!("{subrequests:?}") };
@@ -89,12 +97,9 @@ fn responses_and_cancellations_from_other_processes_are_ignored() {
 #[test]
 fn messages_from_unknown_processes_are_ignored() {
     let mut leader = process(A, Topology::two_hosts());
-    let request = Message::Request {
-        request_id: RequestId(1),
-        task: task(Operation::Process),
-        hops: vec![NodeId(9)],
-    };
-    for message in [request, Message::Heartbeat { two_way: false }] {
+    let request =
+        Message::Request(Forwarded::new(RequestId(1), task(Operation::Process), vec![NodeId(9)]));
+    for message in [request, Message::Heartbeat { two_way: false, clock: ms(0) }] {
         assert!(step(&mut leader, Input::Message(NodeId(9), message)).is_empty());
     }
     assert!(step(&mut leader, Input::Unreachable(NodeId(9))).is_empty());
@@ -106,7 +111,7 @@ fn request_for_the_end_of_an_oversized_payload_is_ignored() {
     let mut leader = process(A, Topology::two_hosts());
     let part = Part { offset: u64::MAX - 1023, total: u64::MAX, bytes: vec![0; 1023].into() };
     let task = Task { part, ..task(Operation::Digest) };
-    let request = Message::Request { request_id: RequestId(1), task, hops: Vec::new() };
+    let request = Message::Request(Forwarded::new(RequestId(1), task, Vec::new()));
     assert!(step(&mut leader, Input::Message(B, request)).is_empty());
     assert_eq!(leader.view().totals.ignored, 1);
 }

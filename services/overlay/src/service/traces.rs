@@ -11,16 +11,19 @@ use super::Service;
 impl TraceRules<Overlay> for Service {
     fn hop(overlay: &Overlay, message: &Message) -> Option<Hop> {
         match message {
-            Message::Request { request_id, .. } => {
-                let owner = overlay.owner(*request_id).map(|owner| owner.0);
-                Some(Hop::request("Request", *request_id).carrying(owner))
+            Message::Request(request) => {
+                let owner = overlay.owner(request.id).map(|owner| owner.0);
+                Some(Hop::request("Request", request.id).carrying(owner))
             }
             Message::Response { request_id, outcome } => {
                 let failure = outcome.as_ref().err().map(|reason| format!("{reason:?}"));
                 Some(Hop::response(*request_id, failure).last())
             }
             Message::Cancel(request_id) => Some(Hop::cancel(*request_id)),
-            Message::Heartbeat { .. } | Message::Leaving => None,
+            Message::Heartbeat { .. }
+            | Message::Leaving
+            | Message::Piece { .. }
+            | Message::PieceReceived { .. } => None,
         }
     }
 

@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use chassis::status::{Parsed, field_error};
 use overlay_protocol::{
-    Detour, Message, Missing, Operation, Part, Range, Reason, Report, Team, Topology, Visit,
-    WordCount,
+    Detour, Forwarded, MAX_TIMEOUT, Message, Missing, Operation, Range, Reason, Report, Task, Team,
+    Topology, Visit, WordCount,
 };
 use proto::ensemble::overlay::v1 as pb;
 use protocol::NodeId;
 
 use crate::work;
 
-/// The maximum timeout of a request.
-pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a report may name each process, on average.
 const MENTIONS_LIMIT: usize = 6;
 
@@ -67,10 +65,10 @@ pub(super) fn micros(time: Duration) -> u64 {
 /// it is invalid.
 pub(crate) fn check(message: &mut Message, topology: &Topology) -> Result<(), &'static str> {
     match message {
-        Message::Request { task, hops, .. } => {
-            task.timeout = task.timeout.min(MAX_TIMEOUT);
-            check_part(task.operation, &task.part)?;
-            check_processes(hops.iter(), topology)
+        Message::Request(request) => {
+            request.task.timeout = request.task.timeout.min(MAX_TIMEOUT);
+            check_part(request)?;
+            check_processes(request.hops.iter(), topology)
         }
         Message::Response { outcome: Ok(Report { visits, missing, detours, .. }), .. } => {
             let visits =
@@ -82,7 +80,9 @@ pub(crate) fn check(message: &mut Message, topology: &Topology) -> Result<(), &'
         Message::Response { outcome: Err(_), .. }
         | Message::Cancel(_)
         | Message::Heartbeat { .. }
-        | Message::Leaving => Ok(()),
+        | Message::Leaving
+        | Message::Piece { .. }
+        | Message::PieceReceived { .. } => Ok(()),
     }
 }
 
@@ -98,11 +98,12 @@ fn check_processes<'a>(
     Ok(())
 }
 
-fn check_part(operation: Operation, part: &Part) -> Result<(), &'static str> {
-    if !part.is_in_bounds() {
+fn check_part(request: &Forwarded) -> Result<(), &'static str> {
+    let Task { operation, ref part, .. } = request.task;
+    if !request.is_in_bounds() {
         return Err("its part is out of bounds");
     }
-    let Range { offset, length } = part.range();
+    let Range { offset, length } = request.range();
     let end = offset + length;
     let chunk = blake3::CHUNK_LEN as u64;
     let is_subtree =
@@ -176,7 +177,7 @@ pub(crate) fn response(
 
 #[cfg(test)]
 mod tests {
-    use overlay_protocol::{Task, Teams};
+    use overlay_protocol::{Part, Teams};
     use protocol::RequestId;
 
     use super::*;
@@ -198,10 +199,10 @@ mod tests {
             let detour = true;
             let task = Task { operation, teams, detour, part, timeout: Duration::MAX };
             let mut message =
-                Message::Request { request_id: RequestId(1), task, hops: vec![NodeId(hop)] };
+                Message::Request(Forwarded::new(RequestId(1), task, vec![NodeId(hop)]));
             let checked = check(&mut message, &Topology::two_hosts());
-            let Message::Request { task, .. } = message else { unreachable!() };
-            assert_eq!(task.timeout, MAX_TIMEOUT);
+            let Message::Request(request) = message else { unreachable!() };
+            assert_eq!(request.task.timeout, MAX_TIMEOUT);
             checked
         };
         assert_eq!(request(Operation::Digest, 1024, 1027, 6), Ok(()));

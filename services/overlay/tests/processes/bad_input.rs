@@ -93,7 +93,7 @@ async fn links_are_accepted_only_from_neighbors() {
     let cluster = Overlay::start(&[]).await;
     let handshake = Handshake {
         system: "overlay".into(),
-        version: 2,
+        version: 3,
         cluster: "A,B,C,D,E,F".into(),
         node: 6,
         name: "F".into(),

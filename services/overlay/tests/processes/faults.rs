@@ -12,7 +12,7 @@ use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
 use proto::ensemble::observe::v1::watch_response::Payload;
 
 use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT, process, process_many};
-use testing::wait::until;
+use testing::wait::{until, until_logged};
 
 const FAST_FAILURE_DETECTION: [(&str, &str); 3] = [
     ("ENSEMBLE_FAULTS", "on"),
@@ -48,6 +48,19 @@ async fn partition_is_reported_and_heals() {
     tokio::time::timeout(TIMEOUT, event).await.expect("an event");
     faults.heal(HealRequest {}).await.unwrap();
     cluster.wait_until_complete().await;
+}
+
+#[tokio::test]
+async fn restarted_process_reports_no_connection_that_works_only_one_way() {
+    let mut cluster = Overlay::start(&FAST_FAILURE_DETECTION).await;
+    let mut faults = FaultServiceClient::new(cluster.channel('A').await);
+    // A hears nothing from E, and its heartbeats say so, as they do after any longer outage.
+    faults.partition(PartitionRequest { peers: vec!["E".into()], direction: 1 }).await.unwrap();
+    cluster.until(|response| !response.detours.is_empty()).await;
+    cluster.run('E');
+    until_logged(&cluster.nodes['E'], "has no connection to A").await;
+    let log = cluster.nodes['E'].log();
+    assert!(!log.contains("connected to A") && !log.contains("lost the connection to A"), "{log}");
 }
 
 #[tokio::test]

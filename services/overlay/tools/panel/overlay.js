@@ -35,6 +35,10 @@ const choices =
   () =>
     values.map((value) => [value, words(value)]);
 
+export const textbook = {
+  about: "Without deadlines or heartbeats, one stalled process blocks the requests that need it.",
+};
+
 export const actions = [
   {
     label: "Forward",
