@@ -1,5 +1,5 @@
-# Runs the steps of .ci/run and the ignored Rust tests side by side for every change, and fault
-# tests on macOS and Windows for every change to main.
+# Runs the steps of .ci/run and the ignored Rust tests side by side for every change, and the demo
+# and fault tests on macOS and Windows for every change to main.
 name: ci
 
 on:
@@ -72,6 +72,7 @@ jobs:
         with: { persist-credentials: false }
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
+      - run: cargo run --release --locked -- demo
       - run: cargo run --release --locked -- test overlay --output reports/overlay
       - run: cargo run --release --locked -- test raft --output reports/raft
       - if: failure()

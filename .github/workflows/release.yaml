@@ -50,6 +50,7 @@ jobs:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with: { name: archives }
       - run: ${{ matrix.unpack }}
+      - run: cd ensemble-*/ && ./ensemble demo
       - run: cd ensemble-*/ && ./ensemble test overlay && ./ensemble test raft
 
   # Each architecture builds on its own machine, because an emulated compiler is too slow.
