@@ -49,6 +49,11 @@ pub struct Process {
 }
 
 impl Process {
+    /// Returns the variable that overrides its port, such as `OVERLAY_A_PORT`.
+    pub fn port_variable(&self) -> String {
+        format!("OVERLAY_{}_PORT", self.id.to_ascii_uppercase().replace('-', "_"))
+    }
+
     pub(crate) fn address(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)
