@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::compose::plan::{MountedPath, Plan, Unit};
 use crate::compose::sizes::Scaling;
+use crate::supervisor::ports::answers;
 use crate::supervisor::state::{ServiceState, State, StateDirectory, has_files};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -115,8 +116,10 @@ async fn wait_until_free(unit: &Unit, address: SocketAddr, started: Instant) -> 
     let port = address.port();
     let mut reported = false;
     loop {
-        let owner = match TcpListener::bind(address) {
-            Ok(_) => return Ok(()),
+        let bound = TcpListener::bind(address).map(drop);
+        let owner = match bound {
+            Ok(()) if answers(address) => PortOwner::Listener(None),
+            Ok(()) => return Ok(()),
             Err(error) if error.kind() == ErrorKind::AddrInUse => PortOwner::of(port),
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 bail!("cannot listen on {address}: {RESERVED_PORTS}{}", remedy(unit, address));
