@@ -16,6 +16,7 @@ fn first_command_shows_a_request_through_both_hosts_and_keeps_running() {
     for expected in ["D on host 1", "F on host 2", "0/200", "10 equal responses", &console] {
         assert!(introduction.contains(expected), "no {expected} in:\n{introduction}");
     }
+    assert!(!introduction.contains(" 0.000 ms"), "{introduction}");
     assert!(introduction.lines().count() <= 40, "{introduction}");
     // In a second terminal, it uses the cluster that is running.
     assert!(sandbox.succeed(&[]).contains("F on host 2"));

@@ -42,15 +42,8 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
 
 fn forward(cluster: &Topology, page: &Page) {
     page.run(RECORD_FLIGHTS, &[]);
-    let count = "overlay forward --operation word-count";
-    let expected = cluster.sandbox.succeed(&[
-        "overlay",
-        "forward",
-        "--operation",
-        "word-count",
-        "one two three",
-    ]);
-    page.command(&format!("{count} 'one two three'"), expected.trim());
+    let count = "overlay forward --operation word-count 'one two three'";
+    page.command(count, "0 lines, 3 words, 13 bytes");
     page.expect_text("#overlay-feed", "one two three");
     // A slow page may draw a message only once, so there are several.
     eventually("requests and responses move", || {

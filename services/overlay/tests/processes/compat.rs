@@ -41,7 +41,7 @@ async fn commands_fall_back_to_the_compat_protocol() {
     let service = OverlayNodeServer::new(LegacyServer);
     server.serve(tonic::transport::Server::builder().add_service(service)).await;
     let shell = Shell::at_endpoint(overlay_tools::SYSTEM.commands, &server.address());
-    assert_eq!(shell.succeed("forward hello").await.text, format!("{COMPLETE}\n"));
+    assert_eq!(shell.succeed("forward hello").await.text.lines().next(), Some(COMPLETE));
     assert_eq!(shell.succeed("status").await.json[0][0]["metrics"]["queued"], 7);
     assert!(shell.succeed("test").await.text.contains("3 steps, 0 failed"));
 

@@ -5,10 +5,15 @@ mod forward;
 mod status;
 mod system_test;
 
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
 use anyhow::ensure;
+use chassis::client::channel::{Connector, connect_tcp, is_loopback};
 use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use overlay::client::{Client, Missing, Operation, Response, Team};
+use tokio::time::timeout;
 
 pub(crate) use self::forward::Output;
 use crate::PANEL;
@@ -75,6 +80,12 @@ fn ensure_nothing_is_missing(response: &Response) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Formats the time that a process has measured. It measures none if it answers a request in the
+/// same step in which it receives it, as a worker does when it only adds its name.
+fn milliseconds(microseconds: u64) -> Option<String> {
+    (microseconds > 0).then(|| format!("{:.3} ms", microseconds as f64 / 1e3))
+}
+
 /// Connects to the process with this name or address, or to the first reachable leader.
 async fn connect(session: &Session, name: Option<&str>) -> Result<Client, Failure> {
     let nodes = match name {
@@ -83,14 +94,56 @@ async fn connect(session: &Session, name: Option<&str>) -> Result<Client, Failur
     };
     let mut failure = Failure::new("no leader is running");
     for node in nodes {
-        match Client::connect(session.connector(), &node.address, session.deadline()).await {
+        match reach(session.connector(), &node.address, session.deadline()).await {
             Ok(client) => return Ok(client),
-            Err(error) if node.id == node.address => failure = error.into(),
-            Err(error) => {
-                failure = Failure::new(format!("{} cannot be reached: {error:#}", node.id))
-                    .remedy("`ensemble ps` shows its state");
-            }
+            Err(error) => failure = error,
+        }
+        if node.id != node.address {
+            failure.reason = format!("{} cannot be reached: {}", node.id, failure.reason);
         }
     }
     Err(failure.unreachable())
+}
+
+/// Connects to an address. The failure says whether the address refused or was silent, because the
+/// first points to a process that is down, and the second to the network or a firewall.
+async fn reach(
+    connector: &Connector,
+    address: &str,
+    deadline: Duration,
+) -> Result<Client, Failure> {
+    let started = Instant::now();
+    let error = match Client::connect(connector, address, deadline).await {
+        Ok(client) => return Ok(client),
+        Err(error) => error,
+    };
+    // The error is only text, which differs between operating systems, so we ask TCP again.
+    let kind = match deadline.checked_sub(started.elapsed()) {
+        Some(left) => match timeout(left, connect_tcp(address)).await {
+            Ok(connected) => connected.err().map(|error| error.kind()),
+            Err(_) => Some(ErrorKind::TimedOut),
+        },
+        None => Some(ErrorKind::TimedOut),
+    };
+    let port = address.rsplit(':').next().unwrap_or_default();
+    let check_network = format!(
+        "check the address, that the overlay runs there, and that the firewall allows TCP port \
+         {port}"
+    );
+    Err(match kind {
+        Some(ErrorKind::ConnectionRefused) => {
+            let place = if is_loopback(address) { "" } else { " on that machine" };
+            Failure::new(format!("{address} refused the connection"))
+                .remedy(format!("`ensemble ps`{place} shows what is running"))
+        }
+        Some(ErrorKind::TimedOut) => {
+            Failure::new(format!("{address} did not answer within {deadline:?}"))
+                .remedy(check_network)
+        }
+        Some(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => {
+            Failure::new(format!("{address} did not answer: there is no route to that machine"))
+                .remedy("check the address, and that both machines are on the network")
+        }
+        Some(_) | None => error.into(),
+    })
 }

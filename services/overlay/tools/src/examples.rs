@@ -29,7 +29,9 @@ pub(crate) static EXAMPLES: Examples = Examples {
         requests: &[Example::new(
             "ensemble overlay forward --operation word-count 'to be or not to be'",
             "the request takes a detour, and all six words are counted",
-            |output| output.starts_with("0 6 18\n") && output.contains("detour"),
+            |output| {
+                output.starts_with("0 lines, 6 words, 18 bytes\n") && output.contains("detour")
+            },
         )
         .eventually()],
     }),

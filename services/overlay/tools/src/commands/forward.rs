@@ -68,11 +68,16 @@ impl Forward {
         // Scripts must not mistake a partial result for a complete one.
         let prefix = if response.complete { "" } else { "incomplete: " };
         let json = json!(Output { response: response.clone(), team: self.team });
-        let result = format!("{prefix}{}", response.result);
-        let text = [vec![result.clone()], path(&response)].concat().join("\n");
-        session.value(result + "\n", text, json).await;
+        let result = format!("{prefix}{}", explain(&response.result, self.operation));
+        let text = [vec![result], path(&response)].concat().join("\n");
+        session.value(format!("{prefix}{}\n", response.result), text, json).await;
         for line in problems(&response) {
             session.progress(line).await;
+        }
+        let is_unreachable = |missing: &Missing| missing.reason == "unreachable";
+        let knows_cluster = self.at.is_none() && session.has_own_processes();
+        if !response.complete && response.missing.iter().any(is_unreachable) && knows_cluster {
+            session.progress("`ensemble overlay status` tries each process's address").await;
         }
         if response.complete { Ok(()) } else { Err(Failure::silent(INCOMPLETE)) }
     }
@@ -90,6 +95,23 @@ impl Forward {
     }
 }
 
+/// Returns a result in the form that people see. Scripts get the bare result.
+fn explain(result: &str, operation: Operation) -> String {
+    let count = |number: &str, unit: &str| {
+        format!("{number} {unit}{}", if number == "1" { "" } else { "s" })
+    };
+    match (operation, &result.split(' ').collect::<Vec<_>>()[..]) {
+        (Operation::WordCount, [lines, words, bytes]) => {
+            [count(lines, "line"), count(words, "word"), count(bytes, "byte")].join(", ")
+        }
+        (Operation::Process, _) if result.contains("-processed") => format!(
+            "{result}\nA process adds \"NAME|\" when it forwards the request, and \
+             \"NAME-processed\" when it is done."
+        ),
+        (Operation::Process | Operation::WordCount | Operation::Digest, _) => result.to_owned(),
+    }
+}
+
 /// Returns a line for each process that took part, indented below the one that called it.
 fn path(response: &Response) -> Vec<String> {
     let describe = |visit: &Visit| {
@@ -99,10 +121,10 @@ fn path(response: &Response) -> Vec<String> {
             queued => format!(", {:.3} ms of it in the queue", *queued as f64 / 1e3),
         };
         format!(
-            "{:indent$}{process} on host {host}, {team} {}: {:.3} ms{queued}{}",
+            "{:indent$}{process} on host {host}, {team} {}: {}{queued}{}",
             "",
             role.replace('_', " "),
-            *total_us as f64 / 1e3,
+            super::milliseconds(*total_us).unwrap_or_else(|| "answered at once".to_owned()),
             bytes(*part),
             indent = 2 * (depth(response, process) + 1),
         )

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use chassis::telemetry::Span;
 use clap::Args;
 use command::{Cell, Color, Failure, Node, Session, Table, Usage};
-use overlay::client::{Client, CompatMetrics, Load};
+use overlay::client::{CompatMetrics, Load};
 use proto::ensemble::overlay::v1::Neighbor;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -65,8 +66,8 @@ async fn states(session: &Session, nodes: &[Node]) -> Vec<State> {
         let deadline = session.deadline();
         requests.spawn(Span::current().scope(async move {
             let pending = async {
-                let client = Client::connect(&connector, &node.address, deadline).await?;
-                client.load(deadline).await
+                let client = super::reach(&connector, &node.address, deadline).await;
+                client.map_err(|failure| anyhow!(failure.reason))?.load(deadline).await
             };
             let metrics = pending.await;
             (node, metrics)
@@ -140,7 +141,9 @@ fn table(states: &[State]) -> String {
                 continue;
             }
             Err(error) => {
-                let error = format!("{error:#}").replace(&format!("{address}: "), "");
+                let error = format!("{error:#}");
+                let error =
+                    error.trim_start_matches(address.as_str()).trim_start_matches([':', ' ']);
                 let state = Cell::painted("unreachable", Color::Red);
                 let mut row = [""; 10].map(Cell::from);
                 row[0] = id.into();
@@ -169,7 +172,7 @@ fn table(states: &[State]) -> String {
             format!("{}/{}", metrics.queued, metrics.queue_limit).into(),
             metrics.completed.into(),
             metrics.rejected.into(),
-            format!("{:.3} ms", metrics.mean_total_us as f64 / 1e3).into(),
+            super::milliseconds(metrics.mean_total_us).unwrap_or_else(|| "-".to_owned()).into(),
             Cell::painted(neighbors, color),
         ]);
     }
