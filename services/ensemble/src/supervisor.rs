@@ -202,6 +202,7 @@ impl Services {
                 started_unix_ms: now(),
                 profiles: Vec::new(),
                 host: supervisor.host,
+                remote: plan.remote.clone(),
                 files: supervisor.files.clone(),
                 client_certs: supervisor.client_certs.clone(),
                 keeps_console: plan.units.iter().all(|unit| unit.role.name == CONSOLE.name),

@@ -141,6 +141,7 @@ impl Project {
             let unit = units.iter().find(|unit| unit.service == *service);
             unit.map_or_else(|| Candidate::named(service), Candidate::planned)
         });
-        Candidates { services: services.collect(), connector: Connector::new(None) }
+        let connector = Connector::new(None);
+        Candidates { services: services.collect(), remote: Vec::new(), connector }
     }
 }

@@ -1,9 +1,10 @@
-//! Resolves the targets `SERVICE`, `SYSTEM`, `SYSTEM:all`, `SYSTEM:leader` and `all` to services.
+//! Resolves the targets `SERVICE`, `ID`, `SYSTEM`, `SYSTEM:all`, `SYSTEM:leader` and `all` to
+//! services.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Error, Result, anyhow, bail, ensure};
 use chassis::Tls;
 use chassis::client::channel::Connector;
 use command::{is_of_system, watch};
@@ -11,7 +12,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::compose::plan::Unit;
+use crate::compose::plan::{RemoteService, Unit};
 use crate::compose::roles::{system_of, systems};
 use crate::supervisor::state::{ServiceState, State};
 use crate::terminal::suggest::suggestion;
@@ -28,28 +29,37 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Candidate {
     pub(crate) service: String,
     role: String,
+    /// The name within its system, such as `A`.
+    id: Option<String>,
     address: Option<String>,
 }
 
 impl Candidate {
     /// A service known only by its name, which starts with its system's name as a role name does.
     pub(crate) fn named(service: &str) -> Self {
-        Self { service: service.to_owned(), role: service.to_owned(), address: None }
+        Self { service: service.to_owned(), role: service.to_owned(), id: None, address: None }
     }
 
-    pub(crate) fn running(ServiceState { service, role, address, .. }: &ServiceState) -> Self {
-        Self { service: service.clone(), role: role.clone(), address: Some(address.to_string()) }
-    }
-
-    pub(crate) fn planned(Unit { service, role, address, .. }: &Unit) -> Self {
+    pub(crate) fn running(ServiceState { service, role, id, address, .. }: &ServiceState) -> Self {
         let address = Some(address.to_string());
-        Self { service: service.clone(), role: role.name.to_owned(), address }
+        Self { service: service.clone(), role: role.clone(), id: id.clone(), address }
+    }
+
+    pub(crate) fn planned(unit: &Unit) -> Self {
+        Self {
+            service: unit.service.clone(),
+            role: unit.role.name.to_owned(),
+            id: unit.id().map(str::to_owned),
+            address: Some(unit.address.to_string()),
+        }
     }
 }
 
 /// The services among which targets are resolved.
 pub(crate) struct Candidates {
     pub(crate) services: Vec<Candidate>,
+    /// The services of the other hosts, which cannot be targets here.
+    pub(crate) remote: Vec<RemoteService>,
     pub(crate) connector: Connector,
 }
 
@@ -60,6 +70,7 @@ impl Candidates {
         let services = state.into_iter().flat_map(|state| &state.services);
         Ok(Self {
             services: services.map(Candidate::running).collect(),
+            remote: state.map(|state| state.remote.clone()).unwrap_or_default(),
             connector: Connector::new(certs.map(Tls::read).transpose()?),
         })
     }
@@ -72,6 +83,9 @@ impl Candidates {
             match target.split_once(':').unwrap_or((target, "all")) {
                 _ if self.names().any(|name| name == target) => _ = names.insert(target.clone()),
                 _ if target == ALL => names.extend(self.names().map(str::to_owned)),
+                (name, _) if name == target && systems().all(|system| system != name) => {
+                    names.insert(self.with_id(name)?.to_owned());
+                }
                 (system, "all") => {
                     names.extend(self.members(system)?.map(|member| member.service.clone()))
                 }
@@ -88,11 +102,35 @@ impl Candidates {
         self.services.iter().map(|candidate| candidate.service.as_str())
     }
 
+    /// Returns the service of the process with this id. A number is not accepted, because it is
+    /// more likely the value of a forgotten option, as in `ensemble kill raft-1 3`.
+    fn with_id(&self, id: &str) -> Result<&str> {
+        if id.parse::<u64>().is_ok() {
+            return Err(self.unknown(id));
+        }
+        let found = self.services.iter().filter(|candidate| candidate.id.as_deref() == Some(id));
+        let found: Vec<_> = found.map(|candidate| candidate.service.as_str()).collect();
+        match found[..] {
+            [] => Err(self.unknown(id)),
+            [only] => Ok(only),
+            _ => bail!("several services have the id {id}; use one of {}", found.join(", ")),
+        }
+    }
+
+    /// Returns the error for a name that matches nothing on this machine.
+    fn unknown(&self, name: &str) -> Error {
+        if let Some(remote) = self.remote.iter().find(|it| it.service == name || it.id == name) {
+            let host = remote.address.ip();
+            return anyhow!("{name} runs on another machine; run this command on {host}");
+        }
+        let mut known: BTreeSet<_> = self.names().collect();
+        known.extend(self.services.iter().filter_map(|candidate| system_of(&candidate.role)));
+        anyhow!("unknown service or system '{name}'{}", suggestion(name, known))
+    }
+
     fn members<'a>(&'a self, system: &'a str) -> Result<impl Iterator<Item = &'a Candidate>> {
         if systems().all(|known| known != system) {
-            let mut known: BTreeSet<_> = self.names().collect();
-            known.extend(self.services.iter().filter_map(|candidate| system_of(&candidate.role)));
-            bail!("unknown service or system '{system}'{}", suggestion(system, known));
+            return Err(self.unknown(system));
         }
         let members = self.services.iter().filter(move |member| is_of_system(&member.role, system));
         ensure!(
@@ -153,11 +191,18 @@ mod tests {
     #[tokio::test]
     async fn targets_name_services_systems_and_leaders() {
         let services = ["broker", "broker-gcd", "chord-1", "chord-7", "task-master", "task-worker"];
-        let services = services.map(Candidate::named).into();
-        let candidates = Candidates { services, connector: Connector::new(None) };
+        let ids = ["twin", "twin", "1", "7", "M", "W"];
+        let candidate = |(service, id): (_, &str)| Candidate {
+            id: Some(id.into()),
+            ..Candidate::named(service)
+        };
+        let services = services.into_iter().zip(ids).map(candidate).collect();
+        let candidates = Candidates { services, remote: vec![], connector: Connector::new(None) };
         for (targets, expected) in [
             ("chord chord-1", "chord-1 chord-7"),
             ("broker", "broker"),
+            ("W M", "task-master task-worker"),
+            ("twin", "several services have the id twin; use one of broker, broker-gcd"),
             ("all", "broker broker-gcd chord-1 chord-7 task-master task-worker"),
             ("broker:all", "broker broker-gcd"),
             ("tasks:leader", "task-master"),
@@ -172,6 +217,7 @@ mod tests {
                 expected
             );
         }
+        candidates.resolve(&["7".to_owned()]).await.expect_err("a number is not a target");
     }
 
     #[test]

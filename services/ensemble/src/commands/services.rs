@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// A service from `ensemble ps`, a system, or SYSTEM:leader
+    /// A service from `ensemble ps`, a name such as A, a system, or SYSTEM:leader
     ///
     /// If a service has the same name as its system, use SYSTEM:all for the whole system.
     #[arg(value_name = "TARGET", required = true)]

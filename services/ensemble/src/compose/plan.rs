@@ -22,6 +22,8 @@ pub(crate) struct Plan {
     pub(crate) profiles: Vec<String>,
     /// In order of their dependencies.
     pub(crate) units: Vec<Unit>,
+    /// With `--host`, the services of the other hosts, whether they are selected or not.
+    pub(crate) remote: Vec<RemoteService>,
     /// Services that only Docker can run because they are not roles.
     pub(crate) skipped: Vec<String>,
     /// How each system in the topology changes its size, whether it is selected or not.
@@ -33,6 +35,16 @@ impl Plan {
     pub(crate) fn services(&self) -> Vec<String> {
         self.units.iter().map(|unit| unit.service.clone()).collect()
     }
+}
+
+/// A service on another machine. Commands can send it requests, but cannot start or stop it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RemoteService {
+    pub(crate) service: String,
+    pub(crate) role: String,
+    /// The name within its system, such as `A`, or else the service's name.
+    pub(crate) id: String,
+    pub(crate) address: SocketAddr,
 }
 
 /// A service that runs as a child process.

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use chassis::Environment;
 use chassis::client::channel::is_loopback;
+use command::Node;
 use serde_json::Value;
 
 use crate::compose::document::Loader;
 use crate::compose::embedded;
 use crate::compose::file::{Compose, PublishedPort, Service};
-use crate::compose::plan::{MountedPath, Plan, Port, PortChoice, Ports, Unit};
+use crate::compose::plan::{MountedPath, Plan, Port, PortChoice, Ports, RemoteService, Unit};
 use crate::compose::roles;
 use crate::compose::settings::UserSettings;
 use crate::compose::sizes::{self, Scaling, Sizes};
@@ -297,7 +298,24 @@ impl Topology {
             let unit = self.unit(name, role, selection, &order, used_ports(service, &published));
             units.push(unit.with_context(|| format!("{}: service {name}", self.file))?);
         }
-        Ok(Plan { profiles, units, skipped, scalings: self.scalings().clone() })
+        let remote = host.map(|host| self.remote_services(&host, selection)).transpose()?;
+        let remote = remote.unwrap_or_default();
+        Ok(Plan { profiles, units, remote, skipped, scalings: self.scalings().clone() })
+    }
+
+    /// Returns the services of all hosts but this one.
+    fn remote_services(&self, host: &str, selection: &Selection) -> Result<Vec<RemoteService>> {
+        let mut remote = Vec::new();
+        for (name, service) in &self.services {
+            let is_remote = service.network_of().is_some_and(|other| other != host);
+            let Some(role) = service.role().filter(|_| is_remote) else { continue };
+            let unit = self.unit(name, role, selection, &[], Ports::new());
+            let unit = unit.with_context(|| format!("{}: service {name}", self.file))?;
+            let Node { id, service, .. } = unit.node();
+            let role = role.to_owned();
+            remote.push(RemoteService { service, role, id, address: unit.address });
+        }
+        Ok(remote)
     }
 
     /// Whether a service runs on this host. Services without a host belong to every host that runs

@@ -18,6 +18,7 @@ use chassis::trust::{create_directory, reserve_directory};
 use command::{Node, has_role};
 use serde::{Deserialize, Serialize};
 
+use crate::compose::plan::RemoteService;
 use crate::compose::roles::system_of;
 use crate::compose::sizes::{Scaling, Size};
 use crate::supervisor::build::Build;
@@ -53,7 +54,10 @@ pub(crate) struct State {
     pub(crate) started_unix_ms: u64,
     pub(crate) profiles: Vec<String>,
     pub(crate) host: Option<u32>,
-    /// The `--file` and `--env-file` of the first `ensemble up`, which later commands use too.
+    /// With `--host`, the services of the other hosts.
+    #[serde(default)]
+    pub(crate) remote: Vec<RemoteService>,
+    /// The files of the first `ensemble up`, which later commands use too.
     pub(crate) files: Files,
     /// The client certificates for connections to the services.
     pub(crate) client_certs: Option<PathBuf>,
@@ -152,6 +156,19 @@ impl State {
             address: service.address.to_string(),
         };
         let mut all: Vec<_> = self.services.iter().filter(is_node).map(node).collect();
+        all.sort();
+        all
+    }
+
+    /// Like [`Self::nodes`], but includes the services of the other hosts.
+    pub(crate) fn nodes_on_all_hosts(&self, role: &str) -> Vec<Node> {
+        let remote = self.remote.iter().filter(|remote| has_role(&remote.role, role));
+        let mut all = self.nodes(role);
+        all.extend(remote.map(|RemoteService { service, id, address, .. }| Node {
+            id: id.clone(),
+            service: service.clone(),
+            address: address.to_string(),
+        }));
         all.sort();
         all
     }
@@ -557,6 +574,7 @@ mod tests {
             started_unix_ms: 1,
             profiles: vec!["p".to_owned()],
             host: None,
+            remote: Vec::new(),
             files: Files::default(),
             client_certs: None,
             services: vec![

@@ -193,7 +193,8 @@ impl Frontend for Terminal {
         let now = now.map(|directory| directory.running().ok().flatten());
         let state = now.as_ref().unwrap_or(&self.state);
         let in_containers = self.containers.iter().filter(|unit| has_role(unit.role.name, role));
-        let mut nodes = state.as_ref().map(|state| state.nodes(role)).unwrap_or_default();
+        let mut nodes =
+            state.as_ref().map(|state| state.nodes_on_all_hosts(role)).unwrap_or_default();
         if nodes.is_empty() {
             nodes = in_containers.map(Unit::node).collect();
             nodes.sort();
