@@ -12,7 +12,7 @@ use fault_test::Workload;
 use fuzzing::FuzzTarget;
 use simulator::Simulation;
 use system::membership::Membership;
-use system::{ClientVariables, Textbook, Warnings};
+use system::{ClientVariables, ConfigFile, Textbook, Warnings};
 
 /// Returns the simulations of the systems that have one and of the classics, in course order.
 pub fn simulations() -> impl Iterator<Item = &'static Simulation> {
@@ -48,6 +48,11 @@ pub fn leaders() -> impl Iterator<Item = &'static Leader> {
 /// Returns the name of each system that has its own `compose.yaml`, with the text of that file.
 pub fn topologies() -> impl Iterator<Item = (&'static str, &'static str)> {
     TOPOLOGIES.iter().filter_map(|(system, text)| Some((*system, (*text)?)))
+}
+
+/// Returns the name of each system that accepts `--config`, with the format of its file.
+pub fn config_files() -> impl Iterator<Item = (&'static str, &'static ConfigFile)> {
+    CONFIG_FILES.iter().filter_map(|(system, format)| Some((*system, format.as_ref()?)))
 }
 
 /// Returns the warning functions of the systems that define one.
@@ -89,6 +94,8 @@ macro_rules! systems {
         static LEADERS: &[Option<Leader>] = &[$(#[cfg(feature = $feature)] $system.leader,)*];
         static TOPOLOGIES: &[(&str, Option<&str>)] =
             &[$(#[cfg(feature = $feature)] ($feature, $system.topology),)*];
+        static CONFIG_FILES: &[(&str, Option<ConfigFile>)] =
+            &[$(#[cfg(feature = $feature)] ($feature, $system.config_file),)*];
         static WARNINGS: &[Option<Warnings>] = &[$(#[cfg(feature = $feature)] $system.warnings,)*];
         static CLIENT_VARIABLES: &[Option<ClientVariables>] =
             &[$(#[cfg(feature = $feature)] $system.client_variables,)*];

@@ -3,12 +3,15 @@
 use std::fs;
 use std::path::{Path, PathBuf, absolute};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use chassis::Environment;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use command::is_of_system;
 
+use crate::cluster::targets::ALL;
 use crate::compose::dotenv;
+use crate::compose::embedded::DEFAULT_SYSTEM;
 use crate::compose::topology::Topology;
 use crate::supervisor::state::{self, Files, StateDirectory};
 use crate::terminal::palette::Palette;
@@ -47,6 +50,7 @@ impl Context {
         let mut files = Files {
             compose: options.compose_file.map(absolute).transpose().context("--file")?,
             variables: options.env_file.map(absolute).transpose().context("--env-file")?,
+            config: None,
         };
         if let Some(file) = &files.variables {
             read_variables(file, &mut environment)?;
@@ -54,7 +58,10 @@ impl Context {
         // Errors are ignored here, because the commands that need the cluster report them later.
         let running = || StateDirectory::of_user(&environment).ok()?.running().ok()?;
         if let Some(state) = is_for_cluster.then(running).flatten() {
-            files.compose = files.compose.or(state.files.compose);
+            if files.compose.is_none() {
+                files.compose = state.files.compose;
+                files.config = state.files.config;
+            }
             // A file that has been deleted since must not prevent `down`.
             if let (None, Some(file)) = (&files.variables, &state.files.variables)
                 && let Err(error) = read_variables(file, &mut environment)
@@ -63,6 +70,27 @@ impl Context {
             }
         }
         Ok(Self { files, palette: Palette::of_stdout(&environment), environment })
+    }
+
+    /// Returns a context in which `file`, if there is one, lists the processes of a system among
+    /// `names`. No names stand for the default system.
+    pub(crate) fn with_config(&self, file: Option<&Path>, names: &[String]) -> Result<Self> {
+        let mut context = self.clone();
+        let Some(file) = file else { return Ok(context) };
+        ensure!(
+            self.files.compose.is_none(),
+            "--config cannot change the topology of --file; use only one of them"
+        );
+        let systems: Vec<_> = catalog::config_files().map(|(system, _)| system).collect();
+        let is_selected = |system: &&&str| {
+            let selects = |name: &String| name == ALL || is_of_system(name, system);
+            names.iter().any(selects) || (names.is_empty() && **system == DEFAULT_SYSTEM)
+        };
+        let system = systems.iter().find(is_selected).with_context(|| {
+            format!("--config applies only to {}; name it, or remove --config", systems.join(", "))
+        })?;
+        context.files.config = Some(((*system).to_owned(), absolute(file).context("--config")?));
+        Ok(context)
     }
 
     pub(crate) fn directory(&self) -> Result<StateDirectory> {
@@ -74,7 +102,12 @@ impl Context {
         // Without a directory, the topology can still be printed.
         let directory =
             self.directory().map(|directory| directory.path().to_owned()).unwrap_or_default();
-        Topology::load(self.files.compose.as_deref(), &directory, &self.environment)
+        let topology =
+            Topology::load(self.files.compose.as_deref(), &directory, &self.environment)?;
+        let Some((system, file)) = &self.files.config else { return Ok(topology) };
+        let format = catalog::config_files().find(|(name, _)| name == system);
+        let (_, format) = format.with_context(|| format!("this build leaves out {system}"))?;
+        topology.with_config(format, file)
     }
 
     /// Returns an environment that makes another `ensemble` process use the same cluster.

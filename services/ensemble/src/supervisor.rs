@@ -429,8 +429,9 @@ impl Services {
 
     fn check_settings(&self, settings: &[Setting]) -> Result<()> {
         let differs = |Setting { service, name, value }: &&Setting| {
-            self.by_name.get(service).and_then(|known| known.unit.environment.get(name))
-                != Some(value)
+            let actual = self.by_name.get(service).and_then(|it| it.unit.environment.get(name));
+            // An empty variable counts as unset.
+            actual.map_or("", String::as_str) != value
         };
         let different: Vec<_> = settings.iter().filter(differs).collect();
         let Some(Setting { service, name, .. }) = different.first() else { return Ok(()) };

@@ -84,6 +84,14 @@ impl Config {
         parsed.and_then(|text| Self::parse(&text)).with_context(|| path.display().to_string())
     }
 
+    /// Reads the value of `OVERLAY_CONFIG`, which is either a path or the file's content.
+    pub(crate) fn of_setting(value: Option<&str>) -> anyhow::Result<Self> {
+        match value {
+            Some(text) if text.starts_with('{') => Self::parse(text),
+            path => Self::read(path.map(Path::new)),
+        }
+    }
+
     /// Reads the text of a configuration file.
     ///
     /// # Errors

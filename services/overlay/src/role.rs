@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,8 +23,8 @@ const VERSION: u32 = 3;
 chassis::settings! {
     /// The settings of a process of the overlay.
     pub(crate) struct Settings from "OVERLAY_" {
-        /// The JSON file that describes the processes. The default has processes A to F on two
-        /// hosts.
+        /// The JSON file that describes the processes, or the JSON itself. The default has
+        /// processes A to F on two hosts.
         config: Option<String> = "",
         /// This process's id in that file, such as `A`.
         id: String = "",
@@ -88,8 +87,7 @@ const fn role(
 }
 
 fn config(settings: &Settings) -> anyhow::Result<Config> {
-    let path = settings.config.as_deref().map(Path::new);
-    let mut config = Config::read(path).context("OVERLAY_CONFIG")?;
+    let mut config = Config::of_setting(settings.config.as_deref()).context("OVERLAY_CONFIG")?;
     if let Some(addresses) = &settings.addresses {
         config.relocate(addresses).context("OVERLAY_ADDRESSES")?;
     }

@@ -107,7 +107,7 @@ pub(crate) fn prepare(
     if home.exists() {
         fs::remove_dir_all(home).with_context(|| format!("cannot empty {shown}"))?;
     }
-    let files = Files { compose: None, ..context.files.clone() };
+    let files = Files { compose: None, config: None, ..context.files.clone() };
     Ok(Context { files, environment, palette: context.palette })
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -21,7 +22,8 @@ const HEADER: &str = "\
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   ensemble config raft --nodes 7 > raft-7.yaml
-  docker compose --file raft-7.yaml up --build")]
+  docker compose --file raft-7.yaml up --build
+  ensemble config overlay --config my_hosts.json > my-overlay.yaml")]
 pub(crate) struct Arguments {
     /// Systems from `ensemble list`, or other Compose profiles
     #[arg(value_name = "SYSTEM", required = true)]
@@ -29,10 +31,14 @@ pub(crate) struct Arguments {
     /// The number of nodes or workers in each system [default: its standard size]
     #[arg(long, value_name = "NUMBER")]
     nodes: Option<u32>,
+    /// Take the overlay's processes from this file, in the format of two_hosts_config.json
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
 }
 
-pub(crate) fn run(Arguments { systems, nodes }: &Arguments, context: &Context) -> Result<ExitCode> {
-    let topology = context.topology()?;
+pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
+    let Arguments { systems, nodes, config } = arguments;
+    let topology = context.with_config(config.as_deref(), systems)?.topology()?;
     let mut sizes = Sizes::new();
     for system in systems.iter().filter(|_| nodes.is_some()) {
         sizes.insert(system.clone(), topology.size(system, *nodes)?);

@@ -4,10 +4,11 @@ pub(super) mod add;
 mod detach;
 pub(super) mod temporary;
 
+use std::net::Ipv4Addr;
 use std::path::{PathBuf, absolute};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use tokio::time::Instant;
 
 use self::temporary::Temporary;
@@ -18,7 +19,7 @@ use crate::cluster::{certificates, sizes, textbook};
 use crate::compose::plan::Ports;
 use crate::compose::roles::systems;
 use crate::compose::settings::Conflict;
-use crate::compose::topology::{Selection, Topology};
+use crate::compose::topology::{Selection, Topology, host_variable};
 use crate::context::Context;
 use crate::supervisor::child::Launcher;
 use crate::supervisor::ports::Claims;
@@ -53,7 +54,8 @@ use crate::supervisor::{Supervisor, forward, stop_signals};
   OVERLAY_A_PORT=40051 ensemble up        on a different port
   GOSSIP_K=2 ensemble up gossip           with a custom setting
   ensemble certs && ensemble up --tls     with mutual TLS
-  HOST_1=10.0.0.1 HOST_2=10.0.0.2 ensemble up --host 1
+  ensemble up overlay --config my.json    with the processes that this file lists
+  ensemble up --host 1 --addresses 10.0.0.1 10.0.0.2
                                           only host 1's processes; use --host 2 on the other")]
 pub(crate) struct Arguments {
     /// Systems from `ensemble list`, `all`, profiles, or services [default: $COMPOSE_PROFILES]
@@ -69,9 +71,16 @@ pub(crate) struct Arguments {
     /// Start without data, and delete the cluster and its logs when it stops (requires --name)
     #[arg(long = "rm", conflicts_with = "tls")]
     pub(crate) is_temporary: bool,
-    /// Run only this host's processes, at the address given by HOST_1, HOST_2, …
+    /// Take the overlay's processes from this file, in the format of two_hosts_config.json
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Run only this host's processes, because the other hosts are other machines
     #[arg(long, value_name = "NUMBER")]
     pub(crate) host: Option<u32>,
+    /// The addresses of host 1, host 2 and so on, in the same order on every machine [default:
+    /// $HOST_1 $HOST_2 …, or else those in the overlay's configuration file]
+    #[arg(long, value_name = "IP", num_args = 1.., value_delimiter = ',', requires = "host")]
+    pub(crate) addresses: Vec<Ipv4Addr>,
     /// Run in the background, and return once all services are healthy
     #[arg(long, short)]
     pub(crate) detach: bool,
@@ -94,11 +103,12 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
     let started = Instant::now();
-    // The option is only for these systems, not for those that the console starts later.
+    let context = with_config_and_addresses(&arguments, context)?;
+    // --textbook is only for these systems, not for those that the console starts later.
     let for_commands = context.environment_for_commands();
-    let context = &textbook::select(context, arguments.textbook);
+    let context = &textbook::select(&context, arguments.textbook);
     let directory = context.directory()?;
-    let topology = context.topology()?;
+    let topology = topology(&arguments, context)?;
     let certs = match &arguments.certs {
         Some(certs) => Some(absolute(certs).context("--certs")?),
         None => arguments.tls.then(|| directory.certs()),
@@ -159,6 +169,26 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         started,
     };
     supervisor.run(forward(stop_signals()?)).await
+}
+
+fn with_config_and_addresses(arguments: &Arguments, context: &Context) -> Result<Context> {
+    let mut context = context.with_config(arguments.config.as_deref(), &arguments.names)?;
+    for (number, address) in (1..).zip(&arguments.addresses) {
+        context.environment.set(&host_variable(number), address.to_string());
+    }
+    Ok(context)
+}
+
+/// Returns the topology. With `--host`, its hosts have the addresses of real machines.
+fn topology(arguments: &Arguments, context: &Context) -> Result<Topology> {
+    let topology = context.topology()?;
+    let hosts = topology.host_numbers().len();
+    let given = arguments.addresses.len();
+    ensure!(
+        given == 0 || given == hosts,
+        "--addresses needs one address for each of the {hosts} hosts, but has {given}"
+    );
+    if arguments.host.is_some() { topology.with_real_hosts() } else { Ok(topology) }
 }
 
 /// Replaces `all` with the topology's systems. Compose's `*` would also select the profiles that

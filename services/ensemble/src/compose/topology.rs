@@ -11,6 +11,7 @@ use chassis::Environment;
 use chassis::client::channel::is_loopback;
 use command::Node;
 use serde_json::Value;
+use system::ConfigFile;
 
 use crate::compose::document::Loader;
 use crate::compose::embedded;
@@ -61,6 +62,8 @@ pub(crate) struct Topology {
     volumes: PathBuf,
     /// The user's variables.
     caller: Environment,
+    /// The addresses of hosts 1, 2 and so on in the `--config` file, if there is one.
+    configured_hosts: Vec<String>,
     /// With the variables filled in.
     services: BTreeMap<String, Service>,
 }
@@ -106,6 +109,7 @@ impl Topology {
             directory: PathBuf::from("."),
             volumes: cluster.join("volumes"),
             caller: caller.clone(),
+            configured_hosts: Vec::new(),
             services: BTreeMap::new(),
         };
         topology.interpolated()
@@ -128,6 +132,29 @@ impl Topology {
         let document = self.document(&sizes)?;
         let compose = Compose::of_document(&document).with_context(|| self.file.clone())?;
         Self { compose, document: Arc::new(document), ..self.clone() }.interpolated()
+    }
+
+    /// Returns the topology with the processes that a system's own configuration file lists.
+    pub(crate) fn with_config(self, format: &ConfigFile, path: &Path) -> Result<Self> {
+        let file = path.display().to_string();
+        let text = fs::read_to_string(path).with_context(|| format!("cannot read {file}"))?;
+        let mut document = Value::clone(&self.document);
+        let configured_hosts =
+            (format.apply)(&text, &mut document).with_context(|| file.clone())?;
+        let compose = Compose::of_document(&document).with_context(|| file.clone())?;
+        let document = Arc::new(document);
+        Self { file, compose, document, configured_hosts, ..self }.interpolated()
+    }
+
+    /// Returns the topology for `--host`. The hosts are then real machines, and have the addresses
+    /// in the `--config` file unless the user has set others.
+    pub(crate) fn with_real_hosts(mut self) -> Result<Self> {
+        for (number, address) in (1..).zip(&self.configured_hosts) {
+            if self.caller.get(&host_variable(number)).is_none() {
+                self.caller.set(&host_variable(number), address.clone());
+            }
+        }
+        self.interpolated()
     }
 
     /// Returns the topology with these ports.
@@ -390,9 +417,12 @@ impl Topology {
         if self.services.contains_key(&name) {
             return Ok(name);
         }
-        let hosts: Vec<_> =
-            self.services.keys().filter_map(|name| name.strip_prefix("host-")).collect();
-        bail!("{} has no service {name}; its hosts are {}", self.file, hosts.join(", "))
+        let hosts = self.host_numbers().join(", ");
+        bail!("{} has no service {name}; its hosts are {hosts}", self.file)
+    }
+
+    pub(crate) fn host_numbers(&self) -> Vec<&str> {
+        self.services.keys().filter_map(|name| name.strip_prefix("host-")).collect()
     }
 
     pub(crate) fn host_address(&self, number: u32) -> Result<&str> {
@@ -556,6 +586,11 @@ impl Topology {
         }
         hosts
     }
+}
+
+/// Returns the variable that holds a host's address.
+pub(crate) fn host_variable(number: u32) -> String {
+    format!("HOST_{number}")
 }
 
 /// Returns those of the published ports that the settings of a service contain.

@@ -76,8 +76,11 @@ impl Claims {
         for (group, mut ports) in groups {
             let mut taken: BTreeSet<_> =
                 present.values().chain(assignment.ports.values()).map(|port| port.number).collect();
+            // Two hosts may use the same port, but not while both are on loopback.
+            let mut seen = BTreeSet::new();
             let is_unavailable = |(_, port): &(&String, &Port)| {
                 port.choice == PortChoice::Other
+                    || !seen.insert(port.number)
                     || taken.contains(&port.number)
                     || !self.claim_if_free(port.number, port.is_udp)
             };

@@ -160,16 +160,15 @@ fn remedy(unit: &Unit, address: SocketAddr) -> String {
 
 /// Checks that the address of a host belongs to this machine.
 pub(crate) fn host(number: u32, address: &str) -> Result<()> {
-    let variable = format!("HOST_{number}");
-    let parsed: IpAddr = address
-        .parse()
-        .with_context(|| format!("host {number}: `{address}` is not an IP address"))?;
+    let parsed: IpAddr = address.parse().with_context(|| {
+        format!("host {number}: `{address}` is not an IP address; pass one with --addresses")
+    })?;
     match UdpSocket::bind((parsed, 0)) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => bail!(
-            "host {number} has the address {address}, which does not belong to this machine; set \
-             {variable} to one of this machine's addresses, using the same value on every machine \
-             (`{variable}=… ensemble up --host {number}`), or add the address with `{}`",
+            "host {number} has the address {address}, which does not belong to this machine; pass \
+             the addresses of all hosts with --addresses, in the same order on every machine, or \
+             add this address with `{}`",
             add_address_command(address)
         ),
         Err(error) => Err(error).with_context(|| format!("host {number}: address {address}")),
@@ -181,10 +180,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn foreign_host_address_is_rejected_with_its_variable() {
+    fn foreign_host_address_is_rejected_with_the_option() {
         host(1, "127.0.0.1").expect("loopback is here");
         let error = host(2, "192.0.2.1").expect_err("an address of another machine").to_string();
-        assert!(error.contains("set HOST_2 to one of this machine's addresses"), "{error}");
+        assert!(error.contains("the addresses of all hosts with --addresses"), "{error}");
         let error = host(2, "here").expect_err("no address");
         assert!(error.to_string().contains("`here` is not an IP address"), "{error}");
     }

@@ -75,6 +75,8 @@ pub(crate) struct State {
 pub(crate) struct Files {
     pub(crate) compose: Option<PathBuf>,
     pub(crate) variables: Option<PathBuf>,
+    /// A system's name and its `--config` file.
+    pub(crate) config: Option<(String, PathBuf)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

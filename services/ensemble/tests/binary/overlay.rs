@@ -3,9 +3,10 @@
 use std::fs;
 
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
+use testing::process::free_port;
 
-use crate::sandbox::{Sandbox, eventually, send, words};
+use crate::sandbox::{SERVICES, Sandbox, eventually, send, words};
 
 const COMPLETE: &str = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed\n";
 
@@ -154,4 +155,60 @@ fn configuration_files_are_checked_and_drawn() {
     sandbox.write("truncated.json", "{\"processes\": {");
     let expected = "truncated.json: EOF while parsing an object at line 1 column 15";
     sandbox.fail_with(&["overlay", "lint", "truncated.json"], 1, expected);
+}
+
+/// The built-in configuration with a seventh process: G, a green worker on a third host.
+fn with_seventh_process(port: u16) -> Value {
+    let text = include_str!("../../../overlay/two_hosts_config.json");
+    let mut config: Value = serde_json::from_str(text).expect("JSON");
+    config["processes"]["B"]["neighbors"] = json!(["A", "C", "D", "G"]);
+    config["processes"]["G"] = json!({
+        "id": "G", "role": "worker", "team": "green", "host": "third.example", "port": port,
+        "neighbors": ["B"],
+    });
+    config
+}
+
+#[test]
+fn added_process_runs_without_a_rebuild() {
+    let mut sandbox = Sandbox::new();
+    let mut config = with_seventh_process(free_port());
+    sandbox.write("seven.json", &config.to_string());
+    sandbox.up(&["overlay", "--config", "seven.json"]);
+    let has_g = || {
+        let output = sandbox.run(&["overlay", "forward", "--json", "hello"]);
+        let response: Value = serde_json::from_slice(&output.stdout).ok()?;
+        let visits = response["visits"].as_array()?;
+        visits.iter().find(|visit| visit["process"] == "G").map(|visit| visit["host"].clone())
+    };
+    assert_eq!(eventually("G takes part", has_g), 3);
+    // Later commands remember the file.
+    assert!(sandbox.succeed(&["stop", "G"]).starts_with("overlay-g: stopped"));
+    sandbox.succeed(&["up", "overlay", "--detach"]);
+    eventually("G takes part again", has_g);
+
+    config["processes"]["B"]["neighbors"] = json!(["A", "G", "C", "D"]);
+    sandbox.write("seven.json", &config.to_string());
+    let up = words("up overlay --config seven.json --detach");
+    sandbox.fail_with(&up, 1, "is running with a different value for OVERLAY_CONFIG");
+    config["processes"]["G"]["team"] = json!("pink");
+    sandbox.write("seven.json", &config.to_string());
+    sandbox.fail_with(&up, 1, "seven.json: G: it would get no work");
+    sandbox.fail_with(&words("up raft --config seven.json"), 1, "applies only to overlay");
+}
+
+#[test]
+fn built_in_configuration_gives_the_built_in_compose_file() {
+    let sandbox = Sandbox::new();
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../overlay/two_hosts_config.json");
+    let services = |arguments: &[&str]| {
+        let printed: Value = serde_saphyr::from_str(&sandbox.succeed(arguments)).expect("YAML");
+        printed["services"].clone()
+    };
+    let mut derived = services(&["config", "overlay", "--config", file]);
+    for service in SERVICES {
+        let environment = derived[service]["environment"].as_object_mut().expect("a mapping");
+        environment.remove("OVERLAY_CONFIG").expect("the file's content");
+    }
+    assert_eq!(derived, services(&["config", "overlay"]));
 }

@@ -9,7 +9,7 @@ use testing::process::Process;
 #[cfg(target_os = "linux")]
 use tokio::net::TcpSocket;
 
-use crate::sandbox::{SERVICES, Sandbox, assert_success, eventually, is_alive, nohup, send};
+use crate::sandbox::{SERVICES, Sandbox, assert_success, eventually, is_alive, nohup, send, words};
 
 #[test]
 fn ctrl_c_stops_all_services() {
@@ -282,12 +282,11 @@ fn each_host_runs_its_processes_at_its_address() {
     let mut two = Sandbox::new();
     two.ports.clone_from(&one.ports);
     // Every address in 127.0.0.0/8 belongs to this machine.
-    for sandbox in [&mut one, &mut two] {
-        sandbox.set("HOST_1", "127.0.0.2");
-        sandbox.set("HOST_2", "127.0.0.3");
-    }
-    one.up(&["--host", "1"]);
+    two.set("HOST_1", "127.0.0.2");
+    two.set("HOST_2", "127.0.0.3");
     two.up(&["overlay", "--host", "2"]);
+    one.fail_with(&words("up --host 1 --addresses 127.0.0.2"), 1, "each of the 2 hosts");
+    one.up(&words("--host 1 --addresses 127.0.0.2 127.0.0.3"));
     let addresses = |sandbox: &Sandbox| -> Vec<String> {
         let ps = sandbox.ps();
         let services = ps["services"].as_array().expect("a list").iter();
@@ -298,4 +297,10 @@ fn each_host_runs_its_processes_at_its_address() {
     assert_eq!(addresses(&one), [page(&one), at(2, 0), at(2, 1), at(2, 3)]);
     assert_eq!(addresses(&two), [page(&two), at(3, 2), at(3, 4), at(3, 5)]);
     one.succeed(&["health", &at(3, 2)]);
+    for sandbox in [&one, &two] {
+        sandbox.retry(&["overlay", "forward", "hello"]);
+        assert_eq!(sandbox.succeed(&["overlay", "status", "--json"]).lines().count(), 6);
+    }
+    two.fail_with(&["kill", "A"], 1, "A runs on another machine; run this command on 127.0.0.2");
+    one.fail_with(&words("up --host 1 --addresses 127.0.0.2 127.0.0.4"), 1, "same --addresses");
 }

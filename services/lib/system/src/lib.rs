@@ -9,6 +9,7 @@ use chassis::{Environment, Role};
 use command::{Commands, Leader, Panel};
 use fault_test::Workload;
 use fuzzing::FuzzTarget;
+use serde_json::Value;
 use simulator::Simulation;
 
 use self::membership::Membership;
@@ -37,6 +38,8 @@ pub struct System {
     pub leader: Option<Leader>,
     /// The text of its `compose.yaml`. The system in the repository's root file has none.
     pub topology: Option<&'static str>,
+    /// `ensemble up SYSTEM --config FILE`.
+    pub config_file: Option<ConfigFile>,
     /// What `ensemble up` warns about.
     pub warnings: Option<Warnings>,
     /// The environment variables that `ensemble env` prints for third-party clients.
@@ -64,6 +67,7 @@ impl System {
             in_memory_role: None,
             leader: None,
             topology: None,
+            config_file: None,
             warnings: None,
             client_variables: None,
             fuzz_targets: &[],
@@ -84,6 +88,16 @@ pub struct Textbook {
     /// The guarantees that it loses under faults, by check id. Each comes with a few sentences that
     /// name the addition that restores it and the lesson that explains it.
     pub repairs: &'static [(&'static str, &'static str)],
+}
+
+/// A system's own file format for listing its processes, as an alternative to a Compose file.
+#[derive(Debug)]
+pub struct ConfigFile {
+    /// The setting that passes the file to the processes, which must all have the same value.
+    pub setting: &'static str,
+    /// Replaces the system's services in a flattened Compose document with those in the text of
+    /// such a file. Returns the addresses that the file gives to `host-1`, `host-2` and so on.
+    pub apply: fn(&str, &mut Value) -> anyhow::Result<Vec<String>>,
 }
 
 /// Returns the warnings to print after a role has started with these settings.

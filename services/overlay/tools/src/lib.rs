@@ -5,6 +5,7 @@
 //! | `commands.rs` | `ensemble overlay …`, in the terminal, the shell and the console |
 //! | `choices.rs` | the teams and operations that a user can choose |
 //! | `examples.rs` | the example commands, for the demo, the help and the console |
+//! | `compose.rs` | turns a configuration into Compose services, for `ensemble up --config` |
 //! | `graph.rs` | draws a configuration as SVG |
 //! | `checks.rs` | the guarantees, checked on the views of running nodes |
 //! | `workload.rs` | `ensemble test overlay`: its clients and its checkers |
@@ -14,6 +15,7 @@
 mod checks;
 mod choices;
 mod commands;
+mod compose;
 mod examples;
 mod fuzz;
 mod graph;
@@ -39,6 +41,7 @@ pub const SYSTEM: System = System {
     }),
     // `overlay:leader` is the process that receives the requests.
     leader: Some(Leader { role: "overlay-leader", term: None }),
+    config_file: Some(compose::CONFIG_FILE),
     fuzz_targets: FUZZ_TARGETS,
     ..System::new(overlay::ROLES, &COMMANDS, &PANEL, &WORKLOAD)
 };

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use chassis::clock::Stopwatch;
 use chassis::platform::StopSignals;
 use chassis::{CommonSettings, Settings as _};
+use command::is_of_system;
 use tokio::time::sleep;
 
 use super::Arguments;
@@ -54,6 +55,11 @@ pub(crate) async fn run(
     let assign = async |wanted| assign_ports(directory, wanted).await;
     let resized = topology.with_sizes(&sizes)?;
     let mut plan = super::plan(resized, &selection, Conflict::Replace, assign).await?;
+    ensure!(
+        plan.remote == state.remote,
+        "the running cluster expects other processes or addresses on the other hosts; pass the \
+         same --addresses and --config as before, or stop it first with `ensemble down`"
+    );
     textbook::check_versions(&plan.units, &state)?;
     let runs = |name: &str| state.service(name).is_some_and(|known| !known.state.is_over());
     let running: Vec<_> = plan.units.extract_if(.., |unit| runs(&unit.service)).collect();
@@ -106,7 +112,14 @@ async fn check_settings(
     adds_nothing: bool,
 ) -> Result<()> {
     let mut expected = Vec::new();
-    for Unit { service, environment, user_settings, .. } in running {
+    for Unit { service, role, environment, user_settings, .. } in running {
+        // Processes with different configuration files would reject each other.
+        let formats = catalog::config_files().filter(|(system, _)| is_of_system(role.name, system));
+        for (_, format) in formats {
+            let name = format.setting.to_owned();
+            let value = environment.get(&name).cloned().unwrap_or_default();
+            expected.push(Setting { service: service.clone(), name, value });
+        }
         // Only some roles have a textbook version, and theirs has been checked.
         let names = user_settings.iter().filter(|name| *name != TEXTBOOK);
         for name in names.filter(|name| adds_nothing || !name.starts_with(CommonSettings::PREFIX)) {
