@@ -1,5 +1,8 @@
-# Runs the overlay on two machines, in their own networks: see docs/two-machines.md. HOST_1 and
-# HOST_2 are their addresses.
+# Runs the overlay on two machines: see docs/two-machines.md. HOST_1 and HOST_2 are their addresses.
+#
+# Each process listens on its container's own address, and Docker publishes the port on the
+# machine's address. `network_mode: host` would not work under Docker Desktop, where the "host" is a
+# virtual machine that doesn't have that address.
 
 x-machines:
   - ${HOST_1:?set it to the address of the first machine}
@@ -8,29 +11,15 @@ x-machines:
 x-build: &build { context: ., dockerfile: docker/Dockerfile }
 x-args: &args { PROGRAMS: "${IMAGE_PROGRAMS:-compile}" }
 
-# Tests run each machine in the network of a container.
-x-machine: &machine { network_mode: "${MACHINE:-host}", restart: always }
-
-x-environment: &environment
-  # A machine may have other networks, which must not reach the processes.
-  ENSEMBLE_ALL_INTERFACES: "off"
-  # The console runs on the first machine.
-  ENSEMBLE_CONSOLE_URL: http://${HOST_1}:${CONSOLE_TRACES_PORT:-4317}
-
 # `!reset` removes values of compose.yaml: here a process needs no container that holds its address.
 services:
   # No command selects this profile, so these two containers never start.
   host-1: { profiles: [one-machine] }
   host-2: { profiles: [one-machine] }
 
+  # Each machine has a console, which shows all six processes.
   console:
-    <<: *machine
-    profiles: [host-1]
-    networks: !reset []
-    ports: !reset []
     environment:
-      CONSOLE_ADDRESS: 127.0.0.1:${CONSOLE_PORT:-8080}
-      CONSOLE_TRACES: ${HOST_1}:${CONSOLE_TRACES_PORT:-4317}
       CONSOLE_NODES: >-
         overlay-a=${HOST_1}:${OVERLAY_A_PORT:-50051},
         overlay-b=${HOST_1}:${OVERLAY_B_PORT:-50052},
@@ -40,39 +29,51 @@ services:
         overlay-f=${HOST_2}:${OVERLAY_F_PORT:-50056}
 
   overlay-a:
-    <<: *machine
     profiles: [host-1]
+    restart: always
+    network_mode: !reset null
     depends_on: !reset []
-    environment: *environment
+    ports: ["${HOST_1}:${OVERLAY_A_PORT:-50051}:${OVERLAY_A_PORT:-50051}"]
+    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_A_PORT:-50051}" }
 
   overlay-b:
-    <<: *machine
     profiles: [host-1]
+    restart: always
+    network_mode: !reset null
     depends_on: !reset []
-    environment: *environment
+    ports: ["${HOST_1}:${OVERLAY_B_PORT:-50052}:${OVERLAY_B_PORT:-50052}"]
+    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_B_PORT:-50052}" }
 
   overlay-c:
-    <<: *machine
     profiles: [host-2]
+    restart: always
+    network_mode: !reset null
     depends_on: !reset []
-    environment: *environment
+    ports: ["${HOST_2}:${OVERLAY_C_PORT:-50053}:${OVERLAY_C_PORT:-50053}"]
+    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_C_PORT:-50053}" }
 
   overlay-d:
-    <<: *machine
     profiles: [host-1]
+    restart: always
+    network_mode: !reset null
     depends_on: !reset []
-    environment: *environment
+    ports: ["${HOST_1}:${OVERLAY_D_PORT:-50054}:${OVERLAY_D_PORT:-50054}"]
+    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_D_PORT:-50054}" }
     build: { <<: *build, args: { <<: *args, ROLE: overlay-worker } }
 
   overlay-e:
-    <<: *machine
     profiles: [host-2]
+    restart: always
+    network_mode: !reset null
     depends_on: !reset []
-    environment: *environment
+    ports: ["${HOST_2}:${OVERLAY_E_PORT:-50055}:${OVERLAY_E_PORT:-50055}"]
+    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_E_PORT:-50055}" }
     build: { <<: *build, args: { <<: *args, ROLE: overlay-team-leader } }
 
   overlay-f:
-    <<: *machine
     profiles: [host-2]
+    restart: always
+    network_mode: !reset null
     depends_on: !reset []
-    environment: *environment
+    ports: ["${HOST_2}:${OVERLAY_F_PORT:-50056}:${OVERLAY_F_PORT:-50056}"]
+    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_F_PORT:-50056}" }
