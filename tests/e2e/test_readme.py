@@ -5,6 +5,7 @@ block directly after it must match what the commands print: see support/markdown
 """
 
 import contextlib
+import functools
 import json
 import os
 import pathlib
@@ -17,7 +18,7 @@ import sys
 
 import pytest
 
-from support import cli, manifests, markdown, programs, topology
+from support import cli, console, link, manifests, markdown, programs, topology
 from support.topology import ROOT
 from support.wait import TIMEOUT, wait_until
 
@@ -72,11 +73,6 @@ def inline(pattern: str) -> str:
     match = re.search(f"`({pattern})`", TEXT)
     assert match, f"no document contains `{pattern}`"
     return match[1]
-
-
-def remote_forward() -> str:
-    """The command that sends a request to the first of two machines."""
-    return inline(r"ensemble overlay forward --at 10[^`]+")
 
 
 class Terminal:
@@ -171,21 +167,10 @@ def new_terminal(request, docker, tmp_path_factory):
 
 
 @pytest.fixture
-def machines(request) -> list[str]:
-    """Two network namespaces with a link between them."""
-    names = list(MACHINES)
-    for name in names:
-        # An earlier run may have left it.
-        topology.run("ip", "netns", "delete", name, check=False)
-        topology.run("ip", "netns", "add", name)
-        request.addfinalizer(lambda it=name: topology.run("ip", "netns", "delete", it))
-    link = ["link", "add", "cable", "netns", names[0], "type", "veth"]
-    topology.run("ip", *link, "peer", "name", "cable", "netns", names[1])
-    for name, address in MACHINES.items():
-        topology.run("ip", "-n", name, "address", "add", f"{address}/24", "dev", "cable")
-        topology.run("ip", "-n", name, "link", "set", "lo", "up")
-        topology.run("ip", "-n", name, "link", "set", "cable", "up")
-    return names
+def machines():
+    """Two network namespaces, connected by a link of 10 Mbit/s with a round trip of 80 ms."""
+    with link.connect(MACHINES, megabits=10, round_trip=0.080):
+        yield list(MACHINES)
 
 
 @pytest.mark.smoke
@@ -287,36 +272,82 @@ def test_example_succeeds_on_one_machine(new_terminal, tag):
 
 
 def test_commands_succeed_on_two_machines(machines, new_terminal):
-    first, second = (block.commands.strip() for block in tagged("two-machines"))
+    first, second, script, use = (block.commands.strip() for block in tagged("two-machines"))
     terminals = [new_terminal(name) for name in machines]
-    with terminals[0].foreground(first):
-        # The second machine uses the script that stands for its command.
-        terminals[1].run(second.replace("ensemble up --host 2", "scripts/start_macos.sh"))
-        forward = remote_forward()
+
+    def wait_until_connected() -> None:
         for terminal in terminals:
-            wait_until("the response is complete", lambda it=terminal: it.run(forward))
+            forward = use.splitlines()[0]
+            wait_until("the response is complete", functools.partial(terminal.run, forward))
+
+    with terminals[0].foreground(first):
+        with terminals[1].foreground(second):
+            wait_until_connected()
+            for terminal in terminals:
+                # The console listens on the loopback address of its own machine.
+                check = "from support.console import Session; Session(8080).wait_until_serving(6)"
+                terminal.run(f"PYTHONPATH={ROOT}/tests/e2e python3 -c '{check}'")
+                print(terminal.run(use))
+        terminals[1].run(script)
+        wait_until_connected()
         terminals[1].run("scripts/stop_all.sh")
 
 
-def test_docker_commands_succeed_on_two_machines(containers):
-    """Each machine is the network namespace of a container."""
-    names = [f"{topology.PROJECT}-machine-{number}" for number in (1, 2)]
+def test_errors_say_whether_the_other_machine_refused_or_was_silent(machines, new_terminal):
+    terminal = new_terminal(machines[1])
+    terminal.run(tagged("two-machines")[2].commands)
+    forward = "! ensemble overlay forward hello"
+    assert "10.0.0.1:50051 refused the connection" in terminal.run(forward)
+    firewall = ["iptables", "--append", "INPUT", "--jump", "DROP"]
+    topology.run("ip", "netns", "exec", machines[0], *firewall)
+    assert "10.0.0.1:50051 did not answer" in terminal.run(forward)
+
+
+def test_port_that_answers_is_left_alone_although_it_can_be_bound(machines, new_terminal):
+    """A redirection makes Linux behave like macOS does beside another program's `*:8080`."""
+    terminal = new_terminal(machines[0])
+    terminal.run("ensemble up text --name other --detach")
+    try:
+        redirect = "--protocol tcp --dport 50051 --jump REDIRECT --to-ports 5560"
+        terminal.run(f"iptables --table nat --append OUTPUT {redirect}")
+        chosen = terminal.run("! OVERLAY_A_PORT=50051 ensemble up --detach")
+        assert "port 50051 is in use" in chosen
+        assert "Port 50051 is in use, so overlay has moved" in terminal.run("ensemble up --detach")
+    finally:
+        terminal.run("ensemble down --name other")
+
+
+def test_docker_commands_succeed_on_two_machines(request, containers):
+    """Each machine is an address of this machine, and a Compose project with its own network."""
 
     def readdress(text: str) -> str:
         return text.replace("10.0.0.", "10.244.77.")
 
-    subnet = ["--subnet", readdress("10.0.0.0/24"), "--gateway", readdress("10.0.0.254")]
-    topology.run("docker", "network", "create", *subnet, topology.EXTRA_NETWORK)
-    for name, address in zip(names, MACHINES.values(), strict=True):
-        network = ["--network", topology.EXTRA_NETWORK, "--ip", readdress(address)]
-        run = ["docker", "run", "--detach", "--label", topology.EXTRA_LABEL]
-        topology.run(*run, "--name", name, *network, "localhost/ensemble/host:dev")
+    for address in map(readdress, MACHINES.values()):
+        topology.run("ip", "address", "replace", address, "dev", "lo")
+        remove = ["ip", "address", "delete", f"{address}/32", "dev", "lo"]
+        request.addfinalizer(functools.partial(topology.run, *remove))
+    other = f"{topology.PROJECT}-second"
+    request.addfinalizer(lambda: topology.down(["--project-name", other], "--volumes"))
+    # The two consoles share this machine's loopback address.
+    ports = f"CONSOLE_PORT={programs.free_port()} CONSOLE_TRACES_PORT={programs.free_port()}"
+    variables, first, second = (block.commands for block in tagged("two-machines-docker"))
+    commands = f"{variables}{first}COMPOSE_PROJECT_NAME={other} {ports} {second}"
     terminal = Terminal(ROOT)
-    for name, block in zip(names, tagged("two-machines-docker"), strict=True):
-        commands = readdress(block.commands).replace("up --build", "up --build --detach --wait")
-        terminal.run(f"export MACHINE=container:{name}\n{commands}")
-    forward = readdress(remote_forward())
+    terminal.run(readdress(commands).replace("up --build", "up --build --detach --wait"))
+    forward = readdress(inline(r"ensemble overlay forward --at 10[^`]+"))
     wait_until("the response is complete", lambda: terminal.run(forward))
+    console.log_in().wait_until_serving(6)
+
+
+def test_printed_compose_file_runs_an_added_process(containers, tmp_path):
+    printed = tmp_path / "printed.yaml"
+    [config] = ROOT.glob("services/*/seven_processes.json")
+    printed.write_text(cli.ensemble("config", "overlay", "--config", str(config)))
+    options = ["--file", str(printed), "--project-directory", str(ROOT)]
+    topology.compose(*options, "up", "--build", "--detach", "--wait")
+    forward = ["overlay", "forward", "hello"]
+    wait_until("G takes part", lambda: "G-processed" in cli.ensemble(*forward))
 
 
 @pytest.mark.parametrize("tag", ["docker", *filter(tagged, SYSTEM_DOCKER_TAGS)])

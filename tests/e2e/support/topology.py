@@ -19,9 +19,8 @@ PROCESSES = ["A", "B", "C", "D", "E", "F"]
 SYSTEMS = sorted(
     {path.parts[-3] for path in ROOT.glob("services/*/tests/e2e")} - {"console", "maelstrom"}
 )
-# The label and the network of containers that are in no Compose file.
+# The label of containers that are in no Compose file.
 EXTRA_LABEL = f"{PROJECT}=extra"
-EXTRA_NETWORK = f"{PROJECT}-extra"
 # The timeout of a command, in seconds. Only a command that hangs takes so long.
 TIMEOUT = 600
 # The timeout of a command that compiles everything, in seconds.
@@ -270,15 +269,11 @@ def remove() -> None:
 
 
 def remove_extra() -> None:
-    """Removes the containers that are in no Compose file, and their network."""
+    """Removes the containers that are in no Compose file."""
     label = f"label={EXTRA_LABEL}"
     found = run("docker", "container", "ls", "--all", "--quiet", "--filter", label).split()
     if found:
         run("docker", "rm", "--force", "--volumes", *found)
-    name = EXTRA_NETWORK
-    if run("docker", "network", "ls", "--quiet", "--filter", f"name=^{name}$"):
-        disconnect_removed_containers(name)
-        run("docker", "network", "rm", name)
 
 
 if __name__ == "__main__":
