@@ -58,6 +58,10 @@ pub(crate) enum Control {
 /// Whether `SO_REUSEADDR` is safe to set. On Windows it lets a socket take over a port in use.
 pub(crate) const CAN_REUSE_ADDRESS: bool = cfg!(unix);
 
+/// Whether `bind` fails if any other listener has the port on an overlapping address. macOS and
+/// Windows let `127.0.0.1:8080` be bound beside `*:8080`.
+pub(crate) const BIND_DETECTS_OVERLAP: bool = cfg!(target_os = "linux");
+
 /// Adds the metrics `process_*` to a new registry. Only Linux has them, because they come from
 /// `/proc`.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "nothing is added"))]
