@@ -31,7 +31,8 @@ pub use self::node::NodeClient;
 pub use self::types::{NodeState, Reply, Target};
 pub use crate::id_scheme::IdScheme;
 
-/// The timeout for one attempt to read from a node.
+/// The timeout for the first attempt to read. It doubles with each timeout, because the node may be
+/// fetching a large value over a slow link.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 2_000 });
 
 /// A client that fails over between nodes. Clones share their connections.
@@ -155,7 +156,7 @@ impl Client {
     ) -> Result<Q::Response, Error> {
         // A request for one particular node can't fail over, so it may use the whole deadline.
         let is_idempotent = Q::IS_READ && destination == Destination::Preferred;
-        let attempt_limits = ATTEMPT_TIMEOUT..=ATTEMPT_TIMEOUT;
+        let attempt_limits = ATTEMPT_TIMEOUT..=Duration::MAX;
         let policy = Policy { destination, is_idempotent, attempt_limits };
         let send = |attempt: Attempt| {
             Q::send(client::request(request.clone(), attempt.limit), attempt.channel)

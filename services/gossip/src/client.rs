@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chassis::client::{AnyNode, CallError, request, within};
+use chassis::client::{AnyNode, CallError, request};
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_client::GossipServiceClient;
 use tonic::{Code, Request, Status, Streaming};
@@ -75,10 +75,9 @@ impl Client {
     ///
     /// No node responds.
     pub async fn get(&self, key: &str) -> Result<Option<Rumor>, CallError> {
-        let call = self.0.call(|channel, timeout| async move {
+        let call = self.0.call_within(READ_TIMEOUT, |channel, timeout| async move {
             let message = pb::GetRequest { key: key.to_owned() };
-            within(READ_TIMEOUT, GossipServiceClient::new(channel).get(request(message, timeout)))
-                .await
+            GossipServiceClient::new(channel).get(request(message, timeout)).await
         });
         match call.await {
             Ok(response) => Ok(response.entry),
@@ -93,10 +92,9 @@ impl Client {
     ///
     /// No node responds.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Rumor>, CallError> {
-        let call = self.0.call(|channel, timeout| async move {
+        let call = self.0.call_within(READ_TIMEOUT, |channel, timeout| async move {
             let message = pb::ListRequest { prefix: prefix.to_owned() };
-            within(READ_TIMEOUT, GossipServiceClient::new(channel).list(request(message, timeout)))
-                .await
+            GossipServiceClient::new(channel).list(request(message, timeout)).await
         });
         Ok(call.await?.entries)
     }
@@ -107,10 +105,9 @@ impl Client {
     ///
     /// No node responds.
     pub async fn watch(&self, prefix: Option<&str>) -> Result<Watch, CallError> {
-        let call = self.0.call(|channel, _| async move {
+        let call = self.0.call_within(READ_TIMEOUT, |channel, _| async move {
             let message = pb::WatchRequest { prefix: prefix.map(str::to_owned) };
-            within(READ_TIMEOUT, GossipServiceClient::new(channel).watch(Request::new(message)))
-                .await
+            GossipServiceClient::new(channel).watch(Request::new(message)).await
         });
         call.await.map(Watch)
     }
@@ -121,9 +118,9 @@ impl Client {
     ///
     /// No node responds.
     pub async fn members(&self) -> Result<Vec<Member>, CallError> {
-        let call = self.0.call(|channel, timeout| async move {
+        let call = self.0.call_within(READ_TIMEOUT, |channel, timeout| async move {
             let message = request(pb::ListMembersRequest {}, timeout);
-            within(READ_TIMEOUT, GossipServiceClient::new(channel).list_members(message)).await
+            GossipServiceClient::new(channel).list_members(message).await
         });
         Ok(call.await?.members)
     }

@@ -191,7 +191,7 @@ async fn watch_skips_a_paused_node_and_shows_random_words() {
     let variables = [("GOSSIP_ADDRESS", &*addresses[1]), ("GOSSIP_WORD_MS", "10")];
     let _node = Process::start(env!("CARGO_BIN_EXE_gossip-node"), variables);
     wait_for_members(&addresses[1..], MemberState::Alive, 1).await;
-    // Shorter than the 15 s after which an unresponsive connection times out.
+    // Shorter than the 30 s after which an unresponsive connection times out.
     let nodes = AnyNode::new(Connector::new(None), &addresses, Duration::from_secs(14));
     let mut watch = Client(nodes.expect("addresses")).watch(None).await.expect("one responds");
     tokio::time::timeout(DEADLINE, watch.next()).await.expect("in time").expect("a word");

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chassis::client::{AnyNode, CallError, request, within};
+use chassis::client::{AnyNode, CallError, request};
 use chassis::clock::timeout;
 pub use proto::ensemble::multicast::v1 as pb;
 use proto::ensemble::multicast::v1::multicast_service_client::MulticastServiceClient;
@@ -96,11 +96,9 @@ impl Author {
             name: self.name.clone(),
             texts: texts.to_vec(),
         };
-        let sent = self.client.0.call(|channel, time_left| {
+        let sent = self.client.0.call_within(RESPONSE_TIMEOUT, |channel, time_left| {
             let message = request(message.clone(), time_left);
-            async move {
-                within(RESPONSE_TIMEOUT, MulticastServiceClient::new(channel).send(message)).await
-            }
+            async move { MulticastServiceClient::new(channel).send(message).await }
         });
         sent.await?;
         Ok(())
@@ -125,17 +123,14 @@ impl Watch {
     /// No node responds.
     pub async fn open(&mut self) -> Result<(), CallError> {
         let message = pb::WatchRequest { after: self.after, latest: self.latest };
-        let stream = self.client.0.call(|channel, _| async move {
+        let stream = self.client.0.call_within(RESPONSE_TIMEOUT, |channel, _| async move {
             let mut client = MulticastServiceClient::new(channel);
             // The request has no deadline, because the stream stays open.
-            let opening = async {
-                let mut stream = client.watch(Request::new(message)).await?.into_inner();
-                let start = stream.message().await?.and_then(|first| first.start);
-                let start = start
-                    .ok_or_else(|| Status::unavailable("the node did not send a start position"))?;
-                Ok(Response::new((start, stream)))
-            };
-            within(RESPONSE_TIMEOUT, opening).await
+            let mut stream = client.watch(Request::new(message)).await?.into_inner();
+            let start = stream.message().await?.and_then(|first| first.start);
+            let start = start
+                .ok_or_else(|| Status::unavailable("the node did not send a start position"))?;
+            Ok(Response::new((start, stream)))
         });
         let (start, stream) = stream.await?;
         self.after = Some(start);

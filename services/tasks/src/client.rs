@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::client::channel::{Channel, Connector};
-use chassis::client::{AnyNode, CallError, request, within};
+use chassis::client::{AnyNode, CallError, request};
 use chassis::status::Parsed;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
@@ -98,10 +98,10 @@ impl Client {
         A: Send,
         F: Future<Output = Result<Response<A>, Status>> + Send,
     {
-        let call = self.masters.call(|channel, timeout| {
+        let call = self.masters.call_within(self.attempt_timeout, |channel, timeout| {
             let request = authorized(request(message.clone(), timeout), self.token.as_deref());
             let client = TaskServiceClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
-            within(self.attempt_timeout, send(client, request.expect("the token was checked")))
+            send(client, request.expect("the token was checked"))
         });
         call.await.map_err(compat::explain)
     }
@@ -245,12 +245,12 @@ impl OutputStream {
                 Some(events) => events,
                 None => {
                     let Client { masters, token, attempt_timeout } = &self.client;
-                    let call = masters.call(|channel, _| {
+                    let call = masters.call_within(*attempt_timeout, |channel, _| {
                         let request = authorized(Request::new(self.request), token.as_deref());
                         let mut client = TaskServiceClient::new(channel);
                         client = client.max_decoding_message_size(MESSAGE_LIMIT);
                         let request = request.expect("the token was checked");
-                        within(*attempt_timeout, async move { client.follow(request).await })
+                        async move { client.follow(request).await }
                     });
                     self.received_chunks = 0;
                     self.events.insert(call.await?)

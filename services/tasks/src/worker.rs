@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use chassis::client::Backoff;
+use chassis::client::channel::Progress;
 use chassis::clock::Stopwatch;
 use chassis::{Chassis, Events, NetworkFaults, Shutdown, Traffic, log_limited};
 use proto::ensemble::tasks::v1 as pb;
@@ -227,12 +228,12 @@ impl Worker {
             let network = &self.network;
             let traffic = &self.traffic;
             match connect(&connector, &master, token, network, traffic, CONNECT_DEADLINE).await {
-                Ok(MasterConnection::Native(sender, messages)) => {
+                Ok(MasterConnection::Native(sender, messages, progress)) => {
                     info!("connected to the master at {master}");
                     self.update_view(|view| view.master = Some(master.clone()));
                     self.is_ready.send_replace(true);
                     let started = Instant::now();
-                    match self.serve(&sender, messages, &mut shutdown).await {
+                    match self.serve(&sender, messages, &progress, &mut shutdown).await {
                         Ok(()) => break,
                         Err(error) => {
                             warn!(master, error = format!("{error:#}"), "lost the master")
@@ -289,6 +290,7 @@ impl Worker {
         &mut self,
         sender: &mpsc::Sender<pb::WorkRequest>,
         mut messages: impl tokio_stream::Stream<Item = anyhow::Result<Incoming>> + Unpin,
+        progress: &Progress,
         shutdown: &mut Shutdown,
     ) -> anyhow::Result<()> {
         self.sent = 0;
@@ -329,7 +331,7 @@ impl Worker {
                 }
                 _ = heartbeat.tick() => is_heartbeat_due = true,
                 () = sleep(failover_delay.unwrap_or_default()), if failover_delay.is_some() => {
-                    self.on_silent_master(silence)?;
+                    self.on_silent_master(silence, progress)?;
                     silence = Stopwatch::start();
                 }
                 permit = sender.reserve(), if has_message => {
@@ -355,10 +357,11 @@ impl Worker {
         }
     }
 
-    /// Gives up on the master, unless this worker was suspended during the silence. In that case
-    /// the response may be waiting to be read.
-    fn on_silent_master(&mut self, silence: Stopwatch) -> anyhow::Result<()> {
-        if silence.read().suspended.is_zero() {
+    /// Gives up on the master, unless its response may be waiting: either to be read, because this
+    /// worker was suspended during the silence, or behind a large message on a slow link.
+    fn on_silent_master(&mut self, silence: Stopwatch, progress: &Progress) -> anyhow::Result<()> {
+        let is_transferring = progress.silence() < self.lease.interval();
+        if silence.read().suspended.is_zero() && !is_transferring {
             self.lease.fail_over();
             bail!("the master is not responding to heartbeats");
         }

@@ -8,7 +8,7 @@ mod compat;
 use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector};
-use chassis::client::{AnyNode, CallError, request, within};
+use chassis::client::{AnyNode, CallError, request};
 use proto::ensemble::text::v1 as pb;
 use proto::ensemble::text::v1::text_service_client::TextServiceClient;
 use tokio_stream::StreamExt as _;
@@ -51,9 +51,9 @@ impl Client {
     ///
     /// The text is too long, or no server responds before the deadline.
     pub async fn reverse(&self, text: &str) -> Result<String, CallError> {
-        let call = self.servers.call(|channel, timeout| async move {
+        let call = self.servers.call_within(self.attempt_timeout, |channel, timeout| async move {
             let attempt = Attempt { channel, timeout };
-            self.fall_back(attempt.reverse(text), attempt.compat_reverse(text)).await
+            fall_back(attempt.reverse(text), attempt.compat_reverse(text)).await
         });
         call.await
     }
@@ -64,10 +64,9 @@ impl Client {
     ///
     /// The text or the delimiter is too long, or no server responds before the deadline.
     pub async fn split(&self, text: &str, delimiter: &str) -> Result<Vec<String>, CallError> {
-        let call = self.servers.call(|channel, timeout| async move {
+        let call = self.servers.call_within(self.attempt_timeout, |channel, timeout| async move {
             let attempt = Attempt { channel, timeout };
-            self.fall_back(attempt.split(text, delimiter), attempt.compat_split(text, delimiter))
-                .await
+            fall_back(attempt.split(text, delimiter), attempt.compat_split(text, delimiter)).await
         });
         call.await
     }
@@ -78,11 +77,10 @@ impl Client {
     ///
     /// No server responds to all numbers before the deadline.
     pub async fn are_prime(&self, numbers: &[u64]) -> Result<Vec<bool>, CallError> {
-        let call = self.servers.call(|channel, timeout| async move {
+        let call = self.servers.call_within(self.attempt_timeout, |channel, timeout| async move {
             let attempt = Attempt { channel, timeout };
-            let responses = self
-                .fall_back(attempt.are_prime(numbers), attempt.compat_are_prime(numbers))
-                .await?;
+            let responses =
+                fall_back(attempt.are_prime(numbers), attempt.compat_are_prime(numbers)).await?;
             let expected = numbers.len();
             let received = responses.get_ref().len();
             if received != expected {
@@ -93,22 +91,16 @@ impl Client {
         });
         call.await
     }
+}
 
-    /// Awaits `call`, and then `compat_call` if the server does not implement the first.
-    async fn fall_back<T>(
-        &self,
-        call: impl Future<Output = Result<T, Status>>,
-        compat_call: impl Future<Output = Result<T, Status>>,
-    ) -> Result<Response<T>, Status> {
-        let attempt = async {
-            match call.await {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    compat_call.await.map(Response::new)
-                }
-                result => result.map(Response::new),
-            }
-        };
-        within(self.attempt_timeout, attempt).await
+/// Awaits `call`, and then `compat_call` if the server does not implement the first.
+async fn fall_back<T>(
+    call: impl Future<Output = Result<T, Status>>,
+    compat_call: impl Future<Output = Result<T, Status>>,
+) -> Result<Response<T>, Status> {
+    match call.await {
+        Err(status) if status.code() == Code::Unimplemented => compat_call.await.map(Response::new),
+        result => result.map(Response::new),
     }
 }
 

@@ -20,6 +20,7 @@ use testing::collector::{Collector, ReceivedSpan, caller, children_named};
 use testing::commands::Shell;
 use testing::process::{Process, free_address, isolated, port_of};
 use testing::server::Server;
+use testing::slow_link;
 use testing::wait::DEADLINE;
 use text::MAX_TEXT_BYTES;
 use text::client::Client;
@@ -68,6 +69,17 @@ async fn silent_server_leaves_time_for_the_next() {
     let addresses = [silent.local_addr().expect("an address").to_string(), address];
     let client = Client::new(Connector::new(None), &addresses, Duration::from_secs(10));
     assert_eq!(client.expect("valid").reverse("ab").await.expect("a response"), "ba");
+}
+
+#[tokio::test]
+async fn server_behind_a_slow_link_does_not_count_as_silent() {
+    let address = free_address();
+    let _server = start(&address);
+    client(std::slice::from_ref(&address)).reverse("").await.expect("it has started");
+    // Each server's share of the deadline is a second, but each direction takes two.
+    let addresses = vec![slow_link::to(&address, 250_000).await; DEADLINE.as_secs() as usize];
+    let text = "x".repeat(500_000);
+    assert!(client(&addresses).split(&text, ",").await.expect("a response") == [text]);
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector, TransportError, reason, transport_error};
-use chassis::client::{AnyNode, CallError, request, within};
+use chassis::client::{AnyNode, CallError, request};
 use chassis::clock::timeout;
 use chassis::telemetry::Span;
 use proto::ensemble::tokenring::v1 as pb;
@@ -182,8 +182,8 @@ impl Client {
     async fn unreachable(&self) -> CallError {
         loop {
             sleep(PING_INTERVAL).await;
-            let ping = |channel, _| within(PING_TIMEOUT, ping(LockServiceClient::new(channel)));
-            if let Err(error) = self.nodes.call(ping).await {
+            let ping = |channel, _| ping(LockServiceClient::new(channel));
+            if let Err(error) = self.nodes.call_within(PING_TIMEOUT, ping).await {
                 return error;
             }
         }

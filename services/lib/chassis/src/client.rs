@@ -13,6 +13,6 @@ pub mod health;
 pub mod inject;
 
 pub use self::any_node::{
-    AnyNode, Attempt, CallError, Destination, Failure, Policy, SendError, request, within,
+    AnyNode, Attempt, CallError, Destination, Failure, Policy, SendError, request,
 };
 pub use self::backoff::Backoff;

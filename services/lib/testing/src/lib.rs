@@ -9,6 +9,7 @@
 //! - [`peers`] sends a forged handshake to a node.
 //! - [`process`] starts a single process and finds free ports.
 //! - [`server`] provides servers with injected faults, for testing clients.
+//! - [`slow_link`] limits the bandwidth to a server.
 //! - [`wait`] polls for a condition.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -23,4 +24,5 @@ pub mod http;
 pub mod peers;
 pub mod process;
 pub mod server;
+pub mod slow_link;
 pub mod wait;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chassis::client::channel::transport_error;
+use chassis::client::channel::{Progress, transport_error};
 use chassis::client::{Attempt, Destination, Failure};
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -49,6 +49,7 @@ struct Stream {
     address: Arc<str>,
     requests: mpsc::Sender<WatchRequest>,
     responses: Streaming<WatchResponse>,
+    transfer: Progress,
     next_progress_request: Instant,
     /// The number of progress requests since the last response.
     unanswered: u32,
@@ -108,7 +109,7 @@ impl Watch {
                         return Err(Error::from_status(&status));
                     }
                 }
-                Err(_) if stream.unanswered < UNANSWERED_LIMIT => stream.request_progress(),
+                Err(_) if stream.seems_alive() => stream.request_progress(),
                 Err(_) => {
                     self.client.nodes.avoid(&stream.address);
                     self.stream = None;
@@ -159,7 +160,7 @@ impl Watch {
 impl Stream {
     /// Creates the watch, and returns the node's first response too.
     async fn open(
-        Attempt { channel, address, .. }: Attempt,
+        Attempt { channel, address, progress: transfer, .. }: Attempt,
         request: WatchCreateRequest,
     ) -> Result<(Self, WatchResponse), Status> {
         let (requests, receiver) = mpsc::channel(1);
@@ -170,7 +171,17 @@ impl Stream {
         let created = responses.message().await?;
         let created = created.ok_or_else(|| Status::unavailable("the watch ended early"))?;
         let next_progress_request = Instant::now() + PROGRESS_INTERVAL;
-        Ok((Self { address, requests, responses, next_progress_request, unanswered: 0 }, created))
+        let unanswered = 0;
+        Ok((
+            Self { address, requests, responses, transfer, next_progress_request, unanswered },
+            created,
+        ))
+    }
+
+    /// On a slow link, the responses to progress requests may be waiting behind a large event.
+    fn seems_alive(&self) -> bool {
+        self.unanswered < UNANSWERED_LIMIT
+            || self.transfer.silence() < UNANSWERED_LIMIT * PROGRESS_INTERVAL
     }
 
     fn request_progress(&mut self) {

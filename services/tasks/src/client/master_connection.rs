@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chassis::client::channel::{Channel, Connector, reason};
+use chassis::client::channel::{Channel, Connector, Progress, reason};
 use chassis::{Flow, NetworkFaults, Traffic};
 use proto::compat::core as compat;
 use proto::compat::core::node_service_client::NodeServiceClient;
@@ -51,7 +51,7 @@ type Messages<T> = Pin<Box<dyn Stream<Item = anyhow::Result<T>> + Send>>;
 /// A worker's connection to a master.
 pub(crate) enum MasterConnection {
     /// A master with `WorkerService`.
-    Native(mpsc::Sender<pb::WorkRequest>, Messages<Incoming>),
+    Native(mpsc::Sender<pb::WorkRequest>, Messages<Incoming>, Progress),
     /// A master built from the original spec (`docs/origin.md`), which only sends command lines.
     Legacy(Messages<String>),
 }
@@ -65,7 +65,8 @@ pub(crate) async fn connect(
     traffic: &Traffic,
     deadline: Duration,
 ) -> anyhow::Result<MasterConnection> {
-    let channel = connector.connect(address, deadline).await?;
+    let mut channel = connector.connect(address, deadline).await?;
+    let progress = channel.track_progress();
     let token = token.read()?;
     let token = token.as_deref();
     let (sender, outgoing) = mpsc::channel(OUTGOING_LIMIT);
@@ -90,7 +91,7 @@ pub(crate) async fn connect(
             let messages = transmit_each(messages.into_inner(), network, Flow::Incoming);
             let messages =
                 messages.map(move |message| read_message(message.map_err(stream_error)?));
-            Ok(MasterConnection::Native(sender, Box::pin(messages)))
+            Ok(MasterConnection::Native(sender, Box::pin(messages), progress))
         }
         Err(status) if status.code() == Code::Unimplemented => {
             let channel =

@@ -429,3 +429,14 @@ async fn result_survives_the_end_of_its_worker_while_no_master_runs() {
         assert_eq!(cluster.shell().succeed(&format!("output {id}")).await.text.trim(), "end");
     }
 }
+
+#[tokio::test]
+async fn large_task_reaches_a_worker_behind_a_slow_link() {
+    let mut cluster = JobRunner::start(0, &[]);
+    let master = testing::slow_link::to(&cluster.addresses[0], 125_000).await;
+    cluster.workers.run_with(0, &[("TASKS_MASTERS", &master)]);
+    // The task takes longer to arrive than a worker waits for a silent master.
+    let spec = Spec { input: "x".repeat(1_000_000), ..shell_command("wc -c") };
+    let id = cluster.client().submit(spec).await.unwrap();
+    cluster.until(id, |task| task.state == State::Succeeded).await;
+}

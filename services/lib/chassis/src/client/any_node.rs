@@ -23,7 +23,7 @@ use self::nodes::{Nodes, Target};
 use crate::base::clock::{Stopwatch, timeout};
 use crate::client::backoff::Backoff;
 use crate::client::channel::{
-    Channel, Connector, TransportError, check_address, reason, transport_error,
+    Channel, Connector, Progress, TransportError, check_address, reason, transport_error,
 };
 
 /// The delay after each round over all nodes. Its maximum is a fraction of the time that a cluster
@@ -31,6 +31,7 @@ use crate::client::channel::{
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 /// How many redirects a call follows without a backoff. Two nodes may name each other as leader.
 const REDIRECTS_LIMIT: u32 = 2;
+const LARGE_MESSAGE_HINT: &str = " (a large message on a slow link needs a longer timeout)";
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -49,7 +50,8 @@ pub struct Policy<'a> {
     /// Whether executing the request twice has the same effect as executing it once.
     pub is_idempotent: bool,
     /// How long an idempotent request waits for a silent node. The limit begins at the start of the
-    /// range and doubles with each timeout, because all nodes may be slow.
+    /// range and doubles with each timeout, because all nodes may be slow. A node is not
+    /// silent while a message is being transferred: see [`Progress`].
     pub attempt_limits: RangeInclusive<Duration>,
 }
 
@@ -71,8 +73,12 @@ pub struct Attempt {
     pub channel: Channel,
     /// The node's address.
     pub address: Arc<str>,
-    /// How long the call will wait for the response.
+    /// How long the call will wait for a silent node.
     pub limit: Duration,
+    /// The time until the call's deadline.
+    pub remaining: Duration,
+    /// The progress of the messages on `channel`.
+    pub progress: Progress,
     /// Whether the leader is known but unreachable, so that this node should forward the request.
     pub bypasses_leader: bool,
 }
@@ -180,17 +186,35 @@ impl AnyNode {
         A: Send,
         F: Future<Output = Result<Response<A>, Status>> + Send,
     {
+        self.call_within(self.deadline, send).await
+    }
+
+    /// Like [`Self::call`], but tries the next node when one has been silent for `limit`, so that a
+    /// paused node leaves time for the others. That node may still execute the request later.
+    ///
+    /// # Errors
+    ///
+    /// The request was rejected, or no node responded before the deadline.
+    pub async fn call_within<A, F>(
+        &self,
+        limit: Duration,
+        send: impl Fn(Channel, Duration) -> F + Sync,
+    ) -> Result<A, CallError>
+    where
+        A: Send,
+        F: Future<Output = Result<Response<A>, Status>> + Send,
+    {
         let policy = Policy {
             destination: Destination::Preferred,
             is_idempotent: true,
-            attempt_limits: self.deadline..=self.deadline,
+            attempt_limits: limit..=limit,
         };
         let classify = |status: &Status| {
             // Behind a load balancer, a new connection may reach another process.
             let is_unavailable = status.code() == Code::Unavailable;
             if is_unavailable { Failure::Unusable(Vec::new()) } else { Failure::Permanent }
         };
-        let sent = self.send(policy, classify, |attempt| send(attempt.channel, attempt.limit));
+        let sent = self.send(policy, classify, |attempt| send(attempt.channel, attempt.remaining));
         sent.await.map(Response::into_inner).map_err(|error| error.cause)
     }
 
@@ -308,17 +332,31 @@ impl<'a> Call<'a> {
     }
 
     async fn attempt(&mut self, target: &Target) -> Result<(), Failure> {
-        let channel = self.connect(target).await.ok_or(Failure::Unusable(Vec::new()))?;
+        let mut channel = self.connect(target).await.ok_or(Failure::Unusable(Vec::new()))?;
+        let progress = channel.track_progress();
         // Only a request that can be repeated has a reason to give up on a node early.
         let remaining = self.remaining();
         let limit =
             if self.policy.is_idempotent { remaining.min(self.attempt_limit) } else { remaining };
-        let address = target.address.clone();
-        let attempt = Attempt { channel, address, limit, bypasses_leader: target.bypasses_leader };
-        let status = match timeout(limit, (self.send)(attempt)).await {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(status)) if transport_error(&status) != Some(TransportError::TimedOut) => status,
-            _ => return Err(self.handle_timeout(target, limit < remaining)),
+        let attempt = Attempt {
+            channel,
+            address: target.address.clone(),
+            limit,
+            remaining,
+            progress: progress.clone(),
+            bypasses_leader: target.bypasses_leader,
+        };
+        let result = tokio::select! {
+            biased;
+            result = timeout(remaining, (self.send)(attempt)) => result.ok(),
+            () = progress.silent_for(limit), if limit < remaining => None,
+        };
+        let status = match result {
+            Some(Ok(())) => return Ok(()),
+            Some(Err(status)) if transport_error(&status) != Some(TransportError::TimedOut) => {
+                status
+            }
+            _ => return Err(self.handle_timeout(target, &progress, limit < remaining)),
         };
         Err(self.handle_error(target, status))
     }
@@ -339,7 +377,12 @@ impl<'a> Call<'a> {
         None
     }
 
-    fn handle_timeout(&mut self, target: &Target, had_full_time: bool) -> Failure {
+    fn handle_timeout(
+        &mut self,
+        target: &Target,
+        progress: &Progress,
+        had_full_time: bool,
+    ) -> Failure {
         // The connection may be dead even though the node is not.
         self.client.nodes.disconnect(target);
         if had_full_time {
@@ -347,7 +390,8 @@ impl<'a> Call<'a> {
         }
         let longest = *self.policy.attempt_limits.end();
         self.attempt_limit = self.attempt_limit.saturating_mul(2).min(longest);
-        self.errors.in_doubt = Some(format!("{}: the request timed out", target.address));
+        let hint = if progress.is_large() { LARGE_MESSAGE_HINT } else { "" };
+        self.errors.in_doubt = Some(format!("{}: the request timed out{hint}", target.address));
         self.errors.latest = self.errors.in_doubt.clone();
         Failure::OutcomeUnknown
     }
@@ -383,20 +427,6 @@ impl From<Errors> for SendError {
         let cause = rejection.map_or(CallError::Unreachable(problem), CallError::Rejected);
         Self { cause, in_doubt }
     }
-}
-
-/// Limits one attempt of [`AnyNode::call`], so that a paused node leaves time for the others. That
-/// node may still execute the request when it resumes.
-///
-/// # Errors
-///
-/// The call has failed, or the limit has passed.
-pub async fn within<T>(
-    limit: Duration,
-    call: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
-    let timed_out = |_| Status::unavailable(format!("the node did not respond within {limit:?}"));
-    timeout(limit, call).await.map_err(timed_out)?
 }
 
 /// Creates a request with a timeout.

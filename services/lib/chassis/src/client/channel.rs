@@ -1,11 +1,12 @@
 //! Connections to other processes. No other module creates channels.
 //!
-//! `address.rs` parses addresses, `client_span.rs` traces calls, and `error.rs` explains why a call
-//! failed.
+//! `address.rs` parses addresses, `client_span.rs` traces calls, `error.rs` explains why a call
+//! failed, and `progress.rs` distinguishes a silent server from a slow link.
 
 mod address;
 mod client_span;
 mod error;
+mod progress;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,8 +33,9 @@ use tower::Service;
 
 use self::address::address_of;
 pub use self::address::{check_address, is_address, is_loopback, needs_tls};
-use self::error::root_cause;
 pub use self::error::{TransportError, describe, reason, transport_error};
+use self::error::{io_error_kind, root_cause};
+pub use self::progress::Progress;
 use crate::base::platform::{CAN_REUSE_ADDRESS, PeerUser, lists_connections};
 use crate::base::span::{Span, inject_context};
 use crate::base::tls::Tls;
@@ -42,7 +44,11 @@ use crate::base::tls::Tls;
 const WINDOW: u32 = 1 << 20;
 /// A connection with open calls is pinged after this time without data.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-const PING_TIMEOUT: Duration = Duration::from_secs(5);
+/// A ping or its response waits behind the data that is being sent. That can be a connection's
+/// whole window, which takes 17 s at 1 Mbit/s.
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time between two TCP keepalive probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout of one connection attempt of a lazy channel.
 const LAZY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for one of a host's addresses before also trying the next.
@@ -51,6 +57,8 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(150);
 const ACCEPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 type Connecting =
     Pin<Box<dyn Future<Output = Result<transport::Channel, transport::Error>> + Send>>;
+type Responding =
+    Pin<Box<dyn Future<Output = Result<http::Response<Body>, transport::Error>> + Send>>;
 
 /// Connects in clear text, or over mutual TLS with this process's certificates.
 #[derive(Clone, Debug)]
@@ -127,11 +135,14 @@ impl Connector {
     ) -> anyhow::Result<Channel> {
         let endpoint =
             endpoint(address)?.connect_timeout(deadline).http2_keep_alive_interval(interval);
-        match tokio::time::timeout(deadline, self.open(endpoint)).await {
-            Ok(Ok(transport)) => Ok(Channel { transport, address: address.into() }),
-            Ok(Err(error)) => anyhow::bail!("{address}: {}", root_cause(&error)),
-            Err(_) => anyhow::bail!("{address}: connecting timed out after {deadline:?}"),
-        }
+        let (kind, reason) = match tokio::time::timeout(deadline, self.open(endpoint)).await {
+            Ok(Ok(transport)) => return Ok(Channel::new(transport, address)),
+            Ok(Err(error)) if io_error_kind(&error) != ErrorKind::TimedOut => {
+                (io_error_kind(&error), root_cause(&error))
+            }
+            _ => (ErrorKind::TimedOut, format!("connecting timed out after {deadline:?}")),
+        };
+        Err(io::Error::new(kind, format!("{address}: {reason}")).into())
     }
 
     /// Every crate that awaits an `async fn` compiles its body again. This future is boxed, because
@@ -172,7 +183,7 @@ impl Connector {
         let connect_timeout = deadline.min(LAZY_CONNECT_TIMEOUT);
         let endpoint = endpoint(address)?.connect_timeout(connect_timeout).timeout(deadline);
         let transport = endpoint.connect_with_connector_lazy(Self { tls, ..self.clone() });
-        Ok(Channel { transport, address: address.into() })
+        Ok(Channel::new(transport, address))
     }
 }
 
@@ -195,24 +206,20 @@ pub struct Channel {
     transport: transport::Channel,
     /// The server, as `host:port`.
     address: Arc<str>,
+    progress: Option<Progress>,
 }
 
 impl Channel {
-    pub(crate) fn into_inner(self) -> transport::Channel {
-        self.transport
-    }
-}
-
-impl Service<http::Request<Body>> for Channel {
-    type Response = http::Response<Body>;
-    type Error = transport::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.transport.poll_ready(context)
+    fn new(transport: transport::Channel, address: &str) -> Self {
+        Self { transport, address: address.into(), progress: None }
     }
 
-    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+    /// Starts to track the calls that use this value or its future clones.
+    pub fn track_progress(&mut self) -> Progress {
+        self.progress.insert(Progress::start()).clone()
+    }
+
+    fn send(&mut self, mut request: http::Request<Body>) -> Responding {
         let parent = Span::current();
         if !parent.is_sampled() {
             inject_context(&parent, request.headers_mut());
@@ -221,6 +228,26 @@ impl Service<http::Request<Body>> for Channel {
         let span = client_span::start(&parent, request.uri().path(), &self.address);
         inject_context(&span, request.headers_mut());
         Box::pin(client_span::follow(span, self.transport.call(request)))
+    }
+
+    pub(crate) fn into_inner(self) -> transport::Channel {
+        self.transport
+    }
+}
+
+impl Service<http::Request<Body>> for Channel {
+    type Response = http::Response<Body>;
+    type Error = transport::Error;
+    type Future = Responding;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.transport.poll_ready(context)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let Some(progress) = self.progress.clone() else { return self.send(request) };
+        let response = self.send(request.map(|body| progress.clone().track_request(body)));
+        Box::pin(async move { Ok(response.await?.map(|body| progress.track_response(body))) })
     }
 }
 
@@ -319,7 +346,7 @@ pub(crate) fn keep_alive(stream: &TcpStream) {
     // The connection works without these options.
     let _ = sockopt::set_socket_keepalive(stream, true);
     let _ = sockopt::set_tcp_keepidle(stream, PING_INTERVAL);
-    let _ = sockopt::set_tcp_keepintvl(stream, PING_TIMEOUT);
+    let _ = sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL);
     let _ = sockopt::set_tcp_keepcnt(stream, 3);
 }
 

@@ -23,7 +23,7 @@ use crate::base::clock;
 use crate::base::platform::PeerUser;
 use crate::base::shutdown::Shutdown;
 use crate::base::tls::Tls;
-use crate::client::channel::Stream;
+use crate::client::channel::{PING_TIMEOUT, Stream};
 use crate::server::authority::LenientAuthority;
 use crate::server::health;
 use crate::server::idle::ActiveCalls;
@@ -38,7 +38,6 @@ use crate::telemetry::sampling::RequestRate;
 /// A connection is closed if its TLS handshake or first request takes longer.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of streaming calls per connection. Any more get an error.
 const STREAM_LIMIT: u32 = 1024;
 /// The maximum number of calls per connection. A client silently queues any more, so streams that
@@ -223,7 +222,7 @@ fn http_builder() -> auto::Builder<TokioExecutor> {
         .auto_date_header(false)
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(CALL_LIMIT)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(2 * WINDOW);

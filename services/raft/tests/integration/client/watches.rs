@@ -155,3 +155,13 @@ async fn watch_that_fails_while_it_catches_up_skips_nothing() {
         assert_eq!(next(&mut watch).await, revision);
     }
 }
+
+#[tokio::test]
+async fn large_event_crosses_a_slow_link() {
+    let fake = Fake::start(2).await;
+    let node = testing::slow_link::to(&fake.address(2), 125_000).await;
+    let mut watch = super::client_of(&[node]).watch(from(0)).await.unwrap();
+    // The event takes longer than a watch waits for a silent node.
+    client(&fake).send(put(&"x".repeat(1_000_000))).await.unwrap();
+    assert_eq!([next(&mut watch).await], fake.state().revisions()[..]);
+}

@@ -1,5 +1,7 @@
 //! Classifies and describes the errors of gRPC calls.
 
+use std::io;
+
 use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
 /// The beginning of a status message that generated clients create when the channel is not ready.
@@ -20,6 +22,13 @@ pub(super) fn root_cause(mut error: &(dyn std::error::Error + 'static)) -> Strin
         Some(error) if error.is_go_away() && error.is_library() => NOT_GRPC.to_owned(),
         _ => error.to_string(),
     }
+}
+
+/// Returns the kind of the first I/O error among the causes.
+pub(super) fn io_error_kind(error: &(dyn std::error::Error + 'static)) -> io::ErrorKind {
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    let cause = causes.find_map(|error| error.downcast_ref::<io::Error>());
+    cause.map_or(io::ErrorKind::Other, io::Error::kind)
 }
 
 /// Why a call ended without a response from the other process.
