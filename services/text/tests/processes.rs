@@ -15,6 +15,8 @@ use proto::compat::reverse_client::ReverseClient;
 use proto::compat::reverse_server::{Reverse, ReverseServer};
 use proto::compat::split_client::SplitClient;
 use proto::compat::split_server::{Split, SplitServer};
+use proto::ensemble::text::v1::ReverseRequest;
+use proto::ensemble::text::v1::text_service_client::TextServiceClient;
 use serde_json::Value;
 use testing::collector::{Collector, ReceivedSpan, caller, children_named};
 use testing::commands::Shell;
@@ -25,6 +27,7 @@ use testing::wait::DEADLINE;
 use text::MAX_TEXT_BYTES;
 use text::client::Client;
 use tokio_stream::{Stream, StreamExt as _};
+use tonic::codec::CompressionEncoding;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 /// The output for the parts `a`, an empty one, and `b`.
@@ -80,6 +83,22 @@ async fn server_behind_a_slow_link_does_not_count_as_silent() {
     let addresses = vec![slow_link::to(&address, 250_000).await; DEADLINE.as_secs() as usize];
     let text = "x".repeat(500_000);
     assert!(client(&addresses).split(&text, ",").await.expect("a response") == [text]);
+}
+
+#[tokio::test]
+async fn gzip_request_is_accepted_up_to_the_services_limit() {
+    let address = free_address();
+    let _server = start(&address);
+    client(std::slice::from_ref(&address)).reverse("").await.expect("it has started");
+    let channel = Connector::new(None).connect(&address, DEADLINE).await.expect("a connection");
+    let mut client = TextServiceClient::new(channel).send_compressed(CompressionEncoding::Gzip);
+    let response = client.reverse(ReverseRequest { text: "ab".into() }).await;
+    assert_eq!(response.expect("a response").into_inner().text, "ba");
+    // The service rejects the first, and the chassis stops decompressing the second.
+    for mebibytes in [3, 11] {
+        let response = client.reverse(ReverseRequest { text: "x".repeat(mebibytes << 20) }).await;
+        assert_eq!(response.expect_err("it is too long").code(), Code::OutOfRange);
+    }
 }
 
 #[tokio::test]

@@ -14,7 +14,6 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use tokio::sync::Semaphore;
 use tonic::body::Body;
-use tonic::codec::CompressionEncoding;
 use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::{Grpc, NamedService, UnaryService};
 use tonic::{Request, Response, Status};
@@ -91,9 +90,7 @@ impl Service<http::Request<Body>> for Receiver {
                 return Ok(exhausted(message, RETRY_DELAY).into_http());
             };
             let codec = ProstCodec::<ExportTraceServiceResponse, Batch>::default();
-            // `OTEL_EXPORTER_OTLP_COMPRESSION` applies to a role's exports to the console too.
-            let grpc = Grpc::new(codec).accept_compressed(CompressionEncoding::Gzip);
-            let mut grpc = grpc.max_decoding_message_size(MESSAGE_LIMIT);
+            let mut grpc = Grpc::new(codec).max_decoding_message_size(MESSAGE_LIMIT);
             Ok(grpc.unary(receiver.clone(), request).await)
         })
     }

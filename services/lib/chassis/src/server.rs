@@ -22,6 +22,7 @@
 //! - `authority.rs`: accepts the invalid `:authority` of an old etcd client.
 //! - `body_limits.rs`: limits for request bodies.
 //! - `clear_text.rs`: rejects unencrypted ports on public addresses.
+//! - `gzip.rs`: decompresses requests.
 //! - `idle.rs`: closes idle connections at shutdown.
 //! - `deadline.rs`: parses `grpc-timeout`.
 //! - `metrics_port.rs`: a port for Prometheus, without access to the data.
@@ -35,6 +36,7 @@ mod connection;
 pub(crate) mod deadline;
 mod entry_points;
 mod fault_service;
+mod gzip;
 mod health;
 mod idle;
 mod listener;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use hyper::body::{Body, Frame};
 use tonic::Status;
+use tower::BoxError;
 
 /// Time without new data after which an incomplete request is rejected.
 pub const INCOMPLETE_TIMEOUT: Duration =
@@ -21,7 +22,7 @@ pub const BUFFER_LIMIT: usize = 256 << 20;
 /// large requests do not shut out everyone else.
 const SMALL_BYTES: usize = 64 << 10;
 /// A gRPC message begins with a one-byte flag and a four-byte length.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// The memory for the incomplete requests of a process. Clones share it.
 #[derive(Clone, Debug)]
@@ -179,7 +180,7 @@ impl<B> LimitedBody<B> {
     }
 }
 
-impl<B: Body<Data = Bytes, Error: ToString> + Unpin> Body for LimitedBody<B> {
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for LimitedBody<B> {
     type Data = Bytes;
     type Error = Status;
 
@@ -193,7 +194,11 @@ impl<B: Body<Data = Bytes, Error: ToString> + Unpin> Body for LimitedBody<B> {
                 Poll::Ready(Some(counted.map(|()| frame)))
             }
             Poll::Ready(Some(Err(error))) => {
-                Poll::Ready(Some(Err(Status::cancelled(error.to_string()))))
+                let status = match error.into().downcast::<Status>() {
+                    Ok(status) => *status,
+                    Err(error) => Status::cancelled(error.to_string()),
+                };
+                Poll::Ready(Some(Err(status)))
             }
             Poll::Ready(None) => Poll::Ready(None),
             Poll::Pending => self.poll_idle(context).map(|status| Some(Err(status))),

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 use crate::base::status::{Outcome, code_name};
 use crate::server::body_limits::{BufferPool, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
+use crate::server::gzip::{self, DecompressedBody};
 use crate::server::idle::{ActiveCall, ActiveCalls, WatchedBody};
 use crate::server::routes::{ResponseFuture, Routes};
 use crate::telemetry::call_counts::{self, CallCounts};
@@ -193,7 +194,7 @@ impl Call {
         mut self,
         routes: &Routes,
         slots: &Arc<Semaphore>,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
     ) -> ResponseFuture {
         if self.kind.is_long_lived {
             let Ok(slot) = slots.clone().try_acquire_owned() else {
@@ -206,6 +207,7 @@ impl Call {
         }
         let deadline = time_left_in_headers(request.headers());
         self.deadline = deadline.and_then(|left| Instant::now().checked_add(left));
+        let is_gzip = !self.kind.is_peer_link && gzip::take_encoding(request.headers_mut());
         let request = request.map(|body| {
             if self.kind.is_peer_link {
                 return Body::new(body);
@@ -214,12 +216,18 @@ impl Call {
             let active = self.active.as_ref().filter(|_| !self.kind.is_streaming);
             let body = WatchedBody::request(body, active);
             let clients = self.kind.position.map(|_| self.calls.clients.clone());
-            Body::new(body.map_frame(move |frame| {
+            let body = body.map_frame(move |frame| {
                 if let Some((clients, bytes)) = clients.as_ref().zip(frame.data_ref()) {
                     clients.count_received(bytes.len());
                 }
                 frame
-            }))
+            });
+            if is_gzip {
+                // The decompressed messages need memory too.
+                Body::new(LimitedBody::new(DecompressedBody::new(body), true, &self.calls.buffers))
+            } else {
+                Body::new(body)
+            }
         });
         let handling = self.request.span().scope(routes.handle(request));
         Box::pin(async move {
