@@ -159,7 +159,9 @@ impl Service {
         tokio::time::sleep(START_PERIOD).await;
         let Ok(view) = self.view().await else { return };
         for (name, _) in view.neighbors.iter().filter(|(_, is_alive)| !is_alive) {
-            self.publish(&format!("has no connection to {name}, and keeps trying"));
+            let error = self.peers.find_node(name).and_then(|node| self.peers.dial_error(node));
+            let reason = error.map(|error| format!(": {error}")).unwrap_or_default();
+            self.publish(&format!("has no connection to {name}, and keeps trying{reason}"));
         }
     }
 

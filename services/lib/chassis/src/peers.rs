@@ -54,6 +54,7 @@ mod tests;
 mod typed;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -360,6 +361,11 @@ impl Links {
         self.links().get(&node).is_some_and(PeerLink::is_open)
     }
 
+    /// Why the last attempt to open a link to this node failed, unless one has opened since.
+    pub fn dial_error(&self, node: NodeId) -> Option<String> {
+        self.links().get(&node)?.dial_error.clone()
+    }
+
     /// The address at which this node dials another one.
     pub fn address(&self, node: NodeId) -> Option<String> {
         self.links().get(&node).map(|link| link.peer.address.clone())
@@ -455,8 +461,7 @@ impl Links {
         let failures = self.links().get(to).map_or(0, |link| link.failures);
         let connector = self.0.connector.starting_at(failures);
         let connecting = connector.connect(address, CONNECT_TIMEOUT);
-        let channel =
-            connecting.await.map_err(|error| DialError::Unreachable(error.to_string()))?;
+        let channel = connecting.await.map_err(|error| DialError::from_connect(address, &error))?;
         let me = self.0.identity.me.id;
         let started = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
         let Some(stream) = started else { return Ok(None) };
@@ -562,7 +567,7 @@ impl Links {
             if code == ALREADY_LINKED {
                 return link.yield_to_peer();
             }
-            let Some(is_new) = link.fail((!code.is_empty()).then_some(&reason)) else { return };
+            let Some(is_new) = link.fail(&reason, !code.is_empty()) else { return };
             is_new
         };
         if code.is_empty() || !is_new {
@@ -652,6 +657,19 @@ pub fn rejection(reason: &str, message: String) -> Status {
 }
 
 impl DialError {
+    fn from_connect(address: &str, error: &anyhow::Error) -> Self {
+        Self::Unreachable(match error.downcast_ref().map(io::Error::kind) {
+            Some(ErrorKind::ConnectionRefused) => {
+                format!("{address} refused the connection; check that the process is running")
+            }
+            Some(ErrorKind::TimedOut) => format!(
+                "{address} was silent for {CONNECT_TIMEOUT:?}; check the address, and that no \
+                 firewall blocks the port"
+            ),
+            _ => error.to_string(),
+        })
+    }
+
     fn from_status(status: &Status) -> Self {
         match status.get_details_error_info() {
             Some(info) if status.code() == Code::FailedPrecondition => {

@@ -91,6 +91,8 @@ pub(super) struct PeerLink {
     pub(super) incarnation: Option<u64>,
     /// How many of this node's connection attempts have failed.
     pub(super) failures: usize,
+    /// Why the last attempt failed, unless a stream has opened since.
+    pub(super) dial_error: Option<String>,
     /// Tells the reader of a stream to stop, because a new epoch replaced it. The new stream gets a
     /// new flag.
     pub(super) is_replaced: Arc<AtomicBool>,
@@ -100,8 +102,8 @@ pub(super) struct PeerLink {
     /// When the next attempt is due.
     retry_at: Option<Instant>,
     backoff: Backoff,
-    /// The reason of the last rejection.
-    rejection: Option<String>,
+    /// Whether `dial_error` is a rejection by the peer.
+    is_rejected: bool,
 }
 
 impl PeerLink {
@@ -116,12 +118,13 @@ impl PeerLink {
             epoch: 0,
             incarnation: None,
             failures: 0,
+            dial_error: None,
             is_replaced: Arc::default(),
             broken_streams: 0,
             queue: Queue::new(sent),
             retry_at: None,
             backoff: reconnect::BACKOFF,
-            rejection: None,
+            is_rejected: false,
         }
     }
 
@@ -194,12 +197,12 @@ impl PeerLink {
         self.state = State::Open(Instant::now());
         self.epoch = epoch;
         self.retry_at = None;
-        self.rejection = None;
+        self.dial_error = None;
     }
 
     /// Records a failed connection attempt. Returns `None` if the peer has opened a stream
     /// meanwhile, otherwise whether the reason is new.
-    pub(super) fn fail(&mut self, rejection: Option<&String>) -> Option<bool> {
+    pub(super) fn fail(&mut self, reason: &str, is_rejected: bool) -> Option<bool> {
         self.yield_to_peer();
         if self.is_open() {
             return None;
@@ -207,17 +210,18 @@ impl PeerLink {
         self.failures += 1;
         // The messages were meant for this attempt.
         self.queue.fail();
-        if rejection.is_some() {
+        if is_rejected {
             self.retry_at = Some(Instant::now() + REJECTED_DELAY);
         }
-        let is_new = self.rejection.as_ref() != rejection;
-        self.rejection = rejection.cloned();
+        let is_new = self.dial_error.as_deref() != Some(reason);
+        self.dial_error = Some(reason.to_owned());
+        self.is_rejected = is_rejected;
         Some(is_new)
     }
 
     /// Why the peer has rejected the last connection attempt.
     pub(super) fn rejection(&self) -> Option<&str> {
-        self.rejection.as_deref()
+        self.dial_error.as_deref().filter(|_| self.is_rejected)
     }
 
     /// Abandons this node's connection attempt, and keeps the messages for the peer's stream.
