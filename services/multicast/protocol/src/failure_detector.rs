@@ -12,6 +12,7 @@ use crate::lamport::Conventions;
 use crate::messages::{
     Configuration, CrashVector, Heartbeat, Message, Notification, Phase, ViewId,
 };
+use crate::retransmission::LossProbe;
 use crate::view_change::View;
 use crate::{MAX_MEMBERS, Multicast};
 
@@ -29,8 +30,8 @@ pub(crate) struct PeerState {
     latest: HeartbeatId,
     /// When its last heartbeat arrived. `None` if the link broke after that.
     pub(crate) received_at: Option<Duration>,
-    /// The time until which a long message is considered to occupy the link.
-    pub(crate) busy_until: Duration,
+    /// Tells when the batches that it has not acknowledged are lost.
+    pub(crate) probe: LossProbe,
     /// The nodes from which it receives heartbeats.
     pub(crate) receives_from: BTreeSet<NodeId>,
     /// Its view.
@@ -50,7 +51,7 @@ impl Default for PeerState {
         Self {
             latest: HeartbeatId::default(),
             received_at: None,
-            busy_until: Duration::ZERO,
+            probe: LossProbe::default(),
             receives_from: BTreeSet::new(),
             view: ViewId::NONE,
             promised: (ViewId::NONE, Duration::ZERO),
@@ -63,14 +64,15 @@ impl Default for PeerState {
 }
 
 impl Multicast {
-    /// Sends each peer a heartbeat, with the batches that it has not acknowledged in time.
+    /// Sends each peer a heartbeat, with the batches that were lost on the way to it.
     pub(crate) fn send_heartbeats(&mut self, now: Duration, out: &mut Outbox<Self>) {
         self.heartbeats += 1;
         let receives_from = self.alive_peers(now).collect::<BTreeSet<_>>();
         let contacts = self.contacts(now);
-        for node in self.peers.keys() {
+        for node in self.peers.keys().copied().collect::<Vec<_>>() {
             let heartbeat = Heartbeat {
                 sequence: self.heartbeats,
+                echo: Some(self.peers[&node].latest.sequence),
                 crash_vector: self.crash_vector.clone(),
                 receives_from: receives_from.clone(),
                 view: self.view.id,
@@ -78,9 +80,9 @@ impl Multicast {
                 is_joint: self.configuration.is_joint(),
                 is_leaving: self.is_leaving,
                 contacts: contacts.clone(),
-                packet: self.retransmission_for(now, *node),
+                packet: self.retransmission_for(node),
             };
-            out.send(*node, Message::Heartbeat(heartbeat));
+            out.send(node, Message::Heartbeat(heartbeat));
         }
     }
 
@@ -121,6 +123,7 @@ impl Multicast {
         if let Some(packet) = heartbeat.packet {
             self.on_packet(from, packet, out);
         }
+        self.on_echo(from, heartbeat.echo);
         self.check_view(now, out);
         self.check_departure(out);
     }
@@ -190,7 +193,6 @@ impl Multicast {
     pub(crate) fn on_transferring(&mut self, now: Duration, node: NodeId) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.received_at = peer.received_at.map(|_| now);
-        peer.busy_until = now + self.config.heartbeat;
         // Only a view change with this node has a reason to take longer.
         if peer.view != self.view.id || !self.is_active() {
             self.restart_view_change_timeout(now);

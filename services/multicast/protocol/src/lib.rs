@@ -143,9 +143,8 @@ pub struct Multicast {
     /// When the current view change times out.
     view_change_deadline: Duration,
 
-    /// The clock of this node's last batch, now and at the previous heartbeat.
+    /// The clock of this node's last batch.
     sent: Clock,
-    sent_at_heartbeat: Clock,
     /// Whether this node owes the other members an acknowledgement.
     must_acknowledge: bool,
 
@@ -182,7 +181,6 @@ impl Multicast {
             change: None,
             view_change_deadline: Duration::ZERO,
             sent: Clock::default(),
-            sent_at_heartbeat: Clock::default(),
             must_acknowledge: false,
             unsent: VecDeque::new(),
             unconfirmed: BTreeSet::new(),
@@ -232,7 +230,6 @@ impl Multicast {
     fn install(&mut self, view: View, conventions: Conventions) {
         self.lamport = Lamport::new(self.config.me, &view.members, view.clock, conventions);
         self.sent = view.clock;
-        self.sent_at_heartbeat = view.clock;
         self.view = view;
     }
 
@@ -260,7 +257,6 @@ impl Multicast {
             self.reject_unconfirmed(out);
         }
         self.send_heartbeats(now, out);
-        self.sent_at_heartbeat = self.sent;
         out.arm(Timer::Heartbeat, self.config.heartbeat);
     }
 }
