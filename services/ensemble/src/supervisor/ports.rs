@@ -9,22 +9,19 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::io::{self, ErrorKind, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use chassis::platform::has_listener;
 use serde::{Deserialize, Serialize};
 
 use crate::compose::plan::{Port, PortChoice, Ports};
 
 /// The ports to which a system moves. They are below those that outgoing connections use.
 const OTHER_PORTS: Range<u16> = 22_000..32_000;
-/// How long to wait for a listener on this machine. The kernel accepts a connection at once, but
-/// Windows takes up to two seconds to report that it was refused.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(25);
 
 /// The ports that a cluster has claimed.
 pub(crate) struct Claims {
@@ -144,7 +141,7 @@ impl Claims {
     fn claim(&mut self, number: u16, is_udp: bool) -> io::Result<()> {
         if let Entry::Vacant(entry) = self.sockets.entry(number) {
             let claim = if is_udp {
-                if answers(loopback(number)) {
+                if has_listener(loopback(number)) {
                     return Err(ErrorKind::AddrInUse.into());
                 }
                 Claim::OfUdpPort(TcpListener::bind(loopback(number))?)
@@ -164,7 +161,7 @@ impl Claims {
             && if is_udp {
                 UdpSocket::bind(loopback(number)).is_ok()
             } else {
-                !answers(loopback(number)) && TcpListener::bind(loopback(number)).is_ok()
+                !has_listener(loopback(number)) && TcpListener::bind(loopback(number)).is_ok()
             };
         if !is_free {
             self.sockets.remove(&number);
@@ -180,20 +177,6 @@ impl Claims {
         let start = hasher.finish() as usize % OTHER_PORTS.len();
         OTHER_PORTS.cycle().skip(start).take(OTHER_PORTS.len())
     }
-}
-
-/// Whether a program accepts connections at this address. Being able to bind it does not rule that
-/// out: macOS and Windows let us bind `127.0.0.1:8080` beside another program's `*:8080`, and we
-/// would then take over that program's local traffic.
-pub(super) fn answers(address: SocketAddr) -> bool {
-    let Ok(mut stream) = TcpStream::connect_timeout(&address, ANSWER_TIMEOUT) else { return false };
-    // If the kernel happens to choose the same port for our end, the socket connects to itself.
-    let is_own_echo = stream.local_addr().is_ok_and(|local| local == address);
-    if is_own_echo {
-        // Closing with unread data resets the connection, so the port is free again at once.
-        let _ = stream.write_all(&[0]);
-    }
-    !is_own_echo
 }
 
 fn loopback(port: u16) -> SocketAddr {

@@ -8,12 +8,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use chassis::platform::{PortOwner, RESERVED_PORTS, add_address_command};
+use chassis::platform::{PortOwner, RESERVED_PORTS, add_address_command, has_listener};
 use tokio::time::{Instant, sleep};
 
 use crate::compose::plan::{MountedPath, Plan, Unit};
 use crate::compose::sizes::Scaling;
-use crate::supervisor::ports::answers;
 use crate::supervisor::state::{ServiceState, State, StateDirectory, has_files};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -118,7 +117,7 @@ async fn wait_until_free(unit: &Unit, address: SocketAddr, started: Instant) -> 
     loop {
         let bound = TcpListener::bind(address).map(drop);
         let owner = match bound {
-            Ok(()) if answers(address) => PortOwner::Listener(None),
+            Ok(()) if has_listener(address) => PortOwner::Listener(None),
             Ok(()) => return Ok(()),
             Err(error) if error.kind() == ErrorKind::AddrInUse => PortOwner::of(port),
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {

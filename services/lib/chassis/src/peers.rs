@@ -663,8 +663,8 @@ impl DialError {
                 format!("{address} refused the connection; check that the process is running")
             }
             Some(ErrorKind::TimedOut) => format!(
-                "{address} was silent for {CONNECT_TIMEOUT:?}; check the address, and that no \
-                 firewall blocks the port"
+                "{address} did not answer within {CONNECT_TIMEOUT:?}; check the address, and that \
+                 no firewall blocks the port"
             ),
             _ => error.to_string(),
         })

@@ -5,15 +5,14 @@ mod forward;
 mod status;
 mod system_test;
 
-use std::io::ErrorKind;
-use std::time::{Duration, Instant};
+use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use anyhow::ensure;
-use chassis::client::channel::{Connector, connect_tcp, is_loopback};
+use chassis::client::channel::{Connector, is_loopback};
 use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use overlay::client::{Client, Missing, Operation, Response, Team};
-use tokio::time::timeout;
 
 pub(crate) use self::forward::Output;
 use crate::PANEL;
@@ -112,25 +111,16 @@ async fn reach(
     address: &str,
     deadline: Duration,
 ) -> Result<Client, Failure> {
-    let started = Instant::now();
     let error = match Client::connect(connector, address, deadline).await {
         Ok(client) => return Ok(client),
         Err(error) => error,
-    };
-    // The error is only text, which differs between operating systems, so we ask TCP again.
-    let kind = match deadline.checked_sub(started.elapsed()) {
-        Some(left) => match timeout(left, connect_tcp(address)).await {
-            Ok(connected) => connected.err().map(|error| error.kind()),
-            Err(_) => Some(ErrorKind::TimedOut),
-        },
-        None => Some(ErrorKind::TimedOut),
     };
     let port = address.rsplit(':').next().unwrap_or_default();
     let check_network = format!(
         "check the address, that the overlay runs there, and that the firewall allows TCP port \
          {port}"
     );
-    Err(match kind {
+    Err(match error.downcast_ref().map(io::Error::kind) {
         Some(ErrorKind::ConnectionRefused) => {
             let place = if is_loopback(address) { "" } else { " on that machine" };
             Failure::new(format!("{address} refused the connection"))

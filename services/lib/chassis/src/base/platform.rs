@@ -13,7 +13,7 @@ mod unix;
 mod windows;
 
 pub(crate) use self::port_owner::PeerUser;
-pub use self::port_owner::{PortOwner, lists_connections};
+pub use self::port_owner::{PortOwner, has_listener, lists_connections};
 #[cfg(unix)]
 pub use self::unix::*;
 #[cfg(windows)]

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tracing::{debug, error, warn};
 use crate::base::clock::Stopwatch;
 use crate::base::platform;
 use crate::base::shutdown::Shutdown;
-use crate::client::channel::{connect_one, keep_alive};
+use crate::client::channel::keep_alive;
 use crate::context::Chassis;
 use crate::server::clear_text::{permitted_address, permitted_address_with};
 use crate::server::overload::{PortKind, Rejections};
@@ -26,9 +26,6 @@ const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// process that exits before the host is back.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(12);
 const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a listener on this machine may take to accept a connection. Windows needs seconds to
-/// refuse one, which would delay every start.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Chassis {
     /// Listens on a TCP port that speaks a protocol of its own. The returned future accepts
@@ -128,27 +125,10 @@ pub(super) async fn listen(
 
 /// Binds a port, unless that would take over the traffic of another program.
 async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    if !platform::BIND_DETECTS_OVERLAP && address.port() != 0 && has_listener(address).await {
+    if !platform::BIND_DETECTS_OVERLAP && address.port() != 0 && platform::has_listener(address) {
         return Err(io::ErrorKind::AddrInUse.into());
     }
     TcpListener::bind(address).await
-}
-
-/// Whether a program accepts connections at this address, or on loopback if it is a wildcard.
-async fn has_listener(mut address: SocketAddr) -> bool {
-    if address.ip().is_unspecified() {
-        let is_ipv4 = address.is_ipv4();
-        address.set_ip(if is_ipv4 {
-            Ipv4Addr::LOCALHOST.into()
-        } else {
-            Ipv6Addr::LOCALHOST.into()
-        });
-    }
-    let Ok(Ok(stream)) = tokio::time::timeout(PROBE_TIMEOUT, connect_one(address)).await else {
-        return false;
-    };
-    // A socket connects to itself if the kernel happens to give it the port that it dials.
-    stream.local_addr().is_ok_and(|local| local != address)
 }
 
 /// Returns an error when no interface has had the process's address for a while. This happens when
@@ -242,21 +222,4 @@ fn listen_error(address: SocketAddr, error: &io::Error) -> anyhow::Error {
     let remedy = remedies.iter().find(|(kind, _)| *kind == error.kind());
     let remedy = remedy.map_or("choose another address with ENSEMBLE_LISTEN", |(_, remedy)| remedy);
     anyhow::anyhow!("cannot listen on {address}: {error}; {remedy}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn probe_finds_a_listener_on_an_overlapping_address() {
-        let loopback = Ipv4Addr::LOCALHOST;
-        let wildcard = Ipv4Addr::UNSPECIFIED;
-        for (theirs, ours) in [(wildcard, loopback), (loopback, wildcard)] {
-            let listener = TcpListener::bind((theirs, 0)).await.unwrap();
-            let port = listener.local_addr().unwrap().port();
-            assert!(has_listener((ours, port).into()).await, "{ours} beside {theirs}");
-        }
-        assert!(!has_listener(testing::process::free_address().parse().unwrap()).await);
-    }
 }

@@ -112,7 +112,7 @@ impl<M: Model> Host<M> {
             Input::Start => Trigger::Restart,
             Input::Message(from, message) => Trigger::Message(*from, message.clone()),
             Input::Unreachable(peer) => Trigger::Unreachable(*peer),
-            // Only tests that limit the bandwidth themselves have this hint, and no script.
+            // This hint repeats many times during one slow message, so it gets no sentence.
             Input::Transferring(_) => return None,
             Input::Synced(_) => Trigger::Synced,
             Input::Timeout(timer) => Trigger::Timeout(*timer),

@@ -7,13 +7,38 @@ mod sock_diag;
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 use std::fs;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::iter::repeat_with;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 use tokio::net::TcpStream;
 
 const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
+/// How long to wait for a listener on this machine. The kernel accepts a connection at once, but
+/// Windows takes up to two seconds to report that it was refused.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(25);
+
+/// Whether a program accepts connections at this address, or on loopback if it is a wildcard.
+///
+/// Being able to bind the address does not rule that out: macOS and Windows let us bind
+/// `127.0.0.1:8080` beside another program's `*:8080`, and we would then take over its traffic.
+pub fn has_listener(mut address: SocketAddr) -> bool {
+    if address.ip() == Ipv4Addr::UNSPECIFIED {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    } else if address.ip() == Ipv6Addr::UNSPECIFIED {
+        address.set_ip(Ipv6Addr::LOCALHOST.into());
+    }
+    let connected = std::net::TcpStream::connect_timeout(&address, PROBE_TIMEOUT);
+    let Ok(mut stream) = connected else { return false };
+    // If the kernel happens to choose the same port for our end, the socket connects to itself.
+    let is_own_echo = stream.local_addr().is_ok_and(|local| local == address);
+    if is_own_echo {
+        // Closing with unread data resets the connection, so the port is free again at once.
+        let _ = stream.write_all(&[0]);
+    }
+    !is_own_echo
+}
 
 /// The owner of a TCP port. Its `Display` is a suffix for "the port is in use".
 #[derive(Debug, PartialEq, Eq)]
@@ -251,6 +276,18 @@ mod tests {
         assert_eq!(find_user(server, ([127, 0, 0, 2], client.port()).into()), None);
         stream.shutdown(std::net::Shutdown::Both).unwrap();
         assert_eq!(find_user(client, server), None);
+    }
+
+    #[test]
+    fn probe_finds_a_listener_on_an_overlapping_address() {
+        let loopback = Ipv4Addr::LOCALHOST;
+        let wildcard = Ipv4Addr::UNSPECIFIED;
+        for (theirs, ours) in [(wildcard, loopback), (loopback, wildcard)] {
+            let listener = std::net::TcpListener::bind((theirs, 0)).unwrap();
+            let port = listener.local_addr().unwrap().port();
+            assert!(has_listener((ours, port).into()), "{ours} beside {theirs}");
+        }
+        assert!(!has_listener(testing::process::free_address().parse().unwrap()));
     }
 
     #[test]
