@@ -35,11 +35,13 @@ pub(super) fn take_encoding(headers: &mut HeaderMap) -> bool {
 pub(super) struct DecompressedBody<B> {
     body: B,
     received: BytesMut,
+    /// Whether the last poll returned a message.
+    must_yield: bool,
 }
 
 impl<B> DecompressedBody<B> {
     pub(super) fn new(body: B) -> Self {
-        Self { body, received: BytesMut::new() }
+        Self { body, received: BytesMut::new(), must_yield: false }
     }
 
     /// Returns the next message with its prefix, if all of it has arrived.
@@ -87,8 +89,15 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for DecompressedBody<B>
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        // One megabyte of input can expand to a gigabyte. Without a pause after each message, that
+        // would hold up the process's heartbeats.
+        if std::mem::take(&mut self.must_yield) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         loop {
             if let Some(message) = self.next_message()? {
+                self.must_yield = true;
                 return Poll::Ready(Some(Ok(Frame::data(message))));
             }
             let frame = ready!(Pin::new(&mut self.body).poll_frame(context)).transpose()?;
@@ -133,6 +142,15 @@ mod tests {
         let request = [compressed(b"one"), message(0, b"two"), compressed(b"")].concat();
         let expected = [message(0, b"one"), message(0, b"two"), message(0, b"")].concat();
         assert_eq!(read(&request).await, Ok(expected));
+    }
+
+    #[test]
+    fn other_tasks_run_between_two_messages() {
+        let frame = Frame::data(Bytes::from(compressed(b"one").repeat(2)));
+        let mut body = DecompressedBody::new(StreamBody::new(tokio_stream::once(Ok(frame))));
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        let polls = [(); 3].map(|()| Pin::new(&mut body).poll_frame(&mut context).is_ready());
+        assert_eq!(polls, [true, false, true]);
     }
 
     #[tokio::test]
