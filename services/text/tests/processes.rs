@@ -71,7 +71,9 @@ async fn silent_server_leaves_time_for_the_next() {
     client(std::slice::from_ref(&address)).reverse("").await.expect("it has started");
     let addresses = [silent.local_addr().expect("an address").to_string(), address];
     let client = Client::new(Connector::new(None), &addresses, Duration::from_secs(10));
-    assert_eq!(client.expect("valid").reverse("ab").await.expect("a response"), "ba");
+    // A slow link could need longer for this than the whole deadline allows.
+    let text = "x".repeat(700_000);
+    assert!(client.expect("valid").split(&text, ",").await.expect("a response") == [text]);
 }
 
 #[tokio::test]

@@ -66,7 +66,7 @@ pub(crate) async fn connect(
     deadline: Duration,
 ) -> anyhow::Result<MasterConnection> {
     let mut channel = connector.connect(address, deadline).await?;
-    let progress = channel.track_progress();
+    let progress = channel.track_progress(Duration::MAX);
     let token = token.read()?;
     let token = token.as_deref();
     let (sender, outgoing) = mpsc::channel(OUTGOING_LIMIT);

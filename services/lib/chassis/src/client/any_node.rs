@@ -333,11 +333,12 @@ impl<'a> Call<'a> {
 
     async fn attempt(&mut self, target: &Target) -> Result<(), Failure> {
         let mut channel = self.connect(target).await.ok_or(Failure::Unusable(Vec::new()))?;
-        let progress = channel.track_progress();
         // Only a request that can be repeated has a reason to give up on a node early.
         let remaining = self.remaining();
         let limit =
             if self.policy.is_idempotent { remaining.min(self.attempt_limit) } else { remaining };
+        // Even a large request must leave half of the time for another node if this one is paused.
+        let progress = channel.track_progress((remaining / 2).saturating_sub(limit));
         let attempt = Attempt {
             channel,
             address: target.address.clone(),

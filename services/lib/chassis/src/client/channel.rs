@@ -214,9 +214,10 @@ impl Channel {
         Self { transport, address: address.into(), progress: None }
     }
 
-    /// Starts to track the calls that use this value or its future clones.
-    pub fn track_progress(&mut self) -> Progress {
-        self.progress.insert(Progress::start()).clone()
+    /// Starts to track the calls that use this value or its future clones. Requests are assumed to
+    /// have arrived within `request_limit` from now, however large they are.
+    pub fn track_progress(&mut self, request_limit: Duration) -> Progress {
+        self.progress.insert(Progress::start(request_limit)).clone()
     }
 
     fn send(&mut self, mut request: http::Request<Body>) -> Responding {

@@ -27,12 +27,15 @@ struct State {
     stopwatch: Stopwatch,
     /// When the last transfer ended, or is assumed to end.
     busy_until: Duration,
+    /// No request's transfer is assumed to end later than this.
+    request_limit: Duration,
     bytes: usize,
 }
 
 impl Progress {
-    pub(super) fn start() -> Self {
-        let state = State { stopwatch: Stopwatch::start(), busy_until: Duration::ZERO, bytes: 0 };
+    pub(super) fn start(request_limit: Duration) -> Self {
+        let stopwatch = Stopwatch::start();
+        let state = State { stopwatch, busy_until: Duration::ZERO, request_limit, bytes: 0 };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -75,7 +78,9 @@ impl Progress {
             {
                 let mut state = self.state();
                 state.bytes = state.bytes.saturating_add(data.len());
-                state.busy_until = state.busy_until.max(state.stopwatch.elapsed() + duration);
+                let now = state.stopwatch.elapsed();
+                let end = (now + duration).min(state.request_limit).max(now);
+                state.busy_until = state.busy_until.max(end);
             }
             frame
         }))
