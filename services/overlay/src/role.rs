@@ -137,6 +137,10 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
         let binary = info.role.name().replace('_', "-");
         bail!("{} is a {} in the config; run overlay-{binary}", info.name, info.role.name());
     }
+    // In a container, the process listens on a private address even if the machine's is public.
+    if let Ok(address) = config.process(&settings.id)?.address().parse() {
+        chassis.check_published_address(address)?;
+    }
     // The process finishes its requests after the signal.
     let shutdown = std::mem::take(&mut chassis.shutdown);
     let (inbox, receiver) = Inbox::new();

@@ -16,6 +16,7 @@ use tonic_types::StatusExt as _;
 
 use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT, process, start};
 use testing::peers::rejection;
+use testing::process::free_address;
 use testing::wait::until;
 
 #[tokio::test]
@@ -28,6 +29,10 @@ async fn invalid_settings_are_named_with_a_remedy() {
         in_use.contains(&address) && in_use.contains("another process uses this port"),
         "{in_use}"
     );
+    let published =
+        [("OVERLAY_ADDRESSES", "A=203.0.113.1:1"), ("ENSEMBLE_LISTEN", &free_address())];
+    let public = start('A', &published).expect_failure(TIMEOUT).await;
+    assert!(public.contains("203.0.113.1:1") && public.contains("needs TLS"), "{public}");
     for (id, variables, expected) in [
         ('A', [("OVERLAY_ID", "Z")], "unknown process 'Z': expected one of A, B, C, D, E, F"),
         ('A', [("OVERLAY_ID", "C")], "run overlay-worker"),

@@ -28,6 +28,16 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_secs(12);
 const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Chassis {
+    /// Checks an address that leads to this process, such as a port that Docker publishes, as if
+    /// the process listened there itself.
+    ///
+    /// # Errors
+    ///
+    /// The address is public, and this process accepts clear text.
+    pub fn check_published_address(&self, address: SocketAddr) -> anyhow::Result<()> {
+        permitted_address(address, self.connector.is_secure()).map(drop)
+    }
+
     /// Listens on a TCP port that speaks a protocol of its own. The returned future accepts
     /// connections until shutdown, at most `ENSEMBLE_CONNECTIONS` at once, and runs `serve` for
     /// each. Further clients get a line with an error. A connection that is still open after the
