@@ -9,7 +9,8 @@ x-container: &container
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   stop_grace_period: 10s
-  # Room for full buffers: 256 MiB of requests, 64 MiB for each peer, and the queue of the role.
+  # Room for full buffers: 256 MiB of requests, 64 to 128 MiB for each peer,
+  # and the queue of the role.
   mem_limit: ${MEMORY_LIMIT:-1g}
   logging:
     driver: json-file

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use overlay_protocol::{
-    Additions, Config, Event, Forwarded, Message, Notification, Operation, Overlay, Part,
-    ProcessInfo, Report, Request, Role, Task, Team, Teams, Timer, Topology, WordCount,
+    Additions, Config, Event, Forwarded, Message, Notification, Operation, Overlay, PAYLOAD_LIMIT,
+    Part, ProcessInfo, Reason, Report, Request, Role, Task, Team, Teams, Timer, Topology,
+    WordCount,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use rand::SeedableRng;
@@ -114,6 +115,21 @@ fn request_for_the_end_of_an_oversized_payload_is_ignored() {
     let request = Message::Request(Forwarded::new(RequestId(1), task, Vec::new()));
     assert!(step(&mut leader, Input::Message(B, request)).is_empty());
     assert_eq!(leader.view().totals.ignored, 1);
+}
+
+#[test]
+fn payloads_that_wait_for_a_link_are_limited() {
+    let mut leader = process(A, Topology::two_hosts());
+    let part = Part::whole(vec![0; PAYLOAD_LIMIT].into());
+    let first_response = (0..100).find_map(|id| {
+        let task = Task { part: part.clone(), ..task(Operation::Digest) };
+        let request = Request::Forward(RequestId(id), task, Vec::new());
+        step(&mut leader, Input::Request(request)).into_iter().find_map(|effect| {
+            let Effect::Notify(Notification::Completed(_, report)) = effect else { return None };
+            Some((id, report.missing.iter().map(|missing| missing.reason).collect()))
+        })
+    });
+    assert_eq!(first_response, Some((16, vec![Reason::Busy; 2])));
 }
 
 #[test]

@@ -36,11 +36,13 @@ impl Overlay {
         self.skip_unavailable(targets, report);
         self.add_detours(request, targets, report);
         self.split(request, targets, report);
+        self.skip_congested(targets, report);
         self.pass_on_deadline(request, targets);
     }
 
     pub(crate) fn after_link_failure(&mut self, peer: NodeId, out: &mut Outbox<Self>) {
         self.mark_down(peer, out);
+        self.abandon_transfers(peer);
     }
 
     pub(crate) fn before_giving_up(&self, peer: NodeId, id: RequestId, out: &mut Outbox<Self>) {
