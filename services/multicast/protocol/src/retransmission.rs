@@ -1,6 +1,6 @@
 //! Retransmission. Without it, one lost message stops the group forever (see the lesson `packets`).
 //!
-//! Each heartbeat repeats the sender's acknowledgements, along with any of the sender's batches
+//! Each heartbeat repeats the sender's acknowledgements, and after a loss also the batches
 //! that the receiver has not acknowledged. A packet states the clock after which its batches begin,
 //! so the receiver can detect a gap and wait for the retransmission. Together, these rules provide
 //! the reliable FIFO channels that `lamport.rs` assumes.
