@@ -51,7 +51,7 @@ pub(crate) const ALL: &[RandomTest<OverlayModel>] = &[
     },
     RandomTest {
         name: "additions",
-        seeds: 400,
+        seeds: 1_200,
         setup: |random| {
             let additions = Parameter::draw_additions(OverlayModel::PARAMETERS, random);
             format!("{} {additions}", setup(MILD_NETWORK, random))
