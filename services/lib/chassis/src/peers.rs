@@ -54,7 +54,6 @@ mod tests;
 mod typed;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -83,7 +82,7 @@ use self::typed::AnyInbox;
 pub use self::typed::Peers;
 use crate::base::shutdown::Shutdown;
 use crate::base::status::{invalid, status_with_reason};
-use crate::client::channel::{Connector, reason};
+use crate::client::channel::{Connector, connect_remedy, reason};
 use crate::driver::faults::InjectedFaults;
 use crate::driver::traces::{CAUSES_LIMIT, Cause, HopSpans};
 use crate::telemetry::traffic::Traffic;
@@ -461,7 +460,7 @@ impl Links {
         let failures = self.links().get(to).map_or(0, |link| link.failures);
         let connector = self.0.connector.starting_at(failures);
         let connecting = connector.connect(address, CONNECT_TIMEOUT);
-        let channel = connecting.await.map_err(|error| DialError::from_connect(address, &error))?;
+        let channel = connecting.await.map_err(|error| DialError::from_connect(&error))?;
         let me = self.0.identity.me.id;
         let started = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
         let Some(stream) = started else { return Ok(None) };
@@ -657,16 +656,10 @@ pub fn rejection(reason: &str, message: String) -> Status {
 }
 
 impl DialError {
-    fn from_connect(address: &str, error: &anyhow::Error) -> Self {
-        Self::Unreachable(match error.downcast_ref().map(io::Error::kind) {
-            Some(ErrorKind::ConnectionRefused) => {
-                format!("{address} refused the connection; check that the process is running")
-            }
-            Some(ErrorKind::TimedOut) => format!(
-                "{address} did not answer within {CONNECT_TIMEOUT:?}; check the address, and that \
-                 no firewall blocks the port"
-            ),
-            _ => error.to_string(),
+    fn from_connect(error: &anyhow::Error) -> Self {
+        Self::Unreachable(match connect_remedy(error) {
+            Some(remedy) => format!("{error}; {remedy}"),
+            None => error.to_string(),
         })
     }
 

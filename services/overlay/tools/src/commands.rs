@@ -5,11 +5,8 @@ mod forward;
 mod status;
 mod system_test;
 
-use std::io::{self, ErrorKind};
-use std::time::Duration;
-
 use anyhow::ensure;
-use chassis::client::channel::{Connector, is_loopback};
+use chassis::client::channel::connect_remedy;
 use clap::Parser;
 use command::{Check, Commands, Failure, Run, Session, Usage};
 use overlay::client::{Client, Missing, Operation, Response, Team};
@@ -93,47 +90,16 @@ async fn connect(session: &Session, name: Option<&str>) -> Result<Client, Failur
     };
     let mut failure = Failure::new("no leader is running");
     for node in nodes {
-        match reach(session.connector(), &node.address, session.deadline()).await {
+        match Client::connect(session.connector(), &node.address, session.deadline()).await {
             Ok(client) => return Ok(client),
-            Err(error) => failure = error,
+            Err(error) => {
+                let remedy = connect_remedy(&error).unwrap_or_default();
+                failure = Failure::from(error).remedy(remedy);
+            }
         }
         if node.id != node.address {
             failure.reason = format!("{} cannot be reached: {}", node.id, failure.reason);
         }
     }
     Err(failure.unreachable())
-}
-
-/// Connects to an address. The failure says whether the address refused or was silent, because the
-/// first points to a process that is down, and the second to the network or a firewall.
-async fn reach(
-    connector: &Connector,
-    address: &str,
-    deadline: Duration,
-) -> Result<Client, Failure> {
-    let error = match Client::connect(connector, address, deadline).await {
-        Ok(client) => return Ok(client),
-        Err(error) => error,
-    };
-    let port = address.rsplit(':').next().unwrap_or_default();
-    let check_network = format!(
-        "check the address, that the overlay runs there, and that the firewall allows TCP port \
-         {port}"
-    );
-    Err(match error.downcast_ref().map(io::Error::kind) {
-        Some(ErrorKind::ConnectionRefused) => {
-            let place = if is_loopback(address) { "" } else { " on that machine" };
-            Failure::new(format!("{address} refused the connection"))
-                .remedy(format!("`ensemble ps`{place} shows what is running"))
-        }
-        Some(ErrorKind::TimedOut) => {
-            Failure::new(format!("{address} did not answer within {deadline:?}"))
-                .remedy(check_network)
-        }
-        Some(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => {
-            Failure::new(format!("{address} did not answer: there is no route to that machine"))
-                .remedy("check the address, and that both machines are on the network")
-        }
-        Some(_) | None => error.into(),
-    })
 }

@@ -33,8 +33,8 @@ use tower::Service;
 
 use self::address::address_of;
 pub use self::address::{check_address, is_address, is_loopback, needs_tls};
-pub use self::error::{TransportError, describe, reason, transport_error};
-use self::error::{io_error_kind, root_cause};
+use self::error::connect_error;
+pub use self::error::{TransportError, connect_remedy, describe, reason, transport_error};
 pub use self::progress::Progress;
 use crate::base::platform::{CAN_REUSE_ADDRESS, PeerUser, lists_connections};
 use crate::base::span::{Span, inject_context};
@@ -135,14 +135,11 @@ impl Connector {
     ) -> anyhow::Result<Channel> {
         let endpoint =
             endpoint(address)?.connect_timeout(deadline).http2_keep_alive_interval(interval);
-        let (kind, reason) = match tokio::time::timeout(deadline, self.open(endpoint)).await {
-            Ok(Ok(transport)) => return Ok(Channel::new(transport, address)),
-            Ok(Err(error)) if io_error_kind(&error) != ErrorKind::TimedOut => {
-                (io_error_kind(&error), root_cause(&error))
-            }
-            _ => (ErrorKind::TimedOut, format!("connecting timed out after {deadline:?}")),
-        };
-        Err(io::Error::new(kind, format!("{address}: {reason}")).into())
+        match tokio::time::timeout(deadline, self.open(endpoint)).await {
+            Ok(Ok(transport)) => Ok(Channel::new(transport, address)),
+            Ok(Err(error)) => Err(connect_error(address, deadline, &error)),
+            Err(elapsed) => Err(connect_error(address, deadline, &io::Error::from(elapsed))),
+        }
     }
 
     /// Every crate that awaits an `async fn` compiles its body again. This future is boxed, because

@@ -234,7 +234,7 @@ async fn killed_node_is_unreachable_and_linked_again_after_its_restart() {
     one.send(2, &1);
     assert_eq!(one.next().await, Event::Unreachable(2), "the port is closed");
     let error = one.peers.dial_error(NodeId(2)).expect("an attempt has failed");
-    assert!(error.starts_with(&format!("{} refused", identity.me.address)), "{error}");
+    assert!(error.starts_with(&format!("{}: refused", identity.me.address)), "{error}");
     let other = Node::start(identity);
     other.peers.add(one.peers.0.identity.me.clone());
     other.send(1, &2);

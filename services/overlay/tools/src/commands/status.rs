@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::anyhow;
 use chassis::telemetry::Span;
 use clap::Args;
 use command::{Cell, Color, Failure, Node, Session, Table, Usage};
-use overlay::client::{CompatMetrics, Load};
+use overlay::client::{Client, CompatMetrics, Load};
 use proto::ensemble::overlay::v1::Neighbor;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -66,8 +65,7 @@ async fn states(session: &Session, nodes: &[Node]) -> Vec<State> {
         let deadline = session.deadline();
         requests.spawn(Span::current().scope(async move {
             let pending = async {
-                let client = super::reach(&connector, &node.address, deadline).await;
-                client.map_err(|failure| anyhow!(failure.reason))?.load(deadline).await
+                Client::connect(&connector, &node.address, deadline).await?.load(deadline).await
             };
             let metrics = pending.await;
             (node, metrics)

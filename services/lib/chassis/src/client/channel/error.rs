@@ -1,6 +1,7 @@
 //! Classifies and describes the errors of gRPC calls.
 
-use std::io;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
@@ -24,11 +25,36 @@ pub(super) fn root_cause(mut error: &(dyn std::error::Error + 'static)) -> Strin
     }
 }
 
-/// Returns the kind of the first I/O error among the causes.
-pub(super) fn io_error_kind(error: &(dyn std::error::Error + 'static)) -> io::ErrorKind {
+/// Says whether an address refused or was silent, because the first points to a process that is
+/// down, and the second to the network or a firewall.
+pub(super) fn connect_error(
+    address: &str,
+    deadline: Duration,
+    error: &(dyn std::error::Error + 'static),
+) -> anyhow::Error {
     let mut causes = std::iter::successors(Some(error), |error| error.source());
     let cause = causes.find_map(|error| error.downcast_ref::<io::Error>());
-    cause.map_or(io::ErrorKind::Other, io::Error::kind)
+    let kind = cause.map(io::Error::kind);
+    let reason = match kind {
+        Some(ErrorKind::ConnectionRefused) => "refused the connection".to_owned(),
+        Some(ErrorKind::TimedOut) => format!("did not answer within {deadline:?}"),
+        Some(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => {
+            "did not answer, because there is no route to that machine".to_owned()
+        }
+        Some(_) | None => root_cause(error),
+    };
+    io::Error::new(kind.unwrap_or(ErrorKind::Other), format!("{address}: {reason}")).into()
+}
+
+/// Returns what to check after [`Connector::connect`](super::Connector::connect) has failed.
+pub fn connect_remedy(error: &anyhow::Error) -> Option<&'static str> {
+    match error.downcast_ref().map(io::Error::kind) {
+        Some(ErrorKind::ConnectionRefused) => Some("check that the process is running"),
+        Some(ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => {
+            Some("check the address and the network, and that no firewall blocks the port")
+        }
+        Some(_) | None => None,
+    }
 }
 
 /// Why a call ended without a response from the other process.
