@@ -49,3 +49,5 @@ mod rights;
 pub(crate) mod routes;
 pub(crate) mod services;
 mod slow_start;
+
+pub use self::gzip::fuzz_gzip;

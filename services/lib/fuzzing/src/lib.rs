@@ -4,6 +4,7 @@
 
 mod peers;
 
+use chassis::server::fuzz_gzip;
 use fault_test::{CheckOptions, ModelName, check_file};
 
 pub use self::peers::Scenario;
@@ -42,7 +43,8 @@ pub fn parts(mut input: &[u8]) -> Vec<&[u8]> {
 }
 
 /// The targets that belong to no system.
-pub const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("history", history)];
+pub const FUZZ_TARGETS: &[FuzzTarget] =
+    &[FuzzTarget::new("grpc-gzip", fuzz_gzip), FuzzTarget::new("history", history)];
 
 /// Reads a history, and checks it against each model.
 fn history(input: &[u8]) -> Option<()> {

@@ -111,6 +111,25 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for DecompressedBody<B>
     }
 }
 
+/// Decompresses a request body for the fuzzer. Returns `None` if the body is invalid.
+///
+/// # Panics
+///
+/// A resulting message is still compressed, or its prefix has the wrong length.
+pub fn fuzz_gzip(input: &[u8]) -> Option<()> {
+    let mut body = DecompressedBody::new(());
+    // Pieces of three bytes split every prefix.
+    for piece in input.chunks(3) {
+        body.received.extend_from_slice(piece);
+        while let Some(mut message) = body.next_message().ok()? {
+            assert_ne!(message.get_u8(), COMPRESSED);
+            let length = message.get_u32() as usize;
+            assert_eq!(length, message.len());
+        }
+    }
+    body.received.is_empty().then_some(())
+}
+
 #[cfg(test)]
 mod tests {
     use flate2::Compression;
