@@ -125,15 +125,24 @@ impl Forget {
             let named = awaited.iter().find(is_named);
             named.map(|peer| peer.id).or_else(|| name.parse().map(Id).ok())
         };
-        let mut ids: Vec<_> = self.nodes.iter().filter_map(id_of).collect();
-        ensure_none_is_cut_off(&ids, snapshot, context)?;
         let is_waiting = |id: Id| {
             let mut members = snapshot.states().filter(|(_, state)| state.phase == "member");
             members.any(|(_, state)| state.node.id == id && !state.ready)
         };
-        ids.retain(|id| awaited.iter().any(|peer| peer.id == *id) || is_waiting(*id));
-        let (selected, skipped): (Vec<_>, Vec<_>) =
-            self.nodes.iter().partition(|name| id_of(name).is_some_and(|id| ids.contains(&id)));
+        let mut selected = Vec::new();
+        let mut skipped = Vec::new();
+        for name in &self.nodes {
+            let Some(id) = id_of(name) else {
+                skipped.push(name);
+                continue;
+            };
+            ensure_is_not_cut_off(id, snapshot, context)?;
+            if awaited.iter().any(|peer| peer.id == id) || is_waiting(id) {
+                selected.push((name, id));
+            } else {
+                skipped.push(name);
+            }
+        }
         if !skipped.is_empty() {
             let reason = format!("the ring is not waiting for {}", join_or_dash(skipped));
             if selected.is_empty() {
@@ -142,14 +151,14 @@ impl Forget {
             }
             context.session.progress(reason).await;
         }
-        Ok((selected, ids))
+        Ok(selected.into_iter().unzip())
     }
 }
 
-/// Fails if one of these nodes is running while the ring is partitioned. Both sides would then
-/// serve the same keys, and one of them would lose its writes.
-fn ensure_none_is_cut_off(
-    ids: &[Id],
+/// Fails if this node is running while the ring is partitioned. Both sides would then serve the
+/// same keys, and one of them would lose its writes.
+fn ensure_is_not_cut_off(
+    id: Id,
     snapshot: &RingSnapshot,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
@@ -157,7 +166,7 @@ fn ensure_none_is_cut_off(
     let is_running = |peer: &Peer| states().any(|state| state.node == *peer);
     let is_cut_off = |state: &&NodeState| !state.ready && state.suspected.iter().any(is_running);
     let Some(cut_off) = states().find(is_cut_off) else { return Ok(()) };
-    let Some(running) = states().find(|state| ids.contains(&state.node.id)) else { return Ok(()) };
+    let Some(running) = states().find(|state| state.node.id == id) else { return Ok(()) };
     let cut_off = context.name(&cut_off.node);
     let running = context.name(&running.node);
     let reason =
