@@ -7,8 +7,7 @@ use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::compat::{MetricsRequest, Request};
 use proto::ensemble::faults::v1::HealRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
-use tokio::io::{AsyncReadExt as _, copy};
-use tokio::net::{TcpListener, TcpStream};
+use testing::slow_link;
 
 use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT};
 
@@ -38,26 +37,12 @@ async fn legacy_client_gets_the_compat_response() {
 #[tokio::test]
 async fn upload_counts_against_the_timeout() {
     let cluster = Overlay::start(&[LONG_FAILURE_TIMEOUT]).await;
-    let link = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = link.local_addr().unwrap().to_string();
-    let mut leader = TcpStream::connect(cluster.nodes.address('A')).await.unwrap();
-    // This link stalls in the middle of the payload.
-    tokio::spawn(async move {
-        let (mut client, _) = link.accept().await?;
-        let (mut from_client, mut to_client) = client.split();
-        let (mut from_leader, mut to_leader) = leader.split();
-        let upload = async {
-            copy(&mut (&mut from_client).take(10_000), &mut to_leader).await?;
-            tokio::time::sleep(Duration::from_secs(3)).await;
-            copy(&mut from_client, &mut to_leader).await
-        };
-        tokio::try_join!(upload, copy(&mut from_leader, &mut to_client))
-    });
+    let address = slow_link::to(cluster.nodes.address('A'), 100_000).await;
     let client = Client::connect(&cluster.connector(), &address, TIMEOUT).await.unwrap();
     let operation = Operation::Process;
     let team = Team::Unspecified;
     let timeout = Duration::from_millis(500);
-    let result = client.forward_with_margin(vec![0; 20_000], operation, team, timeout, TIMEOUT);
+    let result = client.forward_with_margin(vec![0; 250_000], operation, team, timeout, TIMEOUT);
     assert!(matches!(result.await, Err(Error::Expired)));
 }
 
