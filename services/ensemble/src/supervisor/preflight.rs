@@ -42,8 +42,7 @@ pub(crate) async fn wait_for_orphans(last: &State) {
 
 /// Fails if the `starting` services would form a second, empty cluster beside a system's data.
 ///
-/// The initial members' settings do not name the nodes that joined later. If they have all lost
-/// their data, only a call from such a node tells them that the system is not new.
+/// Nodes without data learn that the system is not new only from a running node that has data.
 pub(crate) fn check_members(
     scalings: &BTreeMap<String, Scaling>,
     directory: &StateDirectory,
@@ -62,13 +61,16 @@ pub(crate) fn check_members(
         let Some(size) = directory.size(system)? else { continue };
         let is_among =
             |count, name: &String| scaling.number_of(name).is_some_and(|number| number <= count);
-        // Without a join setting, no node knows the others, so any of them may start the cluster.
-        let has_initial_members = scaling.join.is_some();
-        let is_initial = |name: &String| has_initial_members && is_among(size.initial, name);
         let mut with_data = directory.volumes_of(scaling);
         with_data.retain(|(name, path)| is_among(size.nodes, name) && has_files(path));
-        if (!has_initial_members || starting.iter().any(is_initial))
-            && !with_data.iter().any(|(name, _)| is_initial(name) || will_run(name))
+        // With a join setting, only the initial members form a cluster, and they ask each other.
+        let is_initial = |name: &String| is_among(size.initial, name);
+        let initial_members_start_empty =
+            starting.iter().any(is_initial) && !with_data.iter().any(|(name, _)| is_initial(name));
+        if scaling.join.is_some() && !initial_members_start_empty {
+            continue;
+        }
+        if !with_data.iter().any(|(name, _)| will_run(name))
             && let Some((name, _)) = with_data.iter().min()
         {
             bail!(
