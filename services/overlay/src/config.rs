@@ -2,6 +2,7 @@
 //! `processes.<id>.{id, role, team, host, port, neighbors}`.
 
 use std::collections::BTreeMap;
+use std::fmt::{self, Formatter};
 use std::fs;
 use std::path::Path;
 
@@ -9,7 +10,7 @@ use anyhow::{Context as _, bail};
 use chassis::peers::Peer;
 use overlay_protocol::{ProcessInfo, Role, Team, Topology};
 use protocol::NodeId;
-use serde::de::Error as _;
+use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use crate::TWO_HOSTS;
@@ -22,6 +23,7 @@ const PROCESS_LIMIT: usize = 256;
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// The processes, by their ids.
+    #[serde(deserialize_with = "processes")]
     pub processes: BTreeMap<String, Process>,
 }
 
@@ -63,6 +65,34 @@ impl Process {
     }
 }
 
+/// Reads the processes. A plain map would silently drop the first of two with the same key.
+fn processes<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, Process>, D::Error> {
+    deserializer.deserialize_map(UniqueProcesses)
+}
+
+struct UniqueProcesses;
+
+impl<'de> Visitor<'de> for UniqueProcesses {
+    type Value = BTreeMap<String, Process>;
+
+    fn expecting(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str("a map from ids to processes")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
+        let mut processes = BTreeMap::new();
+        while let Some(key) = entries.next_key::<String>()? {
+            if processes.contains_key(&key) {
+                return Err(A::Error::custom(format!("duplicate process `{key}`")));
+            }
+            processes.insert(key, entries.next_value()?);
+        }
+        Ok(processes)
+    }
+}
+
 /// Reads the name of a team.
 fn team<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Team, D::Error> {
     let name = String::deserialize(deserializer)?;
@@ -98,7 +128,8 @@ impl Config {
     ///
     /// The text is invalid.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        let mut config: Self = serde_json::from_str(text)?;
+        // Windows PowerShell begins a UTF-8 file with a byte order mark.
+        let mut config: Self = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
         if config.processes.is_empty() || config.processes.len() > PROCESS_LIMIT {
             bail!("expected 1 to {PROCESS_LIMIT} processes, but found {}", config.processes.len());
         }
@@ -175,6 +206,11 @@ mod tests {
     }
 
     #[test]
+    fn byte_order_mark_is_ignored() {
+        Config::parse(&format!("\u{feff}{TWO_HOSTS}")).unwrap();
+    }
+
+    #[test]
     fn errors_name_the_invalid_field() {
         assert!(problem(r#"{"processes": {}}"#).contains("1 to 256"));
         for (from, to, expected) in [
@@ -182,6 +218,7 @@ mod tests {
             ("\"port\": 50051,", "", "missing field `port`"),
             ("\"team\": \"pink\"", "\"team\": \"blue\"", "unknown team `blue`"),
             ("\"role\": \"worker\"", "\"role\": \"boss\"", "unknown variant `boss`"),
+            ("\"F\": {", "\"C\": {", "duplicate process `C`"),
             ("\"id\": \"A\"", "\"id\": \"Z\"", "processes.A.id must be A, but is Z"),
             ("[\"B\", \"E\"]", "[\"B\", \"Z\"]", "processes.A.neighbors lists Z"),
             ("[\"B\", \"E\"]", "[\"B\", \"B\"]", "processes.A.neighbors lists B twice"),

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use chassis::client::channel::is_address;
 use overlay_protocol::{Role, Teams, Topology};
 use protocol::NodeId;
 
 use crate::config::Config;
+
+/// The maximum length of an id, which becomes part of file names and host names.
+const ID_LIMIT: usize = 40;
 
 /// Returns the problems, each with the name of its process. If the topology is invalid, returns
 /// only that error.
@@ -18,6 +22,12 @@ pub fn lint(config: &Config) -> Vec<String> {
     let mut address_owners = BTreeMap::new();
     for (key, process) in &config.processes {
         let address = process.address();
+        if !is_address(&address) {
+            problems.push(format!(
+                "{key}: its address '{address}' is invalid; expected a host name or an IP address, \
+                 and a port from 1 to 65535"
+            ));
+        }
         if let Some(other) = address_owners.insert(address.clone(), key) {
             problems.push(format!("{key}: its address {address} is already used by {other}"));
         }
@@ -40,8 +50,10 @@ fn check_ids(config: &Config, problems: &mut Vec<String>) {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let mut variable_owners = BTreeMap::new();
     for (key, process) in &config.processes {
-        if key.is_empty() || !key.chars().all(is_allowed) {
-            problems.push(format!("'{key}': an id must consist of letters, digits, `-` and `_`"));
+        if !(1..=ID_LIMIT).contains(&key.len()) || !key.chars().all(is_allowed) {
+            problems.push(format!(
+                "'{key}': an id must consist of 1 to {ID_LIMIT} letters, digits, `-` and `_`"
+            ));
         }
         if let Some(other) = variable_owners.insert(process.port_variable(), key) {
             problems.push(format!("{key}: its id is too similar to {other}; rename one of them"));
@@ -121,6 +133,7 @@ mod tests {
     fn problems_name_their_process() {
         for (from, to, expected) in [
             ("[\"E\"]", "[]", "E: the edge to F is one-sided"),
+            ("50056", "0", "F: its address '192.168.1.2:0' is invalid"),
             ("50056", "50055", "F: its address 192.168.1.2:50055 is already used by E"),
             ("\"role\": \"leader\"", "\"role\": \"worker\"", "there is no leader"),
             ("[\"B\", \"E\"]", "[\"B\", \"Z\"]", "lists Z, which is not another process"),
@@ -128,6 +141,13 @@ mod tests {
             let found = problems(&[(from, to)]);
             assert!(found.iter().any(|problem| problem.contains(expected)), "{found:?}");
         }
+    }
+
+    #[test]
+    fn overlong_id_is_reported() {
+        let id = format!("\"{}\"", "F".repeat(ID_LIMIT + 1));
+        let found = problems(&[("\"F\"", id.as_str()); 3]);
+        assert!(found.concat().contains("an id must consist of 1 to"), "{found:?}");
     }
 
     /// The problems of a topology that is written as `ID ROLE TEAM NEIGHBOR…` for each process.
