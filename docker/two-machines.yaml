@@ -8,6 +8,15 @@ x-machines:
   - ${HOST_1:?set it to the address of the first machine}
   - ${HOST_2:?set it to the address of the second machine}
 
+# The console shows these processes, and `ensemble overlay` reads them from a container's label.
+x-nodes: &nodes >-
+  overlay-a=${HOST_1}:${OVERLAY_A_PORT:-50051},
+  overlay-b=${HOST_1}:${OVERLAY_B_PORT:-50052},
+  overlay-c=${HOST_2}:${OVERLAY_C_PORT:-50053},
+  overlay-d=${HOST_1}:${OVERLAY_D_PORT:-50054},
+  overlay-e=${HOST_2}:${OVERLAY_E_PORT:-50055},
+  overlay-f=${HOST_2}:${OVERLAY_F_PORT:-50056}
+
 x-build: &build { context: ., dockerfile: docker/Dockerfile }
 x-args: &args { PROGRAMS: "${IMAGE_PROGRAMS:-compile}" }
 
@@ -20,16 +29,11 @@ services:
   # Each machine has a console, which shows all six processes.
   console:
     environment:
-      CONSOLE_NODES: >-
-        overlay-a=${HOST_1}:${OVERLAY_A_PORT:-50051},
-        overlay-b=${HOST_1}:${OVERLAY_B_PORT:-50052},
-        overlay-c=${HOST_2}:${OVERLAY_C_PORT:-50053},
-        overlay-d=${HOST_1}:${OVERLAY_D_PORT:-50054},
-        overlay-e=${HOST_2}:${OVERLAY_E_PORT:-50055},
-        overlay-f=${HOST_2}:${OVERLAY_F_PORT:-50056}
+      CONSOLE_NODES: *nodes
 
   overlay-a:
     profiles: [host-1]
+    labels: { ensemble.nodes: *nodes }
     restart: always
     network_mode: !reset null
     depends_on: !reset []
@@ -38,6 +42,7 @@ services:
 
   overlay-b:
     profiles: [host-1]
+    labels: { ensemble.nodes: *nodes }
     restart: always
     network_mode: !reset null
     depends_on: !reset []
@@ -46,6 +51,7 @@ services:
 
   overlay-c:
     profiles: [host-2]
+    labels: { ensemble.nodes: *nodes }
     restart: always
     network_mode: !reset null
     depends_on: !reset []
@@ -54,6 +60,7 @@ services:
 
   overlay-d:
     profiles: [host-1]
+    labels: { ensemble.nodes: *nodes }
     restart: always
     network_mode: !reset null
     depends_on: !reset []
@@ -63,6 +70,7 @@ services:
 
   overlay-e:
     profiles: [host-2]
+    labels: { ensemble.nodes: *nodes }
     restart: always
     network_mode: !reset null
     depends_on: !reset []
@@ -72,6 +80,7 @@ services:
 
   overlay-f:
     profiles: [host-2]
+    labels: { ensemble.nodes: *nodes }
     restart: always
     network_mode: !reset null
     depends_on: !reset []

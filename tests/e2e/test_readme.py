@@ -297,10 +297,10 @@ def test_errors_say_whether_the_other_machine_refused_or_was_silent(machines, ne
     terminal = new_terminal(machines[1])
     terminal.run(tagged("two-machines")[2].commands)
     forward = "! ensemble overlay forward hello"
-    assert "10.0.0.1:50051 refused the connection" in terminal.run(forward)
+    assert "10.0.0.1:50051: refused the connection" in terminal.run(forward)
     firewall = ["iptables", "--append", "INPUT", "--jump", "DROP"]
     topology.run("ip", "netns", "exec", machines[0], *firewall)
-    assert "10.0.0.1:50051 did not answer" in terminal.run(forward)
+    assert "10.0.0.1:50051: did not answer" in terminal.run(forward)
 
 
 def test_port_that_answers_is_left_alone_although_it_can_be_bound(machines, new_terminal):
@@ -335,8 +335,11 @@ def test_docker_commands_succeed_on_two_machines(request, containers):
     commands = f"{variables}{first}COMPOSE_PROJECT_NAME={other} {ports} {second}"
     terminal = Terminal(ROOT)
     terminal.run(readdress(commands).replace("up --build", "up --build --detach --wait"))
-    forward = readdress(inline(r"ensemble overlay forward --at 10[^`]+"))
-    wait_until("the response is complete", lambda: terminal.run(forward))
+    # A second terminal doesn't have the variables.
+    terminal = Terminal(ROOT)
+    use = tagged("two-machines")[3].commands
+    wait_until("the response is complete", lambda: terminal.run(use.splitlines()[0]))
+    terminal.run(use)
     console.log_in().wait_until_serving(6)
 
 

@@ -3,12 +3,14 @@
 //! command. This module only lists containers and never changes them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use chassis::client::channel::Connector;
+use chassis::peers::parse_nodes;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -25,7 +27,7 @@ const DOCKER_TIMEOUT: Duration = Duration::from_secs(5);
 const NAME: &str = "ensemble";
 const FORMAT: &str = concat!(
     r#"{{.Label "com.docker.compose.project"}} {{.Label "com.docker.compose.service"}} "#,
-    "{{.Image}} {{.State}} {{.Ports}}"
+    r#"{{.Image}} {{.State}} {{.Ports}}|{{.Label "ensemble.nodes"}}"#
 );
 
 /// A Docker Compose project.
@@ -37,6 +39,9 @@ pub(crate) struct Project {
     pub(crate) systems: BTreeSet<&'static str>,
     /// The host ports that its containers publish.
     ports: BTreeSet<u16>,
+    /// The services' addresses, if they run on several machines. Docker doesn't know the other
+    /// machines, so each container lists them in its `ensemble.nodes` label.
+    addresses: BTreeMap<String, SocketAddr>,
 }
 
 /// Returns the projects that run a system, by name. Empty if Docker is missing or does not respond.
@@ -48,6 +53,7 @@ pub(crate) async fn projects() -> BTreeMap<String, Project> {
     let mut projects = BTreeMap::<_, Project>::new();
     let Ok(Ok(output)) = output.await else { return projects };
     for line in String::from_utf8_lossy(&output.stdout).lines() {
+        let (line, nodes) = line.split_once('|').unwrap_or((line, ""));
         // After a rebuild, Docker shows a container's image id instead of the image name.
         if let [project, service, image, state, ref ports @ ..] =
             line.split(' ').collect::<Vec<_>>()[..]
@@ -56,8 +62,13 @@ pub(crate) async fn projects() -> BTreeMap<String, Project> {
             let project = projects.entry(project.to_owned()).or_default();
             project.services.insert(service.to_owned());
             project.ports.extend(ports.iter().filter_map(|mapping| published(mapping)).flatten());
-            let has_ended = matches!(state, "created" | "exited" | "dead");
-            project.systems.extend(system_of(service).filter(|_| !has_ended));
+            if !matches!(state, "created" | "exited" | "dead") {
+                project.systems.extend(system_of(service));
+                let nodes = parse_nodes(nodes).unwrap_or_default().into_iter();
+                let addresses =
+                    nodes.filter_map(|node| Some((node.name, node.address.parse().ok()?)));
+                project.addresses.extend(addresses);
+            }
         }
     }
     projects.retain(|_, project| !project.systems.is_empty());
@@ -119,8 +130,8 @@ pub(crate) async fn reject(context: &Context, verb: &str, targets: &[String]) ->
 }
 
 impl Project {
-    /// Returns a system's services whose containers publish the same ports that child processes
-    /// would use. Any other port might belong to another user's cluster.
+    /// Returns a system's services that a label lists, or whose containers publish the same ports
+    /// that child processes would use. Any other port might belong to another user's cluster.
     fn units(&self, system: &str, context: &Context) -> Result<Vec<Unit>> {
         let topology = context.topology()?;
         let mut sizes = Sizes::new();
@@ -130,7 +141,11 @@ impl Project {
         }
         let selection = Selection { names: vec![system.to_owned()], ..Selection::default() };
         let mut units = topology.with_sizes(&sizes)?.plan(&selection)?.units;
-        units.retain(|unit| self.ports.contains(&unit.address.port()));
+        units.retain_mut(|unit| {
+            let listed = self.addresses.get(&unit.service).copied();
+            unit.address = listed.unwrap_or(unit.address);
+            listed.is_some() || self.ports.contains(&unit.address.port())
+        });
         Ok(units)
     }
 
