@@ -11,10 +11,12 @@ use command::is_of_system;
 
 use crate::cluster::targets::ALL;
 use crate::compose::dotenv;
-use crate::compose::embedded::DEFAULT_SYSTEM;
 use crate::compose::topology::Topology;
-use crate::supervisor::state::{self, Files, StateDirectory};
+use crate::supervisor::state::{self, Files, StateDirectory, SystemConfig};
 use crate::terminal::palette::Palette;
+
+/// The maximum size of a `--config` file, in bytes.
+const CONFIG_LIMIT: u64 = 1 << 20;
 
 // Not a doc comment, which clap would show as the help.
 // The options that select a cluster and its files. They may also follow a command.
@@ -73,7 +75,7 @@ impl Context {
     }
 
     /// Returns a context in which `file`, if there is one, lists the processes of a system among
-    /// `names`. No names stand for the default system.
+    /// `names`. No names stand for the default profiles.
     pub(crate) fn with_config(&self, file: Option<&Path>, names: &[String]) -> Result<Self> {
         let mut context = self.clone();
         let Some(file) = file else { return Ok(context) };
@@ -81,15 +83,24 @@ impl Context {
             self.files.compose.is_none(),
             "--config cannot change the topology of --file; use only one of them"
         );
-        let systems: Vec<_> = catalog::config_files().map(|(system, _)| system).collect();
-        let is_selected = |system: &&&str| {
-            let selects = |name: &String| name == ALL || is_of_system(name, system);
-            names.iter().any(selects) || (names.is_empty() && **system == DEFAULT_SYSTEM)
+        let defaults = self.topology()?.default_profiles();
+        let names = if names.is_empty() { &defaults } else { names };
+        let is_selected = |system: &str| {
+            names.iter().any(|name| name == ALL || name == "*" || is_of_system(name, system))
         };
-        let system = systems.iter().find(is_selected).with_context(|| {
+        let selected = catalog::config_files().find(|(system, _)| is_selected(system));
+        let (system, format) = selected.with_context(|| {
+            let systems: Vec<_> = catalog::config_files().map(|(system, _)| system).collect();
             format!("--config applies only to {}; name it, or remove --config", systems.join(", "))
         })?;
-        context.files.config = Some(((*system).to_owned(), absolute(file).context("--config")?));
+        ensure!(
+            self.environment.get(format.setting).is_none(),
+            "{} would override --config; use only one of them",
+            format.setting
+        );
+        let name = file.display().to_string();
+        let text = read_config(file).with_context(|| format!("cannot read {name}"))?;
+        context.files.config = Some(SystemConfig { system: system.to_owned(), file: name, text });
         Ok(context)
     }
 
@@ -104,10 +115,12 @@ impl Context {
             self.directory().map(|directory| directory.path().to_owned()).unwrap_or_default();
         let topology =
             Topology::load(self.files.compose.as_deref(), &directory, &self.environment)?;
-        let Some((system, file)) = &self.files.config else { return Ok(topology) };
+        let Some(SystemConfig { system, file, text }) = &self.files.config else {
+            return Ok(topology);
+        };
         let format = catalog::config_files().find(|(name, _)| name == system);
         let (_, format) = format.with_context(|| format!("this build leaves out {system}"))?;
-        topology.with_config(format, file)
+        topology.with_config(format, file, text)
     }
 
     /// Returns an environment that makes another `ensemble` process use the same cluster.
@@ -133,6 +146,17 @@ impl Context {
             .map_or(message.to_owned(), |directory| directory.address_commands(message));
         self.other_clusters().map_or(message.clone(), |others| format!("{message}; {others}"))
     }
+}
+
+fn read_config(file: &Path) -> Result<String> {
+    let metadata = fs::metadata(file)?;
+    // With --detach, the supervisor reads the file too, and would find a pipe empty.
+    ensure!(
+        metadata.is_file() && metadata.len() <= CONFIG_LIMIT,
+        "--config needs a regular file of at most {} MiB",
+        CONFIG_LIMIT >> 20
+    );
+    Ok(fs::read_to_string(file)?)
 }
 
 /// Adds the variables in a file that are not set yet.

@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use chassis::platform::{self, Signal, StopSignal, StopSignals, local_socket};
-use command::Color;
 use command::watch::now;
+use command::{Color, is_of_system};
 use console::CONSOLE;
 use serde_json::json;
 use tokio::net::TcpSocket;
@@ -372,7 +372,7 @@ impl Services {
         Ok(())
     }
 
-    /// Forgets services that have ended, and the profiles of systems that have none left.
+    /// Forgets services that have ended, and the profiles and `--config` of systems with none left.
     fn remove(&mut self, names: &[String]) -> Result<()> {
         for name in names {
             let has_ended = self.by_name.get(name).is_some_and(|service| service.ended.is_some());
@@ -386,6 +386,7 @@ impl Services {
         let remains =
             |name: &String| roles::system_of(name).is_none_or(|system| systems.contains(system));
         self.state.profiles.retain(remains);
+        self.state.files.config.take_if(|config| !remains(&config.system));
         self.save_state();
         Ok(())
     }
@@ -462,7 +463,7 @@ impl Services {
     fn execute(&mut self, request: Request) -> Result<()> {
         ensure!(self.stopping == StopMode::No, "all services are stopping");
         match request {
-            Request::Add { profiles, units } => {
+            Request::Add { profiles, units, config } => {
                 // Clients could not find services that are missing from the state file.
                 self.write_state()?;
                 let names: Vec<_> = units.iter().map(|unit| unit.service.clone()).collect();
@@ -473,6 +474,11 @@ impl Services {
                 let guests = units.iter().filter(|unit| unit.copy_of.is_none());
                 self.guests.extend(guests.map(|unit| unit.service.clone()));
                 self.warned_about_guests = None;
+                if let Some(config) = config
+                    && units.iter().any(|unit| is_of_system(unit.role.name, &config.system))
+                {
+                    self.state.files.config = Some(config);
+                }
                 // The other command shows their logs.
                 self.add(profiles, units, None)
             }

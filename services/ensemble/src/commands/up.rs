@@ -174,6 +174,10 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
 fn with_config_and_addresses(arguments: &Arguments, context: &Context) -> Result<Context> {
     let mut context = context.with_config(arguments.config.as_deref(), &arguments.names)?;
     for (number, address) in (1..).zip(&arguments.addresses) {
+        ensure!(
+            !address.is_unspecified(),
+            "other machines cannot connect to {address}; pass host {number}'s own address"
+        );
         context.environment.set(&host_variable(number), address.to_string());
     }
     Ok(context)

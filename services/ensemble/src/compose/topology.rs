@@ -135,12 +135,10 @@ impl Topology {
     }
 
     /// Returns the topology with the processes that a system's own configuration file lists.
-    pub(crate) fn with_config(self, format: &ConfigFile, path: &Path) -> Result<Self> {
-        let file = path.display().to_string();
-        let text = fs::read_to_string(path).with_context(|| format!("cannot read {file}"))?;
+    pub(crate) fn with_config(self, format: &ConfigFile, file: &str, text: &str) -> Result<Self> {
+        let file = file.to_owned();
         let mut document = Value::clone(&self.document);
-        let configured_hosts =
-            (format.apply)(&text, &mut document).with_context(|| file.clone())?;
+        let configured_hosts = (format.apply)(text, &mut document).with_context(|| file.clone())?;
         let compose = Compose::of_document(&document).with_context(|| file.clone())?;
         let document = Arc::new(document);
         Self { file, compose, document, configured_hosts, ..self }.interpolated()
@@ -404,7 +402,7 @@ impl Topology {
 
     /// Returns the profiles in `COMPOSE_PROFILES`, or else the built-in default. Those that the
     /// file lacks are left out, because the variable may be meant for another project.
-    fn default_profiles(&self) -> Vec<String> {
+    pub(crate) fn default_profiles(&self) -> Vec<String> {
         let is_known = |name: &String| name == "*" || self.profiles().contains(name.as_str());
         let known = |list: &str| names(list).into_iter().filter(is_known).collect::<Vec<_>>();
         let chosen = known(self.caller.get(PROFILES).unwrap_or_default());

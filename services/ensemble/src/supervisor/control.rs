@@ -22,10 +22,10 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::compose::plan::{Ports, Unit};
-use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::state::{State, StateDirectory, SystemConfig};
 
-/// In bytes. Enough for the environments of hundreds of services.
-const REQUEST_LIMIT: u64 = 4 << 20;
+/// In bytes. Enough for hundreds of services, each with a `--config` file that lists them all.
+const REQUEST_LIMIT: u64 = 32 << 20;
 const QUEUE_LIMIT: usize = 16;
 /// How long [`state`] waits for the supervisor before it settles for the state file.
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,8 +37,8 @@ pub(crate) enum Request {
     /// Chooses and claims the ports of services that will be added. The response is an
     /// [`Assignment`](super::ports::Assignment).
     AssignPorts(Ports),
-    /// Adds services, with the profiles they belong to.
-    Add { profiles: Vec<String>, units: Vec<Unit> },
+    /// Adds services, with the profiles they belong to and the `--config` file in use.
+    Add { profiles: Vec<String>, units: Vec<Unit>, config: Option<SystemConfig> },
     /// Fails unless services run with these settings. The state file does not list them, because
     /// some are secrets.
     CheckSettings(Vec<Setting>),

@@ -57,7 +57,7 @@ pub(crate) struct State {
     /// With `--host`, the services of the other hosts.
     #[serde(default)]
     pub(crate) remote: Vec<RemoteService>,
-    /// The files of the first `ensemble up`, which later commands use too.
+    /// The files of `ensemble up`, which later commands use too.
     pub(crate) files: Files,
     /// The client certificates for connections to the services.
     pub(crate) client_certs: Option<PathBuf>,
@@ -75,8 +75,17 @@ pub(crate) struct State {
 pub(crate) struct Files {
     pub(crate) compose: Option<PathBuf>,
     pub(crate) variables: Option<PathBuf>,
-    /// A system's name and its `--config` file.
-    pub(crate) config: Option<(String, PathBuf)>,
+    /// The cluster keeps this only for as long as it has a service of that system.
+    pub(crate) config: Option<SystemConfig>,
+}
+
+/// A copy of a `--config` file, which the user may edit or delete while the system runs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SystemConfig {
+    pub(crate) system: String,
+    /// The file's name in errors.
+    pub(crate) file: String,
+    pub(crate) text: String,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

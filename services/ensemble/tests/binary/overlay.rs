@@ -174,7 +174,10 @@ fn added_process_runs_without_a_rebuild() {
     let mut sandbox = Sandbox::new();
     let mut config = with_seventh_process(free_port());
     sandbox.write("seven.json", &config.to_string());
-    sandbox.up(&["overlay", "--config", "seven.json"]);
+    // The console keeps the cluster running without the overlay.
+    sandbox.up(&["console"]);
+    let up = words("up overlay --config seven.json --detach");
+    sandbox.succeed(&up);
     let has_g = || {
         let output = sandbox.run(&["overlay", "forward", "--json", "hello"]);
         let response: Value = serde_json::from_slice(&output.stdout).ok()?;
@@ -182,19 +185,44 @@ fn added_process_runs_without_a_rebuild() {
         visits.iter().find(|visit| visit["process"] == "G").map(|visit| visit["host"].clone())
     };
     assert_eq!(eventually("G takes part", has_g), 3);
-    // Later commands remember the file.
+    // Later commands use the cluster's copy of the file.
+    fs::remove_file(sandbox.path().join("seven.json")).expect("removed");
     assert!(sandbox.succeed(&["stop", "G"]).starts_with("overlay-g: stopped"));
     sandbox.succeed(&["up", "overlay", "--detach"]);
     eventually("G takes part again", has_g);
 
     config["processes"]["B"]["neighbors"] = json!(["A", "G", "C", "D"]);
     sandbox.write("seven.json", &config.to_string());
-    let up = words("up overlay --config seven.json --detach");
-    sandbox.fail_with(&up, 1, "is running with a different value for OVERLAY_CONFIG");
+    sandbox.fail_with(&up, 1, "run `ensemble down overlay` first");
     config["processes"]["G"]["team"] = json!("pink");
     sandbox.write("seven.json", &config.to_string());
     sandbox.fail_with(&up, 1, "seven.json: G: it would get no work");
-    sandbox.fail_with(&words("up raft --config seven.json"), 1, "applies only to overlay");
+
+    sandbox.succeed(&["down", "overlay"]);
+    sandbox.fail_with(&words("up overlay-g --detach"), 1, "built-in topology has no profile");
+}
+
+#[test]
+fn configuration_that_cannot_take_effect_is_rejected() {
+    let mut sandbox = Sandbox::new();
+    sandbox.write("big.json", &" ".repeat((1 << 20) + 1));
+    let up = words("up --config big.json");
+    sandbox.fail_with(&up, 1, "at most 1 MiB");
+    sandbox.fail_with(&words("up --config /dev/stdin"), 1, "needs a regular file");
+    sandbox.set("OVERLAY_CONFIG", "other.json");
+    sandbox.fail_with(&up, 1, "OVERLAY_CONFIG would override --config");
+    sandbox.set("COMPOSE_PROFILES", "raft");
+    sandbox.fail_with(&up, 1, "applies only to overlay");
+}
+
+#[test]
+fn container_label_leads_to_the_leader_on_another_machine() {
+    let mut sandbox = Sandbox::new();
+    let leader = format!("127.0.0.1:{}", free_port());
+    let container = "ensemble overlay-c image running 127.0.0.3:1->1/tcp";
+    sandbox.set("CONTAINERS", &format!("{container}|overlay-a={leader}, overlay-c=127.0.0.3:1"));
+    let expected = format!("A cannot be reached: {leader}: refused the connection; check that");
+    sandbox.fail_with(&["overlay", "forward", "hello"], 1, &expected);
 }
 
 #[test]

@@ -286,6 +286,7 @@ fn each_host_runs_its_processes_at_its_address() {
     two.set("HOST_2", "127.0.0.3");
     two.up(&["overlay", "--host", "2"]);
     one.fail_with(&words("up --host 1 --addresses 127.0.0.2"), 1, "each of the 2 hosts");
+    one.fail_with(&words("up --host 1 --addresses 0.0.0.0 127.0.0.3"), 1, "host 1's own address");
     one.up(&words("--host 1 --addresses 127.0.0.2 127.0.0.3"));
     let addresses = |sandbox: &Sandbox| -> Vec<String> {
         let ps = sandbox.ps();
@@ -303,4 +304,5 @@ fn each_host_runs_its_processes_at_its_address() {
     }
     two.fail_with(&["kill", "A"], 1, "A runs on another machine; run this command on 127.0.0.2");
     one.fail_with(&words("up --host 1 --addresses 127.0.0.2 127.0.0.4"), 1, "same --addresses");
+    one.fail_with(&words("up --host 1 --addresses 127.0.0.4 127.0.0.3"), 1, "same --addresses");
 }

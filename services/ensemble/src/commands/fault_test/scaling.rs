@@ -74,7 +74,7 @@ impl ScalableSystem {
         let mut claims = Claims::new(self.directory.path());
         let plan = plan_system(&self.name, topology, &self.directory, &mut claims, kept).await?;
         drop(claims);
-        let request = Request::Add { profiles: plan.profiles, units: plan.units };
+        let request = Request::Add { profiles: plan.profiles, units: plan.units, config: None };
         control::send(&self.directory, &request).await
     }
 }

@@ -9,7 +9,6 @@ use anyhow::{Context as _, Result, ensure};
 use chassis::clock::Stopwatch;
 use chassis::platform::StopSignals;
 use chassis::{CommonSettings, Settings as _};
-use command::is_of_system;
 use tokio::time::sleep;
 
 use super::Arguments;
@@ -23,7 +22,7 @@ use crate::context::Context;
 use crate::supervisor::control::{self, Request, Setting};
 use crate::supervisor::ports::Assignment;
 use crate::supervisor::preflight;
-use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::state::{State, StateDirectory, SystemConfig};
 use crate::supervisor::stop_signals;
 use crate::supervisor::summary::summary;
 
@@ -49,16 +48,20 @@ pub(crate) async fn run(
         "the running cluster uses a different --host or different certificates; stop it first with \
          `ensemble down`"
     );
+    check_config(context, &state)?;
     selection.certs = running_certs.map(Path::to_owned);
     let names = &selection.names;
     let sizes = sizes::choose(&topology, directory, Some(&state), names, arguments.nodes)?;
     let assign = async |wanted| assign_ports(directory, wanted).await;
     let resized = topology.with_sizes(&sizes)?;
     let mut plan = super::plan(resized, &selection, Conflict::Replace, assign).await?;
+    let own_address = state.host.map(|number| topology.host_address(number)).transpose()?;
+    let is_in_use =
+        |ip: &str| state.services.iter().any(|service| ip.parse() == Ok(service.address.ip()));
     ensure!(
-        plan.remote == state.remote,
-        "the running cluster expects other processes or addresses on the other hosts; pass the \
-         same --addresses and --config as before, or stop it first with `ensemble down`"
+        plan.remote == state.remote && own_address.is_none_or(is_in_use),
+        "the running cluster's hosts have other addresses or ports; pass the same --addresses and \
+         port variables as before, or stop it first with `ensemble down`"
     );
     textbook::check_versions(&plan.units, &state)?;
     let runs = |name: &str| state.service(name).is_some_and(|known| !known.state.is_over());
@@ -87,6 +90,19 @@ pub(crate) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Fails if the cluster has the system with another configuration, because the old and the new
+/// processes would reject each other. Stopped processes count, since they can be started again.
+fn check_config(context: &Context, state: &State) -> Result<()> {
+    let Some(SystemConfig { system, file, text }) = &context.files.config else { return Ok(()) };
+    let is_same = state.files.config.as_ref().is_some_and(|stored| stored.text == *text);
+    ensure!(
+        is_same || !state.systems().contains(system.as_str()),
+        "{system} was not started with the current content of {file}; run `ensemble down {system}` \
+         first"
+    );
+    Ok(())
+}
+
 /// Says that `--detach` cannot make services outlive the command that runs their cluster.
 fn warn_about_foreground(arguments: &Arguments, state: &State) {
     if arguments.detach && state.is_foreground {
@@ -112,14 +128,7 @@ async fn check_settings(
     adds_nothing: bool,
 ) -> Result<()> {
     let mut expected = Vec::new();
-    for Unit { service, role, environment, user_settings, .. } in running {
-        // Processes with different configuration files would reject each other.
-        let formats = catalog::config_files().filter(|(system, _)| is_of_system(role.name, system));
-        for (_, format) in formats {
-            let name = format.setting.to_owned();
-            let value = environment.get(&name).cloned().unwrap_or_default();
-            expected.push(Setting { service: service.clone(), name, value });
-        }
+    for Unit { service, environment, user_settings, .. } in running {
         // Only some roles have a textbook version, and theirs has been checked.
         let names = user_settings.iter().filter(|name| *name != TEXTBOOK);
         for name in names.filter(|name| adds_nothing || !name.starts_with(CommonSettings::PREFIX)) {
@@ -167,7 +176,9 @@ impl<'a> AddedServices<'a> {
     ) -> Result<Self> {
         let names = plan.services();
         let Plan { profiles, units, .. } = plan;
-        control::send(directory, &Request::Add { profiles: profiles.clone(), units }).await?;
+        let config = context.files.config.clone();
+        let request = Request::Add { profiles: profiles.clone(), units, config };
+        control::send(directory, &request).await?;
         Ok(Self { directory, profiles, names, context, started: Stopwatch::start() })
     }
 
