@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `queue.rs` | assigns requests to workers and retries them, without any I/O |
 //! | `queue/sample.rs` | the requests and workers that the console draws |
+//! | `queue/slow_link.rs` | pauses the timeouts while a large message is being transferred |
 //! | `router.rs` | the broker's five sockets, and where each message goes |
 //! | `compat.rs` | correlates the replies of legacy workers with requests |
 //! | `topics.rs` | the topics that a subscriber has subscribed to |

@@ -15,10 +15,12 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
+use crate::zmtp::LARGE_BYTES;
+
 /// The memory that a queued message needs in addition to its bytes.
 pub(crate) const MESSAGE_OVERHEAD: usize = 256;
 /// Short messages are written together, up to this many bytes.
-const BATCH_BYTES: usize = 64 << 10;
+const BATCH_BYTES: usize = LARGE_BYTES;
 
 /// A queue of encoded messages. Clones share it. Callers check [`Outbox::bytes`] against their
 /// high-water mark.
@@ -93,11 +95,13 @@ impl Outbox {
         self.0.progress.notified().await;
     }
 
-    /// Writes messages until the peer is lost, or the outbox is closed and empty.
+    /// Writes messages until the peer is lost, or the outbox is closed and empty. Calls
+    /// `on_transfer` with the size of each part of a large message that it has written.
     pub(crate) async fn write_to(
         &self,
         mut stream: OwnedWriteHalf,
         network: &NetworkFaults,
+        on_transfer: impl Fn(usize),
     ) -> io::Result<()> {
         loop {
             let (batch, is_closed) = {
@@ -105,9 +109,16 @@ impl Outbox {
                 (pending.take_batch(), pending.is_closed)
             };
             match batch {
-                Some(batch) => {
+                Some(mut batch) => {
                     network.transmit(Flow::Outgoing).await;
-                    stream.write_all(&batch).await?;
+                    let is_large = LARGE_BYTES < batch.len();
+                    while !batch.is_empty() {
+                        match stream.write_buf(&mut batch).await? {
+                            0 => return Err(io::ErrorKind::WriteZero.into()),
+                            bytes if is_large => on_transfer(bytes),
+                            _ => (),
+                        }
+                    }
                     self.0.progress.notify_one();
                 }
                 None if is_closed => return Ok(()),

@@ -6,6 +6,7 @@
 //! one reply, which is either the fastest worker's or an error.
 
 mod sample;
+mod slow_link;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -24,6 +25,8 @@ use crate::zmtp::size;
 const PREFETCH_PERIOD: Duration = Duration::from_millis(10);
 /// The maximum number of requests that a worker prefetches.
 const PREFETCH_LIMIT: usize = 250;
+/// Nothing is prefetched behind a request of this many bytes, which takes a second at 2 Mbit/s.
+const BLOCKING_BYTES: usize = 256 << 10;
 /// The server stops reading from a client that has this many pending requests.
 const CLIENT_LIMIT: usize = 1000;
 /// A request fails as a poison message after this many workers died while processing it.
@@ -70,6 +73,8 @@ struct Request {
     /// The memory that the request needs.
     bytes: usize,
     arrived: Duration,
+    /// The time that doesn't count toward its timeout: see `queue/slow_link.rs`.
+    transfer_time: Duration,
     worker_deaths: u8,
     /// The number of backup executions, started on idle workers because another one stalled.
     backups: u32,
@@ -91,7 +96,7 @@ struct Worker {
     /// The assigned requests. The worker is processing the first; the rest are prefetched. Other
     /// workers may have completed some of them.
     requests: VecDeque<RequestId>,
-    /// When the worker started its current request.
+    /// When the worker started its current request, plus the time spent on transfers since then.
     started: Duration,
     /// The times of its latest replies.
     replies: VecDeque<Duration>,
@@ -99,12 +104,21 @@ struct Worker {
     last_turn: u64,
     /// Whether it has spent more than the stall timeout on its current request.
     is_stalled: bool,
+    /// The size of the last request that it got.
+    last_request_bytes: usize,
+    /// The bytes of large messages that have earned it credit since its last reply.
+    transferred: usize,
+    /// How much longer its timeouts are paused: see `queue/slow_link.rs`.
+    credit: Duration,
 }
 
 impl Worker {
     /// Whether the worker has sent at least as many recent replies as it has requests.
     fn has_room(&self, now: Duration) -> bool {
         let Some(prefetched) = self.requests.len().checked_sub(1) else { return true };
+        if BLOCKING_BYTES <= self.last_request_bytes {
+            return false;
+        }
         self.replies.iter().nth_back(prefetched).is_some_and(|&time| now < time + PREFETCH_PERIOD)
     }
 }
@@ -167,6 +181,7 @@ pub(crate) struct Queue {
     workers: BTreeMap<PeerId, Worker>,
     /// Counts the assignments.
     turn: u64,
+    last_tick: Duration,
     view: View,
     /// The latest completions, so that the console also sees requests that end between two views.
     completed: VecDeque<Completion>,
@@ -194,6 +209,7 @@ impl Queue {
             waiting: BTreeMap::new(),
             workers: BTreeMap::new(),
             turn: 0,
+            last_tick: Duration::ZERO,
             view: View::default(),
             completed: VecDeque::new(),
             effects: Vec::new(),
@@ -224,6 +240,7 @@ impl Queue {
             body,
             bytes,
             arrived: now,
+            transfer_time: Duration::ZERO,
             worker_deaths: 0,
             backups: 0,
             next_backup: now,
@@ -308,6 +325,7 @@ impl Queue {
         }
         worker.started = now;
         worker.is_stalled = false;
+        worker.transferred = 0;
         if worker.replies.len() == PREFETCH_LIMIT {
             worker.replies.pop_front();
         }
@@ -349,13 +367,19 @@ impl Queue {
     /// Fails expired requests, and detects stalled workers. Call it several times per second.
     pub(crate) fn tick(&mut self, now: Duration) {
         let Limits { request_timeout, stall_timeout, .. } = self.limits;
-        while let Some((&id, request)) = self.requests.first_key_value()
-            && now >= request.arrived + request_timeout
-        {
+        self.pause_timeouts_for_transfers(now);
+        let expired = self
+            .requests
+            .iter()
+            .take_while(|(_, request)| now >= request.arrived + request_timeout)
+            .filter(|(_, request)| {
+                now >= request.arrived + request_timeout + request.transfer_time
+            });
+        for id in expired.map(|(&id, _)| id).collect::<Vec<_>>() {
             let reason = anyhow!(
                 "no worker for {:?} replied within BROKER_REQUEST_TIMEOUT_MS={}; check that one \
                  is running",
-                String::from_utf8_lossy(&request.service),
+                String::from_utf8_lossy(&self.requests[&id].service),
                 request_timeout.as_millis(),
             );
             self.finish(id, Err(reason));
@@ -414,11 +438,13 @@ impl Queue {
             let worker = self.workers.get_mut(&peer).expect("it was just found");
             if is_idle {
                 worker.started = now;
+                worker.credit = Duration::ZERO;
             }
             worker.requests.push_back(id);
             self.turn += 1;
             worker.last_turn = self.turn;
             let request = &self.requests[&id];
+            worker.last_request_bytes = request.bytes;
             if request.is_retried() {
                 self.events.push(format!("retries request {id} on worker {}", worker.name));
             }
@@ -610,6 +636,44 @@ mod tests {
         queue.request(START, client(9), frames("gcd long"));
         (0..30).for_each(|second| queue.tick(Duration::from_secs(second)));
         assert_eq!(take_assignments(&mut queue).len(), 4, "after 0, 3, 9 and 21 s");
+    }
+
+    /// Moves this many bytes in each second. Returns the seconds until the worker counts as
+    /// stalled, and until its request fails.
+    fn timeouts_during_transfer(bytes_in: fn(u64) -> usize) -> (u64, u64) {
+        let mut queue = Queue::new(Limits { max_message_bytes: 10_000_000, ..LIMITS });
+        queue.join(START, 1, "gcd".into());
+        queue.request(START, client(9), frames("gcd large"));
+        let mut views = (1..1000).map(|second| {
+            queue.on_transfer(1, bytes_in(second));
+            queue.tick(Duration::from_secs(second));
+            (second, queue.view())
+        });
+        let (stalled, _) = views.find(|(_, view)| view.stalled_workers == 1).unwrap();
+        let (failed, _) = views.find(|(_, view)| view.failed == 1).unwrap();
+        (stalled, failed)
+    }
+
+    #[test]
+    fn timeouts_are_paused_while_a_large_message_moves_but_not_forever() {
+        let after = |last_second: u64| {
+            let paused = last_second - 1 + slow_link::MAX_CREDIT.as_secs();
+            (paused + 3, paused + 30)
+        };
+        let interrupted = |second| if second <= 40 { 250_000 } else { 0 };
+        assert_eq!(timeouts_during_transfer(interrupted), after(40));
+        assert_eq!(timeouts_during_transfer(|_| 250_000), after(80), "an endless reply");
+        assert_eq!(timeouts_during_transfer(|_| 100), (4, 31), "a trickle");
+    }
+
+    #[test]
+    fn nothing_is_prefetched_behind_a_large_request() {
+        let mut queue = with_workers(1);
+        queue.request(START, client(9), frames("gcd 4 6"));
+        queue.request(START, client(9), vec!["gcd".into(), vec![0; BLOCKING_BYTES].into()]);
+        queue.request(START, client(9), frames("gcd 4 6"));
+        queue.on_reply(START, 1, 1, Ok(frames("2")));
+        assert_eq!(take_assignments(&mut queue), [(1, 1), (1, 2)]);
     }
 
     #[test]

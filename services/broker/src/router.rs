@@ -250,6 +250,11 @@ impl Router {
         }
     }
 
+    /// See [`Queue::on_transfer`].
+    pub(crate) fn on_transfer(&mut self, peer: PeerId, bytes: usize) {
+        self.queue.on_transfer(peer, bytes);
+    }
+
     /// Whether the next message of a peer may be read. Only clients ever wait.
     pub(crate) fn has_room_for(&self, port: Port, peer: PeerId) -> bool {
         let connection = &self.connections[&(port, peer)];

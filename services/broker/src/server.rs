@@ -11,13 +11,13 @@ use chassis::server::body_limits::{BUFFER_LIMIT, BufferPool};
 use chassis::telemetry::Requests;
 use chassis::{Chassis, NetworkFaults, Shutdown};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::outbox::Outbox;
 use crate::queue::{Limits, PeerId};
 use crate::router::{Port, Router, View};
 use crate::traces::PROTOCOL;
-use crate::zmtp::{self, Input, Received};
+use crate::zmtp::{self, Input, Peer, Received};
 
 const TICK: Duration = Duration::from_millis(100);
 /// A legacy client waits only 100 ms for a reply after its line is acknowledged, and prints a later
@@ -25,6 +25,9 @@ const TICK: Duration = Duration::from_millis(100);
 const MAX_ACK_DELAY: Duration = Duration::from_millis(1800);
 /// The time for a peer to receive its last messages at shutdown.
 const LINGER: Duration = Duration::from_millis(500);
+/// While a large message arrives, its sender's heartbeats wait behind it. The broker answers them
+/// in advance at this interval, because the sender would otherwise give up on the connection.
+const PONG_INTERVAL: Duration = Duration::from_millis(500);
 /// A connection yields to the others after this many messages.
 const MESSAGES_PER_TURN: u32 = 256;
 
@@ -99,9 +102,10 @@ impl Broker {
         };
         let outbox = Outbox::default();
         let id = self.router().join(self.started.elapsed(), port, peer.is("REP"), outbox.clone());
-        let mut writing = pin!(outbox.write_to(output, &self.network));
+        let on_transfer = |bytes| self.router().on_transfer(id, bytes);
+        let mut writing = pin!(outbox.write_to(output, &self.network, on_transfer));
         let result = tokio::select! {
-            result = self.receive_from(port, id, input, &outbox) => result,
+            result = self.receive_from(port, id, &peer, input, &outbox) => result,
             result = &mut writing => result,
             () = shutdown.requested() => {
                 self.router().stop();
@@ -117,12 +121,16 @@ impl Broker {
         &self,
         port: Port,
         id: PeerId,
+        peer: &Peer,
         mut input: Input,
         outbox: &Outbox,
     ) -> io::Result<()> {
         let mut published = self.router().watch_published();
         let mut count = 0_u32;
         let mut workers_are_replying = true;
+        // Other sockets may send a message and close. A PONG would then reset the connection, and
+        // destroy the rest of that message.
+        let mut expects_pongs = peer.has_heartbeats && peer.is("REQ");
         loop {
             // Backpressure: TCP slows down a client that sends too much or reads too little.
             while !self.router().has_room_for(port, id) {
@@ -132,11 +140,21 @@ impl Broker {
             if count.is_multiple_of(MESSAGES_PER_TURN) {
                 tokio::task::yield_now().await;
             }
-            let (frames, exceeded) = match input.receive().await? {
+            let mut silence = None;
+            let on_transfer = |bytes| {
+                self.router().on_transfer(id, bytes);
+                let is_due = PONG_INTERVAL <= silence.get_or_insert_with(Instant::now).elapsed();
+                if is_due && expects_pongs && outbox.bytes() == 0 {
+                    outbox.push(zmtp::pong(&[]));
+                    silence = None;
+                }
+            };
+            let (frames, exceeded) = match input.receive(on_transfer).await? {
                 Received::Message(frames) => (frames, None),
                 Received::Truncated(frames, limit) => (frames, Some(limit)),
                 Received::Ping(context) if outbox.bytes() < self.limits.max_queue_bytes => {
                     outbox.push(zmtp::pong(&context));
+                    expects_pongs = true;
                     continue;
                 }
                 Received::Ping(_) | Received::Ready(_) | Received::Other => continue,

@@ -26,6 +26,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// The highest value that a broker's message size limit can be set to, in bytes.
 pub(crate) const MESSAGE_LIMIT: usize = 1 << 30;
+/// A message of more bytes than this takes a noticeable time on a slow link.
+pub(crate) const LARGE_BYTES: usize = 64 << 10;
 /// The bytes that a message may have beyond its limit, for its envelope.
 const ENVELOPE_BYTES: usize = 4096;
 /// The maximum size of a command.
@@ -292,7 +294,7 @@ pub(crate) struct Peer {
     /// The type of its socket, such as `REQ`.
     socket: Bytes,
     /// Whether it replies to heartbeats, which ZMTP 3.1 added.
-    has_heartbeats: bool,
+    pub(crate) has_heartbeats: bool,
 }
 
 impl Peer {
@@ -336,13 +338,20 @@ impl Input {
         Ok((peer, input, output))
     }
 
-    /// Waits for the next message or command.
-    pub(crate) async fn receive(&mut self) -> io::Result<Received> {
+    /// Waits for the next message or command. Calls `on_transfer` with the size of each part of a
+    /// large message that arrives meanwhile.
+    pub(crate) async fn receive(
+        &mut self,
+        mut on_transfer: impl FnMut(usize),
+    ) -> io::Result<Received> {
         loop {
             if let Some(received) = self.decode()? {
                 return Ok(received);
             }
             self.read().await?;
+            if LARGE_BYTES < self.decoder.size {
+                on_transfer(self.bytes.len());
+            }
         }
     }
 
@@ -398,7 +407,7 @@ impl Input {
         {
             return Err(not_zmtp());
         }
-        let Received::Ready(socket) = self.receive().await? else {
+        let Received::Ready(socket) = self.receive(|_| ()).await? else {
             return Err(violation("the peer does not accept this socket type"));
         };
         Ok(Peer { socket, has_heartbeats: peer_greeting[10..12] >= [3, 1][..] })

@@ -351,6 +351,24 @@ fn handshake(socket: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
+async fn client_hears_from_the_broker_while_its_large_request_arrives() {
+    let broker = Broker::start().await;
+    let mut stream = TcpStream::connect(&broker.addresses[SERVICE]).await.expect("it listens");
+    let mut hello = handshake("REQ");
+    // ZMTP 3.1 has heartbeats. The header announces a frame of 1 MiB.
+    hello[11] = 1;
+    hello.extend(b"\x02\0\0\0\0\0\x10\0\0");
+    stream.write_all(&hello).await.expect("sent");
+    let mut received = Vec::new();
+    until(&broker.process, async || {
+        stream.write_all(b"x").await.expect("sent");
+        let _ = stream.try_read_buf(&mut received);
+        received.ends_with(b"PONG").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn hostile_and_vanishing_clients_do_not_stop_the_broker() {
     let broker = Broker::start().await;
     let _prime = broker.start_prime();
