@@ -10,6 +10,7 @@ mod clock;
 mod dispatch;
 mod health;
 mod metrics;
+mod outbox;
 mod output;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,7 @@ use self::clock::Clock;
 use self::dispatch::{Assignments, Session, Sessions, WorkerView};
 use self::health::Health;
 pub(crate) use self::metrics::Metrics;
+pub(crate) use self::outbox::Outbox;
 use self::output::Subscribers;
 use crate::database::{DEADLINE, Database};
 use crate::queue::{
@@ -72,9 +74,6 @@ pub(crate) enum WorkerMessage {
     /// Closes the connection with an error.
     Close(Box<dyn std::error::Error + Send + Sync>),
 }
-
-/// The channel to a worker.
-pub(crate) type Outbox = mpsc::Sender<WorkerMessage>;
 
 type BoxFuture<'t, T> = Pin<Box<dyn Future<Output = T> + Send + 't>>;
 /// A change to the database. It is only retried if its transaction definitely failed.

@@ -6,6 +6,7 @@
 //! are never reassigned, so their commands keep running.
 
 mod attempt;
+mod batch_limit;
 mod legacy_master;
 mod output;
 mod printer;
@@ -33,6 +34,7 @@ use tracing::{Instrument as _, info, warn};
 
 pub(crate) use self::attempt::Limits;
 use self::attempt::Runner;
+use self::batch_limit::BatchLimit;
 use self::session_file::SessionFile;
 use self::spool::Spool;
 use crate::access::TokenSource;
@@ -45,8 +47,6 @@ use crate::traces;
 
 /// Backpressure: with this many unacknowledged reports, commands block when they write.
 const REPORT_LIMIT: usize = 256;
-/// The approximate maximum size of the reports in one message.
-const MESSAGE_BYTES: usize = 512 << 10;
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// For this long after startup, a missing master isn't logged, because it may be starting too.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
@@ -144,6 +144,7 @@ pub(crate) struct Worker {
     unacknowledged: VecDeque<(u64, Report)>,
     /// How many of them were sent on this connection.
     sent: usize,
+    batch_limit: BatchLimit,
     last_report: u64,
     /// During shutdown: the deadline at which running tasks are stopped and returned to the master.
     drain_end: Option<Instant>,
@@ -184,6 +185,7 @@ impl Worker {
             reports,
             unacknowledged: VecDeque::new(),
             sent: 0,
+            batch_limit: BatchLimit::default(),
             last_report: 0,
             drain_end: None,
         };
@@ -272,9 +274,7 @@ impl Worker {
                 () = shutdown.requested(), if self.drain_end.is_none() => {
                     return self.begin_drain();
                 }
-                () = sleep_until(drain_end), if self.drain_end.is_some() => {
-                    self.end_drain();
-                }
+                () = sleep_until(drain_end), if self.drain_end.is_some() => self.end_drain(),
                 Some(report) = self.reports.recv(), if self.has_room_for_reports() => {
                     self.add_report(report);
                 }
@@ -293,10 +293,8 @@ impl Worker {
         progress: &Progress,
         shutdown: &mut Shutdown,
     ) -> anyhow::Result<()> {
-        self.sent = 0;
-        self.lease.on_new_connection();
-        let mut heartbeat = tokio::time::interval(self.lease.interval());
-        heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.on_new_connection();
+        let mut heartbeat = self.heartbeat_timer();
         // The first message must contain a heartbeat.
         let mut is_heartbeat_due = true;
         let mut next_reports = Instant::now();
@@ -307,6 +305,7 @@ impl Worker {
             let has_reports = self.sent == 0 && !self.unacknowledged.is_empty();
             let has_backlog = self.waiting.len() >= self.config.slots as usize;
             let is_report_due = !has_backlog || next_reports <= Instant::now();
+            self.note_transfer(silence, progress);
             let has_heartbeat = is_heartbeat_due && self.lease.has_room();
             let failover_delay = self.lease.failover_time().map(|time| time.saturating_sub(now()));
             let has_message = has_heartbeat || (has_reports && is_report_due);
@@ -319,8 +318,7 @@ impl Worker {
                     silence = Stopwatch::start();
                     let has_new_interval = self.handle(message).await?;
                     if has_new_interval {
-                        heartbeat = tokio::time::interval(self.lease.interval());
-                        heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+                        heartbeat = self.heartbeat_timer();
                     }
                 }
                 Some(report) = self.reports.recv(), if self.has_room_for_reports() => {
@@ -331,7 +329,8 @@ impl Worker {
                 }
                 _ = heartbeat.tick() => is_heartbeat_due = true,
                 () = sleep(failover_delay.unwrap_or_default()), if failover_delay.is_some() => {
-                    self.on_silent_master(silence, progress)?;
+                    self.note_transfer(silence, progress);
+                    self.on_silent_master(silence)?;
                     silence = Stopwatch::start();
                 }
                 permit = sender.reserve(), if has_message => {
@@ -357,15 +356,37 @@ impl Worker {
         }
     }
 
+    fn on_new_connection(&mut self) {
+        self.sent = 0;
+        self.batch_limit = BatchLimit::default();
+        self.lease.on_new_connection();
+    }
+
+    fn heartbeat_timer(&self) -> tokio::time::Interval {
+        let mut timer = tokio::time::interval(self.lease.interval());
+        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        timer
+    }
+
+    /// Tells the lease if a part of a message has moved since the last whole one arrived.
+    fn note_transfer(&mut self, silence: Stopwatch, progress: &Progress) {
+        let since_message = silence.elapsed();
+        let since_bytes = progress.silence();
+        if since_bytes < since_message {
+            self.lease.on_transfer(now().saturating_sub(since_bytes));
+        }
+    }
+
     /// Gives up on the master, unless its response may be waiting: either to be read, because this
     /// worker was suspended during the silence, or behind a large message on a slow link.
-    fn on_silent_master(&mut self, silence: Stopwatch, progress: &Progress) -> anyhow::Result<()> {
-        let is_transferring = progress.silence() < self.lease.interval();
-        if silence.read().suspended.is_zero() && !is_transferring {
+    fn on_silent_master(&mut self, silence: Stopwatch) -> anyhow::Result<()> {
+        if !silence.read().suspended.is_zero() {
+            self.lease.on_message(now());
+        }
+        if self.lease.failover_time().is_some_and(|time| time <= now()) {
             self.lease.fail_over();
             bail!("the master is not responding to heartbeats");
         }
-        self.lease.on_message(now());
         Ok(())
     }
 
@@ -455,24 +476,32 @@ impl Worker {
             ended_sessions: self.ended_sessions.clone(),
         });
         let mut message = pb::WorkRequest { heartbeat, ..pb::WorkRequest::default() };
+        // One batch at a time, so that a heartbeat never waits behind more than that.
+        if 0 < self.sent {
+            return message;
+        }
         let mut bytes = 0;
-        for (number, report) in self.unacknowledged.iter().skip(self.sent) {
+        for (number, report) in &self.unacknowledged {
             self.sent += 1;
             message.last_report = *number;
             message.reports.push(wire::write_report(report.clone()));
             if let ReportKind::Output(_, chunk) = &report.kind {
                 bytes += chunk.data.len();
             }
-            if bytes >= MESSAGE_BYTES {
+            if bytes >= self.batch_limit.bytes() {
                 break;
             }
         }
+        self.batch_limit.on_sent(now(), bytes);
         message
     }
 
     /// Handles a message from the master. Returns whether the heartbeat interval has changed.
     async fn handle(&mut self, message: Incoming) -> anyhow::Result<bool> {
         self.lease.on_message(now());
+        if 0 < message.acknowledged {
+            self.batch_limit.on_acknowledged(now());
+        }
         while let Some((number, _)) = self.unacknowledged.front()
             && *number <= message.acknowledged
         {

@@ -31,6 +31,8 @@ pub struct Lease {
     end: Duration,
     interval: Duration,
     last_heard: Duration,
+    /// Whether the master's responses are waiting behind a large message.
+    is_transferring: bool,
     response_timeout: Duration,
     accepted: BTreeSet<AttemptId>,
     /// The same attempts, oldest first.
@@ -54,6 +56,7 @@ impl Lease {
             end: Duration::ZERO,
             interval,
             last_heard: Duration::ZERO,
+            is_transferring: false,
             response_timeout: 2 * interval,
             accepted: BTreeSet::new(),
             accepted_order: VecDeque::new(),
@@ -72,7 +75,7 @@ impl Lease {
 
     /// Whether another heartbeat may be sent before the master has answered the earlier ones.
     pub fn has_room(&self) -> bool {
-        self.pending.len() < PENDING_LIMIT
+        self.pending.len() < PENDING_LIMIT || self.is_transferring
     }
 
     /// Records a heartbeat that is sent now, and returns its number.
@@ -85,6 +88,14 @@ impl Lease {
     /// Records that a message has arrived from the master.
     pub fn on_message(&mut self, now: Duration) {
         self.last_heard = now;
+        self.is_transferring = false;
+    }
+
+    /// Records that a part of a large message has crossed the link. Heartbeats then continue
+    /// without responses, because the master would otherwise consider this worker silent.
+    pub fn on_transfer(&mut self, now: Duration) {
+        self.last_heard = now;
+        self.is_transferring = true;
     }
 
     /// Renews the lease from when the heartbeat was sent, because the master may have started
@@ -102,7 +113,14 @@ impl Lease {
     /// renew the lease.
     pub fn failover_time(&self) -> Option<Duration> {
         let (_, sent) = self.pending.first_key_value()?;
-        Some(self.last_heard.max(*sent) + self.response_timeout)
+        let since = self.last_heard.max(*sent);
+        let mut timeout = self.response_timeout;
+        if self.is_transferring {
+            // On a saturated link, one connection can starve for several seconds. Reconnecting
+            // would only start the same transfer again.
+            timeout = timeout.max(MAX_RESPONSE_TIMEOUT.min(self.end.saturating_sub(since) / 2));
+        }
+        Some(since + timeout)
     }
 
     /// Gives up on a silent master. The next one gets twice the time, because all may be slow.
@@ -115,6 +133,7 @@ impl Lease {
     /// Forgets the heartbeats of the last connection.
     pub fn on_new_connection(&mut self) {
         self.pending.clear();
+        self.is_transferring = false;
     }
 
     /// Begins a new session, after a master has said that the lease has expired. The master may
@@ -154,6 +173,22 @@ mod tests {
             lease.send_heartbeat(lease.interval());
             assert!(lease.failover_time().unwrap() <= lease.end() * 3 / 5, "{length:?}");
         }
+    }
+
+    #[test]
+    fn worker_keeps_its_master_and_its_heartbeats_during_a_transfer() {
+        let at = Duration::from_secs;
+        let mut lease = Lease::default();
+        let first = lease.send_heartbeat(at(0));
+        lease.renew(at(0), first, at(300));
+        lease.send_heartbeat(at(2));
+        lease.send_heartbeat(at(4));
+        lease.on_transfer(at(5));
+        assert_eq!((lease.has_room(), lease.failover_time()), (true, Some(at(25))));
+        lease.on_transfer(at(290));
+        assert_eq!(lease.failover_time(), Some(at(295)), "another master can still renew");
+        lease.on_message(at(290));
+        assert_eq!((lease.has_room(), lease.failover_time()), (false, Some(at(294))));
     }
 
     #[test]

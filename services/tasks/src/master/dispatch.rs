@@ -13,25 +13,18 @@ use super::{Outbox, WorkerMessage};
 use crate::queue::{Effect, Heartbeat, PREFETCH_TIMEOUT, Result, SHORT_TASK_MS, Transaction};
 use crate::task::{Assignment, AttemptId, Labels, WORKER_LABEL, matches};
 
-/// The maximum number of tasks in one message. The message then fits into the worker's limit even
-/// if all have the maximum size.
-const MAX_ASSIGNMENTS_PER_MESSAGE: usize = 32;
+/// A worker doesn't prefetch after a task of this many bytes. On a slow link, its lease could end
+/// while the renewal waits behind dozens of such tasks.
+const LARGE_TASK_BYTES: usize = 64 << 10;
 /// A worker whose tasks are short gets this many for each slot.
 const PREFETCH_PER_SLOT: usize = 8;
 // While tasks are short, the last prefetched one gets a slot before its worker returns it.
 const _: () =
     assert!(PREFETCH_TIMEOUT.as_millis() > (PREFETCH_PER_SLOT as u128 - 1) * SHORT_TASK_MS as u128);
 
-impl WorkerMessage {
-    /// Splits assigned tasks into messages that a worker accepts.
-    pub(crate) fn assignments(mut tasks: Vec<Assignment>) -> Vec<Self> {
-        let mut messages = Vec::new();
-        while !tasks.is_empty() {
-            let rest = tasks.split_off(tasks.len().min(MAX_ASSIGNMENTS_PER_MESSAGE));
-            messages.push(Self::Assign(std::mem::replace(&mut tasks, rest)));
-        }
-        messages
-    }
+fn is_large(Assignment { spec, .. }: &Assignment) -> bool {
+    let texts = [&spec.cmd, &spec.input].into_iter().chain(&spec.argv).chain(spec.env.values());
+    LARGE_TASK_BYTES <= texts.map(String::len).sum()
 }
 
 /// A connected worker, as it appears in a master's view.
@@ -59,6 +52,8 @@ pub(crate) struct Session {
     is_silent: bool,
     /// Its last task was short: see [`Sessions::dispatch`].
     has_short_tasks: bool,
+    /// The last tasks that it got included a large one.
+    has_large_tasks: bool,
     /// The value of [`Sessions::turn`] when it last got a task.
     last_turn: u64,
     outbox: Outbox,
@@ -79,6 +74,7 @@ impl Session {
             is_draining: false,
             is_silent: false,
             has_short_tasks: false,
+            has_large_tasks: false,
             last_turn: 0,
             outbox,
             connection,
@@ -87,7 +83,8 @@ impl Session {
 
     /// Returns how many more tasks the worker may get, with or without prefetching.
     fn free(&self, prefetch: bool) -> usize {
-        let limit = match (self.is_draining || self.is_silent, prefetch && self.has_short_tasks) {
+        let prefetch = prefetch && self.has_short_tasks && !self.has_large_tasks;
+        let limit = match (self.is_draining || self.is_silent, prefetch) {
             (true, _) => 0,
             (false, true) => PREFETCH_PER_SLOT * self.slots,
             (false, false) => self.slots,
@@ -97,7 +94,7 @@ impl Session {
 
     /// Sends a message. If it's lost, it is resent after the next heartbeat.
     fn send(&self, message: WorkerMessage) {
-        if let Err(error) = self.outbox.try_send(message) {
+        if let Err(error) = self.outbox.messages.try_send(message) {
             debug!(worker = &*self.worker, %error, "cannot send a message");
         }
     }
@@ -272,6 +269,7 @@ impl Sessions {
                     self.turn += 1;
                     session.last_turn = self.turn;
                     session.running += leased.len();
+                    session.has_large_tasks = leased.iter().any(is_large);
                     *ready -= leased.len();
                     assignments.push((session_id, leased));
                 }
@@ -303,7 +301,7 @@ impl Sessions {
     pub(super) fn send(&self, assignments: Assignments) {
         for (session, tasks) in assignments {
             let Some(session) = self.connected.get(&session) else { continue };
-            WorkerMessage::assignments(tasks).into_iter().for_each(|message| session.send(message));
+            session.outbox.assign(tasks);
         }
     }
 }

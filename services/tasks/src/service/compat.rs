@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 
 use super::workers::CONNECTIONS;
 use super::{RpcResult, Service};
-use crate::master::WorkerMessage;
+use crate::master::{Outbox, WorkerMessage};
 use crate::queue::{Error, Heartbeat, Result};
 use crate::task::{
     Assignment, AttemptId, AttemptResult, NOT_FOR_LEGACY, SCHEDULE_VARIABLES, SENT, Spec,
@@ -32,7 +32,7 @@ type Commands = mpsc::Sender<Result<compat::Response, Status>>;
 impl Service {
     /// Sends heartbeats and results on behalf of a legacy worker.
     async fn act_as_worker(&self, session: &str, commands: &Commands) -> Result<()> {
-        let (outbox, mut messages) = mpsc::channel(COMMAND_LIMIT);
+        let (outbox, mut messages) = Outbox::new(COMMAND_LIMIT);
         let mut heartbeat = Heartbeat {
             session: session.to_owned(),
             worker: format!("legacy-{}", &session[..8]),

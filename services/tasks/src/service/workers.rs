@@ -8,7 +8,6 @@ use chassis::status::{Parsed, field_error};
 use chassis::telemetry::Span;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::worker_service_server::WorkerService;
-use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
@@ -97,15 +96,13 @@ impl Connection {
         let missing =
             reconciliation.as_mut().map(|differences| std::mem::take(&mut differences.missing));
         self.send(WorkerMessage::Renewed(number, reconciliation)).await;
-        for message in WorkerMessage::assignments(missing.unwrap_or_default()) {
-            self.send(message).await;
-        }
+        self.outbox.assign(missing.unwrap_or_default());
         Ok(())
     }
 
     async fn send(&self, message: WorkerMessage) {
         // Fails only when the worker has disconnected, which also ends the stream of its messages.
-        let _ = self.outbox.send(message).await;
+        let _ = self.outbox.messages.send(message).await;
     }
 }
 
@@ -117,12 +114,12 @@ impl WorkerService for Service {
         &self,
         request: Request<Streaming<pb::WorkRequest>>,
     ) -> RpcResult<Self::WorkStream> {
-        let (outbox, outgoing) = mpsc::channel(OUTBOX_LIMIT);
+        let (outbox, outgoing) = Outbox::new(OUTBOX_LIMIT);
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         let service = self.clone();
         let messages = request.into_inner();
         tokio::spawn(async move {
-            let sender = outbox.clone();
+            let sender = outbox.messages.clone();
             let mut connection = Connection { service, number, outbox, session: None };
             let served = tokio::select! {
                 served = connection.serve(messages) => served,
