@@ -130,8 +130,18 @@ impl Client {
     ///
     /// The registry does not respond.
     pub async fn results(&self) -> Result<Vec<Square>, CallError> {
+        self.read_results(false).await
+    }
+
+    /// The index of the last result, or 0. This downloads only one result, because all of them
+    /// together can take longer to cross a slow link than a master's registration lasts.
+    pub(crate) async fn last_index(&self) -> Result<u64, CallError> {
+        Ok(self.read_results(true).await?.last().map_or(0, |square| square.index))
+    }
+
+    async fn read_results(&self, newest_only: bool) -> Result<Vec<Square>, CallError> {
         let response = self.call(|channel, timeout| async move {
-            let message = pipeline::WatchRequest { after: 0, follow: false };
+            let message = pipeline::WatchRequest { after: 0, follow: false, newest_only };
             let response =
                 ResultServiceClient::new(channel).watch(request(message, timeout)).await?;
             response.into_inner().collect::<Result<Vec<_>, _>>().await.map(Response::new)
@@ -145,7 +155,7 @@ impl Client {
         after: u64,
     ) -> Result<impl Stream<Item = Vec<Square>> + Unpin + use<>, CallError> {
         let response = self.call(|channel, _| async move {
-            let message = pipeline::WatchRequest { after, follow: true };
+            let message = pipeline::WatchRequest { after, follow: true, newest_only: false };
             ResultServiceClient::new(channel).watch(message).await
         });
         Ok(response.await?.map_while(|response| response.ok().map(squares)))

@@ -143,8 +143,8 @@ impl Master {
                 let is_elected =
                     members.iter().any(|member| member.id == self.id && member.epoch == granted);
                 // No master of an earlier epoch can add a result any more.
-                let Ok(results) = self.registry.results().await else { continue };
-                last_index = results.last().map_or(0, |square| square.index);
+                let Ok(index) = self.registry.last_index().await else { continue };
+                last_index = index;
                 if is_active && granted == 0 {
                     self.events
                         .publish(&format!("steps down, because its epoch {epoch} has ended"));

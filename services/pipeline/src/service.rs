@@ -142,7 +142,7 @@ impl ResultService for Registry {
         &self,
         request: Request<pipeline::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let pipeline::WatchRequest { mut after, follow } = request.into_inner();
+        let pipeline::WatchRequest { mut after, follow, newest_only } = request.into_inner();
         self.network.transmit(Flow::Incoming).await;
         let registry = self.clone();
         let network = self.network.clone();
@@ -152,6 +152,9 @@ impl ResultService for Registry {
                 return None;
             }
             let squares = registry.read(|state| {
+                if newest_only {
+                    after = after.max(state.failover.last().saturating_sub(1));
+                }
                 let results = state.failover.results.iter().filter(|square| square.index > after);
                 results.cloned().map(pipeline::Square::from).collect::<Vec<_>>()
             });

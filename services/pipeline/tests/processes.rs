@@ -12,6 +12,8 @@ use chassis::client::channel::Connector;
 use chassis::client::health::{READINESS, Status, check};
 use pipeline::client::Client;
 use pipeline::{Member, Square, State};
+use proto::ensemble::pipeline::v1::WatchRequest;
+use proto::ensemble::pipeline::v1::result_service_client::ResultServiceClient;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -252,6 +254,20 @@ async fn worker_that_times_out_gets_later_numbers() {
     for Square { index, number, .. } in pipeline.client.results().await.expect("it responds") {
         assert_eq!(number, index.to_string());
     }
+}
+
+#[tokio::test]
+async fn newest_result_can_be_read_without_the_others() {
+    let mut pipeline = Pipeline::start();
+    pipeline.add_counting_source().await;
+    pipeline.nodes.run_all(["worker", "master"]);
+    pipeline.wait_for_results(|results| 2 <= results.len()).await;
+    let registry = pipeline.nodes.named_address("registry", SIDE);
+    let channel = Connector::new(None).connect(registry, DEADLINE).await.unwrap();
+    let request = WatchRequest { newest_only: true, ..WatchRequest::default() };
+    let mut responses = ResultServiceClient::new(channel).watch(request).await.unwrap();
+    let squares = responses.get_mut().message().await.unwrap().unwrap().squares;
+    assert!(matches!(&squares[..], [newest] if 2 <= newest.index), "{squares:?}");
 }
 
 #[tokio::test]
