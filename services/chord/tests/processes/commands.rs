@@ -50,6 +50,9 @@ async fn lookups_show_the_responsible_node_and_their_path() {
         let located = shell.succeed(&format!("locate 25 --node {node}")).await;
         assert_eq!(located.json[0]["path"][0]["id"], id);
     }
+    let without_cluster = Shell::new(chord_tools::SYSTEM.commands, &[]);
+    without_cluster.succeed(&format!("locate 25 --node {other}")).await;
+    without_cluster.succeed(&format!("fingers {other}")).await;
     let error = shell.fail("locate 32", 1).await;
     assert!(error.starts_with("locate 32: id: 32 is out of range: ids go from 0 to 31"), "{error}");
 }

@@ -93,12 +93,25 @@ impl Action {
     }
 }
 
+impl Chord {
+    /// The node that the user named by its address. The command then needs no other endpoint.
+    fn node_address(&self) -> Option<&str> {
+        let mut name = self.entry.as_deref();
+        if let Action::Fingers(nodes::Fingers { node }) | Action::Quit(nodes::Quit { node }) =
+            &self.action
+        {
+            name = Some(node);
+        }
+        name.filter(|name| is_address(name))
+    }
+}
+
 impl Run for Chord {
     const USAGE: Usage = Usage { value: true, escaped: true, ..Usage::REQUEST };
     const OVERVIEW: Option<&str> = Some("ring --columns 0");
 
     fn usage(&self) -> Usage {
-        let endpoints = self.registry.is_none() && !self.entry.as_deref().is_some_and(is_address);
+        let endpoints = self.registry.is_none() && self.node_address().is_none();
         let usage = Usage { endpoints, ..Usage::REQUEST };
         match &self.action {
             Action::Get(get) | Action::Find(get) => {
@@ -111,10 +124,12 @@ impl Run for Chord {
             | Action::List(_) => Usage { escaped: true, ..usage },
             Action::Locate(locate) => Usage { escaped: locate.key.is_some(), ..usage },
             Action::Ring(ring) => Usage { json: ring.columns.is_none(), ..usage },
-            Action::Fingers(nodes::Fingers { node }) | Action::Quit(nodes::Quit { node }) => {
-                Usage { endpoints: usage.endpoints && !is_address(node), ..usage }
-            }
-            Action::Info(_) | Action::Forget(_) | Action::Check(_) | Action::GetInfo => usage,
+            Action::Fingers(_)
+            | Action::Quit(_)
+            | Action::Info(_)
+            | Action::Forget(_)
+            | Action::Check(_)
+            | Action::GetInfo => usage,
         }
     }
 
@@ -123,7 +138,7 @@ impl Run for Chord {
             let failure = Failure::new("--node has no effect on this command");
             return Err(failure.remedy("remove it").code(2));
         }
-        let mut context = Context::new(session, self.registry).await?;
+        let mut context = Context::new(session, self.registry.clone(), self.node_address()).await?;
         if let Some(name) = &self.entry {
             let address = context.node(name).await?.address().to_owned();
             context.client = Client::new(session.connector(), &[address], session.deadline())?;
@@ -157,12 +172,19 @@ struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    async fn new(session: &'a Session, registry: Option<String>) -> Result<Self, Failure> {
+    async fn new(
+        session: &'a Session,
+        registry: Option<String>,
+        node: Option<&str>,
+    ) -> Result<Self, Failure> {
         let connector = session.connector();
         let deadline = session.deadline();
         let client = |addresses: &[String]| Client::new(connector, addresses, deadline);
         let Some(address) = registry else {
-            let client = session.client("chord-node", client)?;
+            let client = match node {
+                Some(address) => client(&[address.to_owned()])?,
+                None => session.client("chord-node", client)?,
+            };
             return Ok(Self { session, client, registry: None });
         };
         let registry = NodeClient::new(connector.clone(), &address, deadline);
