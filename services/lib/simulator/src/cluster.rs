@@ -80,6 +80,7 @@ pub use self::journal::{Change, DropReason, NodeStatus};
 pub use self::member::CrashPoint;
 use self::member::{Arrival, Incarnation, Member};
 use self::traffic::Traffic;
+use litemap::LiteMap;
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, trace};
 
 /// Detects protocols that arm zero-delay timers forever.
@@ -97,14 +98,14 @@ pub struct Simulator<P: Protocol> {
     serial: u64,
     /// Future events by time and serial number. Boxed, because each change moves its neighbors.
     events: BTreeMap<(Duration, u64), Box<Event<P>>>,
-    members: BTreeMap<NodeId, Member<P>>,
+    members: LiteMap<NodeId, Member<P>>,
     create: Box<Factory<P>>,
     step_function: Box<StepFunction<P>>,
     profile: FaultProfile,
     /// Partitioned links as `(from, to)`.
     partitions: BTreeSet<(NodeId, NodeId)>,
     /// The links that have a latency of their own.
-    latencies: BTreeMap<(NodeId, NodeId), Duration>,
+    latencies: LiteMap<(NodeId, NodeId), Duration>,
     bandwidth: Option<Bandwidth<P>>,
     hold: Hold<P>,
     /// The messages that wait for their receiver's next step.
@@ -177,12 +178,12 @@ impl<P: Protocol> Simulator<P> {
             steps_without_time: 0,
             serial: 0,
             events: BTreeMap::new(),
-            members: BTreeMap::new(),
+            members: LiteMap::new(),
             create: Box::new(create),
             step_function: Box::new(|step| step.protocol.step(step.clock, step.input, step.outbox)),
             profile: FaultProfile::reliable(),
             partitions: BTreeSet::new(),
-            latencies: BTreeMap::new(),
+            latencies: LiteMap::new(),
             bandwidth: None,
             hold: |_, _, _| Some(Duration::ZERO),
             held: Vec::new(),

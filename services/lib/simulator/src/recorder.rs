@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::{Effect, NodeId};
 use serde_json::value::to_raw_value;
 
@@ -55,13 +56,13 @@ struct Sent<M: Model> {
 
 /// The changes since the last event.
 struct Changes<M: Model> {
-    states: BTreeMap<NodeId, M::State>,
-    statuses: BTreeMap<NodeId, NodeStatus>,
+    states: LiteMap<NodeId, M::State>,
+    statuses: LiteMap<NodeId, NodeStatus>,
     sent: BTreeMap<MessageId, Sent<M>>,
     ended: Vec<(MessageId, Option<DropReason>)>,
     rescheduled: Vec<(MessageId, Duration)>,
     /// When each timer was armed, and when it is due.
-    timers: BTreeMap<(NodeId, Timer<M>), (Duration, Option<Duration>)>,
+    timers: LiteMap<(NodeId, Timer<M>), (Duration, Option<Duration>)>,
     /// Whether each link is partitioned.
     links: BTreeMap<(NodeId, NodeId), bool>,
 }
@@ -69,12 +70,12 @@ struct Changes<M: Model> {
 impl<M: Model> Default for Changes<M> {
     fn default() -> Self {
         Self {
-            states: BTreeMap::new(),
-            statuses: BTreeMap::new(),
+            states: LiteMap::new(),
+            statuses: LiteMap::new(),
             sent: BTreeMap::new(),
             ended: Vec::new(),
             rescheduled: Vec::new(),
-            timers: BTreeMap::new(),
+            timers: LiteMap::new(),
             links: BTreeMap::new(),
         }
     }
@@ -101,9 +102,9 @@ pub(crate) struct Recorder<M: Model> {
     changes: Changes<M>,
     /// The sender, the receiver and the event of each message on its way.
     messages: BTreeMap<MessageId, (NodeId, NodeId, usize)>,
-    continuations: BTreeMap<(NodeId, Timer<M>), usize>,
+    continuations: LiteMap<(NodeId, Timer<M>), usize>,
     /// The last step of each node that was not routine. A sync of its disk continues that step.
-    last_steps: BTreeMap<NodeId, usize>,
+    last_steps: LiteMap<NodeId, usize>,
     /// The effects that the next crash prevents.
     prevented: Vec<Effect<M::Protocol>>,
     /// The event of each step, by its number.
@@ -131,8 +132,8 @@ impl<M: Model> Recorder<M> {
             outlines: Vec::new(),
             changes: Changes::default(),
             messages: BTreeMap::new(),
-            continuations: BTreeMap::new(),
-            last_steps: BTreeMap::new(),
+            continuations: LiteMap::new(),
+            last_steps: LiteMap::new(),
             prevented: Vec::new(),
             step_events: Vec::new(),
             is_skipping: false,

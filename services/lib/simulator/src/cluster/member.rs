@@ -1,10 +1,9 @@
 //! The state of a simulated node.
 
-use std::collections::BTreeMap;
-
 use super::clock::Clock;
 use super::disk::Disk;
 use super::envelope::Envelope;
+use litemap::LiteMap;
 use protocol::{NodeId, Protocol};
 
 /// A node across its restarts.
@@ -28,7 +27,7 @@ pub(super) struct Incarnation<P: Protocol> {
     pub(super) protocol: P,
     pub(super) clock: Clock,
     /// Armed timers, each with the serial number that it got when it was last armed.
-    pub(super) timers: BTreeMap<P::Timer, u64>,
+    pub(super) timers: LiteMap<P::Timer, u64>,
     pub(super) disk: Disk<P>,
     /// Arrivals since the node was paused. `None` if it is not paused.
     pub(super) waiting: Option<Vec<Arrival<P>>>,
@@ -40,7 +39,7 @@ impl<P: Protocol> Incarnation<P> {
         Self {
             protocol,
             clock,
-            timers: BTreeMap::new(),
+            timers: LiteMap::new(),
             disk: Disk::idle(),
             waiting: None,
             scheduled_crash: None,

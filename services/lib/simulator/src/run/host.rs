@@ -1,9 +1,9 @@
 //! Executes a node's step: injects the bug, checks the transition, and describes the step. All
 //! three happen here because the input and the effects are only available during the step.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use litemap::{Entry, LiteMap};
 use protocol::{Effect, Input, NodeId, Outbox, Protocol};
 
 use crate::bug::Mutation;
@@ -19,7 +19,7 @@ type NewMutation<P> = fn() -> Box<dyn Mutation<P>>;
 pub(super) struct Host<M: Model> {
     pub(super) model: M,
     bug: Option<NewMutation<M::Protocol>>,
-    mutations: BTreeMap<NodeId, Box<dyn Mutation<M::Protocol>>>,
+    mutations: LiteMap<NodeId, Box<dyn Mutation<M::Protocol>>>,
     /// The nodes that have ever started.
     started: BTreeSet<NodeId>,
     /// Whether steps are described. That takes longer than the steps themselves.
@@ -30,7 +30,7 @@ pub(super) struct Host<M: Model> {
     /// The number of the next step.
     pub(super) step_number: usize,
     /// The state of each node after its last described step.
-    states: BTreeMap<NodeId, M::State>,
+    states: LiteMap<NodeId, M::State>,
     /// The description of the last step, until the run takes it.
     pub(super) narration: Option<Narration<M>>,
     /// The violation in the last transition, until the run takes it.
@@ -42,13 +42,13 @@ impl<M: Model> Host<M> {
         Self {
             model,
             bug: M::BUGS.iter().find(|known| Some(known.name) == bug).map(|bug| bug.mutation),
-            mutations: BTreeMap::new(),
+            mutations: LiteMap::new(),
             started: BTreeSet::new(),
             is_narrated,
             is_fast_forwarding: false,
             shows_effects: false,
             step_number: 0,
-            states: BTreeMap::new(),
+            states: LiteMap::new(),
             narration: None,
             violation: None,
         }
