@@ -31,9 +31,7 @@ pub use self::node::NodeClient;
 pub use self::types::{NodeState, Reply, Target};
 pub use crate::id_scheme::IdScheme;
 
-/// The timeout for the first attempt to read. It doubles with each timeout, because the node may be
-/// fetching a large value over a slow link. It stops at a third of the deadline, which leaves time
-/// to get past two paused nodes.
+/// How long a read waits for a silent node before it tries the next one.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 2_000 });
 
 /// A client that fails over between nodes. Clones share their connections.
@@ -157,10 +155,10 @@ impl Client {
     ) -> Result<Q::Response, Error> {
         // A request for one particular node can't fail over, so it may use the whole deadline.
         let is_idempotent = Q::IS_READ && destination == Destination::Preferred;
-        let attempt_limits = ATTEMPT_TIMEOUT..=ATTEMPT_TIMEOUT.max(self.nodes.deadline() / 3);
+        let attempt_limits = ATTEMPT_TIMEOUT..=ATTEMPT_TIMEOUT;
         let policy = Policy { destination, is_idempotent, attempt_limits };
         let send = |attempt: Attempt| {
-            Q::send(client::request(request.clone(), attempt.limit), attempt.channel)
+            Q::send(client::request(request.clone(), attempt.remaining), attempt.channel)
         };
         match self.nodes.send(policy, classify, send).await {
             Ok(response) => Ok(response.into_inner()),

@@ -178,6 +178,8 @@ impl Protocol for Chord {
     type Record = Record;
     type View = View;
 
+    const USES_LINK_MARGIN: bool = true;
+
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         let ring = &mut self.ring;
         ring.set_time(now);
@@ -212,6 +214,10 @@ impl Protocol for Chord {
             self.storage.continue_leaving(&mut self.ring);
             self.flush(out);
         }
+    }
+
+    fn set_link_margin(&mut self, margin: Duration) {
+        self.ring.set_link_margin(margin);
     }
 
     fn view(&self) -> View {

@@ -9,6 +9,8 @@
 //!   [`protocol::Input::Unreachable`].
 //! - While a long message delays other messages, the protocols on both nodes receive
 //!   [`protocol::Input::Transferring`].
+//! - A protocol can learn how much extra time long or congested links need: see
+//!   [`protocol::Protocol::set_link_margin`]. In textbook mode, that margin is always zero.
 //! - An unreachable node is retried with exponential backoff, but only while there are messages
 //!   for it.
 //! - A node from another system, version, mode, cluster or installation is rejected. So is a node
@@ -32,16 +34,19 @@
 //! # Files
 //!
 //! - `codec.rs`: encodes messages.
+//! - `delay.rs`: estimates a link's delay.
 //! - `handshake.rs`: accepts or rejects a node that opens a link.
 //! - `installation.rs`: distinguishes this installation's nodes from those of another.
 //! - `link.rs`: the state of the link to one peer.
 //! - `node_list.rs`: parses the lists of nodes in settings and files.
 //! - `queue.rs`: the bounded send queue of a link.
 //! - `reconnect.rs`: the backoff between connection attempts.
-//! - `slow_link.rs`: reports the progress of long messages, and applies injected bandwidth limits.
+//! - `slow_link.rs`: reports delays and the progress of long messages, and
+//!   applies injected bandwidth limits.
 //! - `typed.rs`: [`Peers`], which sends and delivers the messages of one protocol.
 
 pub mod codec;
+mod delay;
 mod handshake;
 mod installation;
 mod link;
@@ -84,6 +89,7 @@ use crate::base::shutdown::Shutdown;
 use crate::base::status::{invalid, status_with_reason};
 use crate::client::channel::{Connector, connect_remedy, reason};
 use crate::driver::faults::InjectedFaults;
+use crate::driver::link_margin::LinkMargin;
 use crate::driver::traces::{CAUSES_LIMIT, Cause, HopSpans};
 use crate::telemetry::traffic::Traffic;
 
@@ -92,8 +98,8 @@ pub const MESSAGE_LIMIT: usize = 10 << 20;
 
 /// The metadata key of the encoded [`pb::Handshake`].
 const HANDSHAKE_KEY: &str = "ensemble-peer-bin";
-/// The longest message plus its protobuf field number, length and trace contexts, in bytes.
-const FRAME_LIMIT: usize = MESSAGE_LIMIT + 16 + CAUSES_LIMIT * 80;
+/// The longest message plus its protobuf field number, length, timing and trace contexts, in bytes.
+const FRAME_LIMIT: usize = MESSAGE_LIMIT + 64 + CAUSES_LIMIT * 80;
 const LINKS_LIMIT: usize = 1024;
 // On a busy machine, tests need more time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
@@ -192,6 +198,8 @@ struct Shared {
     traffic: Traffic,
     faults: InjectedFaults,
     inbox: Box<dyn AnyInbox>,
+    /// `None` if the links are not measured.
+    margin: Option<LinkMargin>,
     hooks: Box<dyn Hooks>,
     links: Mutex<BTreeMap<NodeId, PeerLink>>,
     streams: watch::Sender<Streams>,
@@ -254,6 +262,7 @@ impl Links {
             connector,
             traffic,
             faults,
+            margin: inbox.link_margin().filter(|_| !is_textbook),
             inbox,
             hooks,
             links: Mutex::default(),
@@ -335,9 +344,8 @@ impl Links {
         let mut links = self.links();
         let Some(link) = links.get_mut(&to) else { return false };
         let traces = spans.send_to(&link.peer.name, &link.peer.address);
-        let is_queued = link.push(Frame { message, traces });
         self.dial_if_closed(link);
-        is_queued
+        self.push_timed(&mut links, to, Frame { traces, ..message.into() })
     }
 
     /// Opens a link to a known node if there is none, without sending a message.
@@ -442,7 +450,11 @@ impl Links {
         match self.open(&peer).await {
             Ok(Some((stream, responses))) => {
                 let messages = responses.map(|response| {
-                    response.map(|pb::LinkResponse { message, traces }| Frame { message, traces })
+                    response.map(|pb::LinkResponse { message, traces, timing }| Frame {
+                        message,
+                        traces,
+                        timing,
+                    })
                 });
                 self.read(to, stream, messages).await;
             }
@@ -459,15 +471,19 @@ impl Links {
         let Peer { id: to, address, .. } = peer;
         let failures = self.links().get(to).map_or(0, |link| link.failures);
         let connector = self.0.connector.starting_at(failures);
-        let connecting = connector.connect(address, CONNECT_TIMEOUT);
+        let margin = self.0.margin.as_ref().map(LinkMargin::current).unwrap_or_default();
+        let connecting = connector.connect(address, CONNECT_TIMEOUT + margin);
         let channel = connecting.await.map_err(|error| DialError::from_connect(&error))?;
         let me = self.0.identity.me.id;
         let started = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
         let Some(stream) = started else { return Ok(None) };
         let (start, outgoing) = oneshot::channel();
         let outgoing = AfterHandshake::Waiting(outgoing);
-        let requests =
-            outgoing.map(|Frame { message, traces }| pb::LinkRequest { message, traces });
+        let requests = outgoing.map(|Frame { message, traces, timing }| pb::LinkRequest {
+            message,
+            traces,
+            timing,
+        });
         let mut request = Request::new(requests);
         let seeds = self.installation().seeds_for(*to);
         let local = pb::Handshake { seeds, ..self.handshake(*to, stream.number) };
@@ -605,7 +621,7 @@ impl Links {
         let mut messages = Reader::new(self, from, messages);
         let mut is_peer_stopping = false;
         let result = loop {
-            let Frame { message, traces } = match messages.next().await {
+            let Frame { message, traces, .. } = match messages.next().await {
                 Some(Ok(frame)) => frame,
                 Some(Err(status)) => break Err(status),
                 None => break Ok(()),
@@ -620,7 +636,7 @@ impl Links {
                 continue;
             }
             if message == slow_link::PROGRESS {
-                self.0.inbox.put_transferring(from).await;
+                self.on_progress(from).await;
                 continue;
             }
             if let Some(fingerprints) = codec::decode_fingerprints(&message) {
@@ -722,7 +738,11 @@ impl PeerService for Links {
         };
         self.record_link(from, &remote);
         let messages = request.into_inner().map(|request| {
-            request.map(|pb::LinkRequest { message, traces }| Frame { message, traces })
+            request.map(|pb::LinkRequest { message, traces, timing }| Frame {
+                message,
+                traces,
+                timing,
+            })
         });
         let peers = self.clone();
         tokio::spawn(async move {
@@ -731,8 +751,8 @@ impl PeerService for Links {
             }
             peers.read(from, stream, messages).await;
         });
-        respond(Box::pin(
-            queue.map(|Frame { message, traces }| Ok(pb::LinkResponse { message, traces })),
-        ))
+        respond(Box::pin(queue.map(|Frame { message, traces, timing }| {
+            Ok(pb::LinkResponse { message, traces, timing })
+        })))
     }
 }

@@ -64,6 +64,9 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// The state that observers see, such as role, term, neighbors and queue.
     type View: Clone + Debug + PartialEq + Serialize + Send;
 
+    /// Whether the host should measure the links, and call [`Self::set_link_margin`].
+    const USES_LINK_MARGIN: bool = false;
+
     /// Processes one input at `now`, the time since the driver started. Appends the effects to
     /// `out` in the order in which they must be performed.
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>);
@@ -76,6 +79,14 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// it last heard from a peer should therefore move that time forward here. This is only a hint,
     /// and safety must not depend on it.
     fn on_resume(&mut self, _duration: Duration) {}
+
+    /// Reports, before the next step, how much longer than usual a healthy peer may stay silent,
+    /// because this node's links are long or congested. A protocol adds the margin to the timeouts
+    /// after which it suspects a peer or sends a message again.
+    ///
+    /// The margin starts at zero, and stays there on a local network. It is only a hint, so safety
+    /// must not depend on it: never add it to a lease.
+    fn set_link_margin(&mut self, _margin: Duration) {}
 
     /// Returns the current view.
     fn view(&self) -> Self::View;

@@ -130,7 +130,7 @@ impl Multicast {
 
     /// Returns the peers that are not suspected, because a recent heartbeat has arrived.
     pub(crate) fn alive_peers(&self, now: Duration) -> impl Iterator<Item = NodeId> {
-        let timeout = self.config.suspect_after;
+        let timeout = self.config.suspect_after + self.link_margin;
         let alive = self.peers.iter().filter(move |(_, peer)| {
             peer.received_at.is_some_and(|received_at| now < received_at + timeout)
         });

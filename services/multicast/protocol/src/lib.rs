@@ -122,6 +122,8 @@ pub struct Multicast {
 
     /// The latest known incarnation of each node.
     crash_vector: CrashVector,
+    /// The extra time that long or congested links need before a node is suspected.
+    link_margin: Duration,
     /// The content of the last heartbeat of each other node.
     peers: BTreeMap<NodeId, PeerState>,
     /// The sequence number of the last heartbeat.
@@ -180,6 +182,7 @@ impl Multicast {
             max_view_number: 0,
             change: None,
             view_change_deadline: Duration::ZERO,
+            link_margin: Duration::ZERO,
             sent: Clock::default(),
             must_acknowledge: false,
             unsent: VecDeque::new(),
@@ -269,6 +272,8 @@ impl Protocol for Multicast {
     type Record = ();
     type View = Status;
 
+    const USES_LINK_MARGIN: bool = true;
+
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         if let Layers::Textbook(textbook) = self.config.layers {
             return self.step_textbook(textbook, input, out);
@@ -305,6 +310,10 @@ impl Protocol for Multicast {
 
     fn on_resume(&mut self, duration: Duration) {
         self.discount_suspension(duration);
+    }
+
+    fn set_link_margin(&mut self, margin: Duration) {
+        self.link_margin = margin;
     }
 
     fn view(&self) -> Status {

@@ -71,7 +71,7 @@ impl Multicast {
         let views = group.iter().map(|node| (*node, self.view_of(*node))).collect();
         let leader = group.iter().max_by_key(|node| (self.view_of(**node), Reverse(**node)));
         let leader = *leader.expect("this node is in the group");
-        let is_timed_out = now >= self.view_change_deadline;
+        let is_timed_out = now >= self.view_change_deadline + self.link_margin;
         if !self.is_quorum(&views) {
             let phase = if self.view.id == ViewId::NONE { Phase::Joining } else { Phase::NoQuorum };
             self.set_phase(phase, out);
@@ -112,7 +112,7 @@ impl Multicast {
     /// acknowledges nothing until the next view, so without one no message is delivered again.
     fn is_stranded(&self, now: Duration, member: NodeId) -> bool {
         // Until then, the other leader may still complete its view change.
-        let patience = 2 * self.config.heartbeat * VIEW_CHANGE_HEARTBEATS;
+        let patience = 2 * (self.config.heartbeat * VIEW_CHANGE_HEARTBEATS + self.link_margin);
         let promise = self.peers.get(&member).map(|peer| peer.promised);
         promise.is_some_and(|(view, since)| self.promised < view && since + patience <= now)
     }

@@ -26,6 +26,7 @@
 //! | `bootstrap.rs` | servers that have lost their disks form a second cluster |
 //! | `strict_reconfiguration.rs` | removing a live voter while another is dead stops the cluster |
 //! | `keep_alive.rs` | a long message looks like a dead server |
+//! | `link_margin.rs` | followers behind a long or congested link depose a healthy leader |
 //! | `clock.rs` | servers disagree about when a lease expires |
 //! | `suspension.rs` | a leader that was suspended expires the leases of live clients |
 //! | `validation.rs` | a corrupt message stops a server, or uses up its terms |
@@ -41,6 +42,7 @@ mod fast_failover;
 pub(crate) mod forwarding;
 mod hooks;
 mod keep_alive;
+mod link_margin;
 mod no_op;
 pub(crate) mod pipelining;
 mod pre_vote;

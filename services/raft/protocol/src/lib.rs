@@ -169,6 +169,7 @@ pub struct Raft<S: StateMachine> {
 
     // The additions.
     writes: BackgroundWrites,
+    link_margin: Duration,
     /// When the last message from a leader arrived. With lease reads, it is initially the time at
     /// which this server started.
     last_heard: Option<Duration>,

@@ -282,7 +282,7 @@ impl<S: StateMachine> Raft<S> {
     }
 
     fn start_transfer(&mut self, origin: Origin, target: Option<NodeId>, out: &mut Outbox<Self>) {
-        let election_timeout = *self.config.election_timeout.end();
+        let election_timeout = self.response_timeout();
         let Some(target) = target.or_else(|| self.most_up_to_date_voter()) else {
             return self.reject(origin, Error::NoTransferTarget, out);
         };

@@ -303,7 +303,7 @@ impl<S: StateMachine> Raft<S> {
 
     /// Retries the oldest request without a response, because a message may have been lost.
     pub(crate) fn retry_read_index(&mut self, out: &mut Outbox<Self>) {
-        let election_timeout = *self.config.election_timeout.end();
+        let election_timeout = self.response_timeout();
         let leader = self.leader;
         let Some(mut oldest) = self.reads.requested.first_entry() else { return };
         let since = &mut oldest.get_mut().0;

@@ -41,6 +41,7 @@ impl<S: StateMachine> Raft<S> {
             role: Role::Follower,
             leader: None,
             writes: BackgroundWrites::default(),
+            link_margin: Duration::ZERO,
             last_heard: None,
             leader_time: (Term(0), Time(0)),
             leader_disconnected: false,

@@ -68,7 +68,7 @@ impl<S: StateMachine> Raft<S> {
         if self.state.bytes() < excess as u64 {
             return self.last_applied;
         }
-        let timeout = *self.config.election_timeout.end();
+        let timeout = self.response_timeout();
         let is_responsive = |peer: &&Progress<S>| {
             let patience = if peer.is_catching_up { INSTALL_TIMEOUT } else { timeout };
             peer.is_connected && self.now < peer.last_heard + patience

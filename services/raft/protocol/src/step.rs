@@ -20,6 +20,8 @@ impl<S: StateMachine> Protocol for Raft<S> {
     type Record = Record<S>;
     type View = View<S::Summary>;
 
+    const USES_LINK_MARGIN: bool = true;
+
     #[inline(never)]
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         self.now = now;
@@ -36,6 +38,10 @@ impl<S: StateMachine> Protocol for Raft<S> {
 
     fn on_resume(&mut self, duration: Duration) {
         self.discount_suspension(duration);
+    }
+
+    fn set_link_margin(&mut self, margin: Duration) {
+        self.link_margin = margin;
     }
 
     fn view(&self) -> Self::View {

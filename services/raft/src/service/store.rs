@@ -26,7 +26,7 @@ const SESSION_KEY: &str = "ensemble-session";
 /// etcd's clients set this to `true` if they prefer an error to waiting for a leader.
 const REQUIRE_LEADER_KEY: &str = "hasleader";
 
-/// The time limit of a request, as in etcd.
+/// The time limit of a request, as in etcd. A transfer over a slow link extends it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long a request that requires a leader waits for one. An election takes less.
 pub(super) const ELECTION_WAIT: Duration = Duration::from_secs(1);
@@ -104,11 +104,12 @@ impl Service {
             self.check_membership()?;
             self.check_lab_servers()?;
             let call = self.0.pending_requests.call(|id| request(id, route));
-            let error = match timeout_at(started + REQUEST_TIMEOUT, call).await {
-                Ok(Some(Ok(response))) => return Ok(response),
-                Ok(Some(Err(error))) => error,
-                Ok(None) => return Err(shutting_down()),
-                Err(_) => Error::Unknown,
+            let time_left = REQUEST_TIMEOUT.saturating_sub(started.elapsed());
+            let error = match self.0.peers.timeout(time_left, call).await {
+                Some(Some(Ok(response))) => return Ok(response),
+                Some(Some(Err(error))) => error,
+                Some(None) => return Err(shutting_down()),
+                None => Error::Unknown,
             };
             let is_temporary = matches!(
                 error,

@@ -199,7 +199,7 @@ impl ReplicatedStore {
         for peer in term.replicas.clone() {
             let Some(write) = self.writes.get_mut(item_key) else { return };
             let sent = write.sent.get(&peer.id);
-            let is_pending = sent.is_some_and(|at| ring.now() < *at + self.config.rpc_timeout);
+            let is_pending = sent.is_some_and(|at| ring.now() < *at + ring.response_timeout());
             if !is_pending && !write.acknowledged.contains(&peer.id) {
                 write.sent.insert(peer.id, ring.now());
                 let purpose = Purpose::Replicate(item_key.clone(), write.version);

@@ -23,6 +23,8 @@ pub(super) struct Calls {
     pub(super) pending: BTreeMap<RequestId, PendingCall>,
     /// The number of unacknowledged bytes that the upper layer has sent to each node.
     pub(super) backlog: BTreeMap<Id, usize>,
+    /// The extra time that long or congested links need.
+    pub(super) link_margin: Duration,
     /// Set by the upper layer, and included in every [`NodeInfo`] response.
     pub(super) has_space: bool,
     /// The number of invalid or unexpected messages.
@@ -62,7 +64,14 @@ pub(super) enum Purpose {
 impl Calls {
     pub(super) fn new(last_request_id: u64) -> Self {
         let pending = BTreeMap::new();
-        Self { last_request_id, pending, backlog: BTreeMap::new(), has_space: true, ignored: 0 }
+        Self {
+            last_request_id,
+            pending,
+            backlog: BTreeMap::new(),
+            link_margin: Duration::ZERO,
+            has_space: true,
+            ignored: 0,
+        }
     }
 
     pub(super) fn request_id(&mut self) -> RequestId {
@@ -143,7 +152,7 @@ impl Ring {
     /// long time before its first byte arrives. Suspecting the node would only restart the copy.
     fn timeout_for(&self, peer: Id) -> Duration {
         let bytes = self.calls.backlog.get(&peer).copied().unwrap_or_default();
-        self.rpc_timeout() * (1 + (bytes / BYTES_PER_TIMEOUT) as u32)
+        self.rpc_timeout() * (1 + (bytes / BYTES_PER_TIMEOUT) as u32) + self.calls.link_margin
     }
 
     pub(super) fn on_message(&mut self, message: Message, out: &mut Outbox<Self>) {
@@ -293,6 +302,13 @@ impl Ring {
     }
 
     pub(super) fn on_timeout(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
+        // The links may have become congested since the timer was armed.
+        if let Some(call) = self.calls.pending.get(&request_id)
+            && self.now < call.sent_at + self.calls.link_margin
+        {
+            let rest = call.sent_at + self.calls.link_margin - self.now;
+            return out.arm(RingTimer::Rpc(request_id), rest);
+        }
         let Some(call) = self.on_no_response(request_id, out) else { return };
         self.count_timeout(&call.peer, call.sent_at, out); // failure_detector.rs
     }

@@ -176,6 +176,15 @@ impl RingHandle {
         self.ring.send(to, Body::Response { request_id, response }, &mut self.effects);
     }
 
+    pub(crate) fn set_link_margin(&mut self, margin: Duration) {
+        self.ring.calls.link_margin = margin;
+    }
+
+    /// How long a healthy node may take to respond.
+    pub(crate) fn response_timeout(&self) -> Duration {
+        self.ring.config.rpc_timeout + self.ring.calls.link_margin
+    }
+
     /// Records how many bytes are in flight to a peer, because they can delay its responses.
     pub(crate) fn set_backlog(&mut self, peer: Id, bytes: usize) {
         if bytes == 0 {

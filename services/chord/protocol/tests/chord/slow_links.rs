@@ -57,3 +57,16 @@ fn hand_over_sends_each_key_once() {
         assert!((1.0..1.3).contains(&sent), "the links carried {sent:.2} times the data");
     }
 }
+
+#[test]
+fn margin_prevents_suspicions_while_the_links_stall() {
+    let mut ring = full_ring(0, &[2, 10, 18], 1);
+    ring.set_link_margin(ms(4_000));
+    let latency = ms(1_500)..=ms(1_500);
+    ring.set_fault_profile(FaultProfile { latency, ..FaultProfile::reliable() });
+    ring.run_until(ms(30_000), |_, step| {
+        for notification in step.notifications {
+            assert!(!matches!(notification, Notification::Event(Event::Suspected(_))));
+        }
+    });
+}

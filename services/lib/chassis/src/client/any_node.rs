@@ -25,6 +25,7 @@ use crate::client::backoff::Backoff;
 use crate::client::channel::{
     Channel, Connector, Progress, TransportError, check_address, reason, transport_error,
 };
+use crate::client::health::transfer_wait;
 
 /// The delay after each round over all nodes. Its maximum is a fraction of the time that a cluster
 /// needs to recover from a crash.
@@ -73,8 +74,6 @@ pub struct Attempt {
     pub channel: Channel,
     /// The node's address.
     pub address: Arc<str>,
-    /// How long the call will wait for a silent node.
-    pub limit: Duration,
     /// The time until the call's deadline.
     pub remaining: Duration,
     /// The progress of the messages on `channel`.
@@ -339,10 +338,12 @@ impl<'a> Call<'a> {
             if self.policy.is_idempotent { remaining.min(self.attempt_limit) } else { remaining };
         // Even a large request must leave half of the time for another node if this one is paused.
         let progress = channel.track_progress((remaining / 2).saturating_sub(limit));
+        // If any node will do, another one may not need the slow link.
+        let waits_for_transfers = self.policy.destination != Destination::RoundRobin;
+        let silence = wait_for_silence(channel.clone(), &progress, limit, waits_for_transfers);
         let attempt = Attempt {
             channel,
             address: target.address.clone(),
-            limit,
             remaining,
             progress: progress.clone(),
             bypasses_leader: target.bypasses_leader,
@@ -350,7 +351,7 @@ impl<'a> Call<'a> {
         let result = tokio::select! {
             biased;
             result = timeout(remaining, (self.send)(attempt)) => result.ok(),
-            () = progress.silent_for(limit), if limit < remaining => None,
+            () = silence, if limit < remaining => None,
         };
         let status = match result {
             Some(Ok(())) => return Ok(()),
@@ -417,6 +418,31 @@ impl<'a> Call<'a> {
             Failure::Redirect(_) => (),
         }
         failure
+    }
+}
+
+/// Returns once a node has been silent for `limit`. With `waits_for_transfers`, a node that is
+/// passing a large message over a slow link to its peers doesn't count as silent, because a retry
+/// would add to that link's load.
+async fn wait_for_silence(
+    channel: Channel,
+    progress: &Progress,
+    limit: Duration,
+    waits_for_transfers: bool,
+) {
+    // Most requests end before this, and shouldn't pay for the rest.
+    sleep(limit / 2).await;
+    let keep_asking = Box::pin(async move {
+        loop {
+            if let Some(wait) = transfer_wait(channel.clone()).await {
+                progress.extend(wait);
+            }
+            sleep(limit / 2).await;
+        }
+    });
+    tokio::select! {
+        () = progress.silent_for(limit) => (),
+        () = keep_asking, if waits_for_transfers => (),
     }
 }
 

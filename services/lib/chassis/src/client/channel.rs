@@ -36,6 +36,7 @@ pub use self::address::{check_address, is_address, is_loopback, needs_tls};
 use self::error::connect_error;
 pub use self::error::{TransportError, connect_remedy, describe, reason, transport_error};
 pub use self::progress::Progress;
+pub(crate) use self::progress::TIME_PER_BYTE;
 use crate::base::platform::{CAN_REUSE_ADDRESS, PeerUser, lists_connections};
 use crate::base::span::{Span, inject_context};
 use crate::base::tls::Tls;

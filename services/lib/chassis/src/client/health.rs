@@ -10,13 +10,15 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::base::tls::Tls;
-use crate::client::channel::Connector;
+use crate::client::channel::{Channel, Connector};
 
 /// The name of the health status that covers all services. It is the same for all systems, so that
 /// all pods have the same probes.
 pub const READINESS: &str = "readiness";
 /// The metadata key under which a health check's response says what the process is waiting for.
 pub(crate) const WAITING_KEY: &str = "ensemble-waiting-bin";
+/// The metadata key for [`transfer_wait`], in milliseconds.
+pub(crate) const TRANSFER_WAIT_KEY: &str = "ensemble-transfer-wait-ms";
 
 /// The health of a process or of one of its services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,4 +100,14 @@ pub async fn report_through(
         }
         Err(status) => anyhow::bail!("{address}: {}", status.message()),
     }
+}
+
+/// Asks a node whether it is exchanging a long message with its peers over a slow link. If so,
+/// returns how much longer its clients should wait before they ask again or give up.
+pub(super) async fn transfer_wait(channel: Channel) -> Option<Duration> {
+    // The check counts neither as the waiting request's progress nor as a part of its trace.
+    let mut client = HealthClient::new(channel.into_inner());
+    let response = client.check(HealthCheckRequest::default()).await.ok()?;
+    let wait_ms = response.metadata().get(TRANSFER_WAIT_KEY)?.to_str().ok()?.parse().ok()?;
+    Some(Duration::from_millis(wait_ms))
 }

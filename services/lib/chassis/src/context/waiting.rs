@@ -6,7 +6,7 @@
 //! `grpc.health.v1`, where `ensemble up` and `ensemble ps` read it.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
@@ -15,8 +15,9 @@ use tokio::time::{sleep, timeout};
 use tonic::metadata::BinaryMetadataValue;
 
 use crate::base::disk;
-use crate::client::health::WAITING_KEY;
+use crate::client::health::{TRANSFER_WAIT_KEY, WAITING_KEY};
 use crate::driver::faults::InjectedFaults;
+use crate::driver::link_margin::LinkMargin;
 use crate::telemetry::events::Events;
 
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
@@ -30,17 +31,37 @@ pub(crate) type Explain =
 
 /// What the process waits for. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Waiting(watch::Sender<String>);
+pub(crate) struct Waiting {
+    text: watch::Sender<String>,
+    link_margin: Arc<OnceLock<LinkMargin>>,
+}
 
 impl Waiting {
     /// Empty if the process does not wait.
     pub(crate) fn text(&self) -> String {
-        self.0.borrow().clone()
+        self.text.borrow().clone()
     }
 
-    /// The header to add to the response to a request with this path.
-    pub(crate) fn header_for(&self, path: &str) -> Option<(HeaderName, HeaderValue)> {
-        if path != HEALTH_CHECK || self.0.borrow().is_empty() {
+    /// Lets health checks tell clients when their requests are waiting for a slow link.
+    pub(crate) fn report_transfers(&self, margin: LinkMargin) {
+        let _ = self.link_margin.set(margin);
+    }
+
+    /// The headers to add to the response to a request with this path.
+    pub(crate) fn headers_for(&self, path: &str) -> Vec<(HeaderName, HeaderValue)> {
+        if path != HEALTH_CHECK {
+            return Vec::new();
+        }
+        self.text_header().into_iter().chain(self.transfer_header()).collect()
+    }
+
+    fn transfer_header(&self) -> Option<(HeaderName, HeaderValue)> {
+        let wait_ms = self.link_margin.get()?.transfer_wait()?.as_millis() as u64;
+        Some((HeaderName::from_static(TRANSFER_WAIT_KEY), wait_ms.into()))
+    }
+
+    fn text_header(&self) -> Option<(HeaderName, HeaderValue)> {
+        if self.text.borrow().is_empty() {
             return None;
         }
         let value = BinaryMetadataValue::from_bytes(self.text().as_bytes());
@@ -76,9 +97,9 @@ impl Waiting {
                 text.push_str("; but first end its injected faults with `ensemble fault heal`");
             }
             let is_lasting = text.is_empty() || !previous.is_empty();
-            if is_lasting && text != *self.0.borrow() {
+            if is_lasting && text != *self.text.borrow() {
                 events.publish(if text.is_empty() { "no longer waits" } else { &text });
-                self.0.send_replace(text.clone());
+                self.text.send_replace(text.clone());
             }
             previous = text;
         }

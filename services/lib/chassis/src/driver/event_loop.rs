@@ -125,7 +125,7 @@ struct Driver<P: Protocol, H> {
 impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
     async fn run(
         mut self,
-        InboxReceiver(mut inbox): InboxReceiver<P>,
+        InboxReceiver { items: mut inbox, link_margin }: InboxReceiver<P>,
     ) -> anyhow::Result<Infallible> {
         let mut batch = Vec::with_capacity(BATCH_LIMIT);
         self.step(Input::Start, Vec::new());
@@ -152,6 +152,9 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
                 () = &mut wakeup, if next.is_some() && has_room => (),
             }
             self.faults.wait_until_resumed().await;
+            if P::USES_LINK_MARGIN {
+                self.protocol.set_link_margin(link_margin.current());
+            }
             if is_synced {
                 sync = None;
                 self.end_sync();

@@ -3,6 +3,7 @@
 use protocol::{Input, Protocol};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::driver::link_margin::LinkMargin;
 use crate::driver::traces::Cause;
 
 /// Bounded: senders wait when the inbox is full.
@@ -14,11 +15,14 @@ pub(crate) enum Item<P: Protocol> {
 }
 
 /// Sends inputs to a protocol. Clones share one queue.
-pub struct Inbox<P: Protocol>(mpsc::Sender<Item<P>>);
+pub struct Inbox<P: Protocol> {
+    items: mpsc::Sender<Item<P>>,
+    pub(crate) link_margin: LinkMargin,
+}
 
 impl<P: Protocol> Clone for Inbox<P> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self { items: self.items.clone(), link_margin: self.link_margin.clone() }
     }
 }
 
@@ -26,7 +30,9 @@ impl<P: Protocol> Inbox<P> {
     /// Creates an inbox and its receiver, which [`drive()`](crate::drive()) reads.
     pub fn new() -> (Self, InboxReceiver<P>) {
         let (sender, receiver) = mpsc::channel(INBOX_LIMIT);
-        (Self(sender), InboxReceiver(receiver))
+        let link_margin = LinkMargin::default();
+        let inbox = Self { items: sender, link_margin: link_margin.clone() };
+        (inbox, InboxReceiver { items: receiver, link_margin })
     }
 
     /// Adds an input, and waits while the inbox is full. Returns false if the protocol has ended.
@@ -37,21 +43,24 @@ impl<P: Protocol> Inbox<P> {
     }
 
     pub(crate) async fn put_caused(&self, input: Input<P>, causes: Vec<Cause>) -> bool {
-        self.0.send(Item::Input(input, causes)).await.is_ok()
+        self.items.send(Item::Input(input, causes)).await.is_ok()
     }
 
     /// Whether the driver has taken all inputs.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.capacity() == INBOX_LIMIT
+        self.items.capacity() == INBOX_LIMIT
     }
 
     /// Returns the view of the protocol, or `None` if it has ended.
     pub async fn view(&self) -> Option<P::View> {
         let (response, view) = oneshot::channel();
-        self.0.send(Item::View(response)).await.ok()?;
+        self.items.send(Item::View(response)).await.ok()?;
         view.await.ok()
     }
 }
 
 /// The receiving end of an [`Inbox`].
-pub struct InboxReceiver<P: Protocol>(pub(crate) mpsc::Receiver<Item<P>>);
+pub struct InboxReceiver<P: Protocol> {
+    pub(crate) items: mpsc::Receiver<Item<P>>,
+    pub(crate) link_margin: LinkMargin,
+}

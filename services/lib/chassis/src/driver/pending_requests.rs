@@ -132,7 +132,7 @@ mod tests {
     }
 
     async fn next(receiver: &mut InboxReceiver<Stub>) -> Option<Request> {
-        let item = with_timeout(receiver.0.recv()).await;
+        let item = with_timeout(receiver.items.recv()).await;
         let Some(Item::Input(Input::Request(request), _)) = item else { return None };
         Some(request)
     }

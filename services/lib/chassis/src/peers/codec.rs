@@ -2,7 +2,7 @@
 //! fields.
 
 use prost::bytes::Bytes;
-use proto::ensemble::peers::v1::TraceContext;
+use proto::ensemble::peers::v1::{Timing, TraceContext};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::warn;
@@ -21,11 +21,12 @@ pub(super) const FINGERPRINTS: u8 = 0xC1;
 pub(super) struct Frame {
     pub(super) message: Bytes,
     pub(super) traces: Vec<TraceContext>,
+    pub(super) timing: Option<Timing>,
 }
 
 impl From<Bytes> for Frame {
     fn from(message: Bytes) -> Self {
-        Self { message, traces: Vec::new() }
+        Self { message, traces: Vec::new(), timing: None }
     }
 }
 

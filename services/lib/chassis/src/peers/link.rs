@@ -17,9 +17,10 @@ use tokio::time::Instant;
 use tokio_stream::Stream;
 
 use super::codec::Frame;
+use super::delay::LinkDelay;
 use super::{Peer, reconnect};
 use crate::client::Backoff;
-use crate::peers::queue::Queue;
+use crate::peers::queue::{Outgoing, Queue};
 use crate::telemetry::traffic::Counter;
 
 /// The last message from a node that is stopping. No other message is empty.
@@ -38,8 +39,6 @@ impl StreamId {
         (self.number, Reverse(self.opened_by))
     }
 }
-
-type Outgoing = super::queue::Outgoing<Frame>;
 
 /// The messages for a stream that this node opens. They wait until the handshake is over, so that
 /// none is lost if the other node rejects the stream in favor of its own.
@@ -98,7 +97,8 @@ pub(super) struct PeerLink {
     pub(super) is_replaced: Arc<AtomicBool>,
     /// How many streams have broken. The other node may not have noticed.
     pub(super) broken_streams: u64,
-    queue: Queue<Frame>,
+    pub(super) delay: LinkDelay,
+    queue: Queue,
     /// When the next attempt is due.
     retry_at: Option<Instant>,
     backoff: Backoff,
@@ -121,6 +121,7 @@ impl PeerLink {
             dial_error: None,
             is_replaced: Arc::default(),
             broken_streams: 0,
+            delay: LinkDelay::default(),
             queue: Queue::new(sent),
             retry_at: None,
             backoff: reconnect::BACKOFF,
@@ -139,11 +140,9 @@ impl PeerLink {
 
     /// Queues a message. Returns false if the queue is full.
     pub(super) fn push(&mut self, frame: impl Into<Frame>) -> bool {
-        let frame = frame.into();
         self.used.store(true, Ordering::Relaxed);
         self.last_push = Instant::now();
-        let length = frame.message.len();
-        self.queue.push(frame, length)
+        self.queue.push(frame.into())
     }
 
     /// How long to wait before the next attempt.
@@ -196,6 +195,8 @@ impl PeerLink {
     fn open(&mut self, epoch: u64) {
         self.state = State::Open(Instant::now());
         self.epoch = epoch;
+        // A restarted peer has a new clock.
+        self.delay = LinkDelay::default();
         self.retry_at = None;
         self.dial_error = None;
     }

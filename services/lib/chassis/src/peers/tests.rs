@@ -110,7 +110,7 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
     }
 
     async fn next(&mut self) -> Event<M> {
-        let item = timeout(Duration::from_secs(60), self.inbox.0.recv());
+        let item = timeout(Duration::from_secs(60), self.inbox.items.recv());
         match item.await.expect("in time").expect("the inbox is open") {
             Item::Input(Input::Message(from, message), _) => Event::Message(from.0, message),
             Item::Input(Input::Unreachable(peer), _) => Event::Unreachable(peer.0),

@@ -13,6 +13,7 @@ use crate::client::channel::Connector;
 use crate::context::Chassis;
 use crate::driver::faults::InjectedFaults;
 use crate::driver::inbox::Inbox;
+use crate::driver::link_margin::LinkMargin;
 use crate::driver::traces::{Cause, HopSpans};
 use crate::telemetry::traffic::Traffic;
 
@@ -57,6 +58,9 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
             Self::from_parts(connector, traffic, faults, identity, is_textbook, inbox, hooks);
         peers.close_at_shutdown(chassis.shutdown.clone());
         peers.report_to_observers();
+        if let Some(margin) = &peers.0.margin {
+            chassis.waiting.report_transfers(margin.clone());
+        }
         peers
     }
 
@@ -103,6 +107,9 @@ pub(super) trait AnyInbox: Send + Sync {
     async fn put_transferring(&self, peer: NodeId);
 
     fn is_empty(&self) -> bool;
+
+    /// `None` if the protocol has no use for a margin.
+    fn link_margin(&self) -> Option<LinkMargin>;
 }
 
 #[tonic::async_trait]
@@ -126,5 +133,9 @@ impl<P: Protocol<Message: DeserializeOwned>> AnyInbox for Inbox<P> {
 
     fn is_empty(&self) -> bool {
         Self::is_empty(self)
+    }
+
+    fn link_margin(&self) -> Option<LinkMargin> {
+        P::USES_LINK_MARGIN.then(|| self.link_margin.clone())
     }
 }

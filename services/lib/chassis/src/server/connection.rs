@@ -151,7 +151,7 @@ impl Port {
                 let call = calls.begin(&request, &rate, active);
                 let closing = closing.clone();
                 let is_health = request.uri().path() == health::Page::PATH;
-                let waiting = health.waiting.header_for(request.uri().path());
+                let waiting = health.waiting.headers_for(request.uri().path());
                 let immediate = is_health.then(|| health.respond(request.method())).or_else(|| {
                     let (check, client) = rights.as_ref()?;
                     let reason = check(client, request.uri().path()).err()?;

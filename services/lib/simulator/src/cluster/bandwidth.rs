@@ -30,6 +30,16 @@ impl<P: Protocol> Simulator<P> {
         self.bandwidth = Some(Bandwidth { bits_per_second, size, free_at });
     }
 
+    /// Calls [`Protocol::set_link_margin`] on all running nodes. Unlike a real host, the simulator
+    /// doesn't measure its links.
+    pub fn set_link_margin(&mut self, margin: Duration) {
+        for (_, member) in &mut self.members {
+            if let Some(incarnation) = &mut member.incarnation {
+                incarnation.protocol.set_link_margin(margin);
+            }
+        }
+    }
+
     /// Queues a message on its link, and returns when its last byte is sent.
     pub(super) fn occupy_link(
         &mut self,

@@ -72,3 +72,16 @@ fn history_is_sent_once() {
         assert!((1.0..1.3).contains(&sent), "the links carried {sent:.2} times the data");
     }
 }
+
+#[test]
+fn margin_keeps_the_view_while_the_links_stall() {
+    let mut group =
+        Simulator::new(0, (1..=3).map(NodeId), |me, _, _| Multicast::new(config(me, 3, 1)));
+    group.run_until(ms(2_000), |_, _| ());
+    group.set_link_margin(ms(2_000));
+    let latency = ms(1_500)..=ms(1_500);
+    group.set_fault_profile(FaultProfile { latency, ..FaultProfile::reliable() });
+    group.run_until(ms(6_000), |_, step| {
+        assert!(step.notifications.is_empty(), "{:?}", step.notifications);
+    });
+}

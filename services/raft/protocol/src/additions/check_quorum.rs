@@ -20,7 +20,7 @@ impl<S: StateMachine> Raft<S> {
     /// Returns whether this leader must step down. Called before each round of heartbeats.
     pub(crate) fn check_quorum(&mut self) -> bool {
         let now = self.now;
-        let timeout = *self.config.election_timeout.end() * self.backoff_factor();
+        let timeout = self.response_timeout() * self.backoff_factor();
         let Role::Leader(leader) = &mut self.role else { return false };
         // After a slow sync or a pause, the responses may still be waiting in the queue.
         let was_stalled = timeout < now - leader.last_heartbeat;

@@ -24,7 +24,7 @@ impl<S: StateMachine> Raft<S> {
     fn is_responding(&self, member: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let Some(progress) = leader.progress.get(&member) else { return member == self.config.me };
-        let timeout = *self.config.election_timeout.end() * self.backoff_factor();
+        let timeout = self.response_timeout() * self.backoff_factor();
         progress.is_connected && self.now.saturating_sub(progress.last_heard) <= timeout
     }
 }

@@ -125,6 +125,7 @@ impl<S: StateMachine> Raft<S> {
     pub(crate) fn reset_election_timer(&mut self, out: &mut Outbox<Self>) {
         let mut period = self.election_timeout;
         period *= self.backoff_factor(); // backoff.rs
+        period += self.election_margin(); // link_margin.rs
         self.arm_election_timer(period, out);
     }
 

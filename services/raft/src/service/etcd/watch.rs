@@ -482,9 +482,11 @@ impl Service {
             let mut is_cut_off = false;
             if was_cut_off || 0 < self.0.is_cut_off.receiver_count() {
                 let read = self.query(Query::Revision, Some(Routing::Forward(LEADER_TIMEOUT)));
-                is_cut_off = match timeout(CONFIRM_TIMEOUT, read).await {
-                    Ok(outcome) => outcome.is_err_and(|status| status.code() == Code::Unavailable),
-                    Err(_) => true,
+                is_cut_off = match self.0.peers.timeout(CONFIRM_TIMEOUT, read).await {
+                    Some(outcome) => {
+                        outcome.is_err_and(|status| status.code() == Code::Unavailable)
+                    }
+                    None => true,
                 };
             }
             if is_cut_off != was_cut_off {

@@ -11,7 +11,7 @@ use raft::client::{Client, Error, Options};
 use rustix::process::Signal;
 use testing::wait::{until, until_logged};
 
-use super::cluster::{RaftCluster, TEST_TIMEOUT, get, get_stale, put};
+use super::cluster::{LONG_ELECTION_TIMEOUTS, RaftCluster, TEST_TIMEOUT, get, get_stale, put};
 use super::load::Load;
 use super::watches::watch_of;
 
@@ -85,6 +85,23 @@ async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
         cluster.wait_for_replication().await;
         assert_eq!(watch.next().await.unwrap().kv.unwrap().mod_revision, written.revision);
     }
+}
+
+#[tokio::test]
+async fn write_that_waits_for_a_slow_link_enters_the_log_once() {
+    let variables = [&[("ENSEMBLE_FAULTS", "on")][..], &LONG_ELECTION_TIMEOUTS].concat();
+    let cluster = RaftCluster::start(2, &variables).await;
+    let (leader, follower) = cluster.leader_and_follower().await;
+    let connector = Connector::new(None);
+    let options = Options { deadline: TEST_TIMEOUT, attempt: Duration::from_secs(5) };
+    let client = Client::new(connector.clone(), cluster.addresses(), options).unwrap();
+    let mut session = client.session();
+    session.send(put("small", "1")).await.unwrap();
+    // The entry needs 8 s, which is longer than both the client's and the node's usual timeout.
+    let slow = Injection::Bandwidth { kilobits_per_second: 60 };
+    slow.inject(&connector, cluster.nodes.address(follower)).await.unwrap();
+    session.send(put("large", vec![7; 60_000])).await.unwrap();
+    assert_eq!(cluster.nodes[leader].log().matches("large").count(), 1);
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use crate::base::clock::{Stopwatch, sleep};
 
 /// The kernel's buffers hide the progress of a request, so its transfer is assumed to take this
 /// long per byte. That is 1 Mbit/s: half of the slowest link that we support.
-const TIME_PER_BYTE: Duration = Duration::from_micros(8);
+pub(crate) const TIME_PER_BYTE: Duration = Duration::from_micros(8);
 /// Smaller messages take no time worth counting, in bytes.
 const LARGE_BYTES: usize = 64 << 10;
 
@@ -55,6 +55,13 @@ impl Progress {
         while self.silence() < limit {
             sleep(limit.saturating_sub(self.silence())).await;
         }
+    }
+
+    /// Excuses the silence for this long, because the server is transferring a large message.
+    pub(crate) fn extend(&self, wait: Duration) {
+        let mut state = self.state();
+        state.busy_until = state.busy_until.max(state.stopwatch.elapsed().saturating_add(wait));
+        state.bytes = state.bytes.max(LARGE_BYTES);
     }
 
     /// Whether enough was transferred for a slow link to matter.

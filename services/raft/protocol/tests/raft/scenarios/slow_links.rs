@@ -75,3 +75,17 @@ fn large_command_is_forwarded_and_replicated_once() {
     cluster.run(ms(2_000));
     cluster.assert_sent_once(3 * 1_400_000);
 }
+
+#[test]
+fn margin_excuses_a_stalled_link_but_not_a_silent_leader() {
+    let mut cluster = Cluster::new(0, 3, true);
+    let (leader, _) = cluster.elect();
+    cluster.simulator.set_link_margin(ms(2_000));
+    cluster.run(ms(100));
+    let stalled = FaultProfile { latency: ms(900)..=ms(900), ..FaultProfile::reliable() };
+    cluster.simulator.set_fault_profile(stalled);
+    cluster.run(ms(3_000));
+    assert_eq!(cluster.suspicions, 0);
+    cluster.simulator.pause(leader);
+    assert!(cluster.run_until(|cluster| 0 < cluster.suspicions) < ms(3_300));
+}

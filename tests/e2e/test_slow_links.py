@@ -1,0 +1,108 @@
+"""Runs the replicated systems across a real 2 Mbit/s link, with their default settings and their
+largest messages. A full link drops packets and stalls TCP, which the simulator doesn't model."""
+
+import concurrent.futures
+import json
+import os
+import pathlib
+import subprocess
+
+import pytest
+
+from support import cli, link, topology
+from support.wait import wait_until
+
+NEAR = f"near-{os.getpid()}"
+FAR = f"far-{os.getpid()}"
+HOSTS = {NEAR: "10.0.0.1", FAR: "10.0.0.2"}
+# Node 1 needs the link to reach a majority.
+SIDES = {1: NEAR, 2: NEAR, 3: FAR, 4: FAR, 5: FAR}
+ADDRESSES = {node: f"{HOSTS[side]}:{7000 + node}" for node, side in SIDES.items()}
+MEMBERS = ",".join(f"{node}={address}" for node, address in ADDRESSES.items())
+
+
+class Cluster:
+    """Five nodes on both sides of the link."""
+
+    def __init__(self, directory: pathlib.Path):
+        self.directory = directory
+        self.processes: list[subprocess.Popen] = []
+
+    def start(self, role: str, node: int, **settings: str) -> None:
+        command = ["ip", "netns", "exec", SIDES[node], cli.build(), "role", role]
+        environment = {"PATH": os.environ["PATH"], **settings}
+        with (self.directory / f"{node}.log").open("w") as log:
+            options = {"cwd": self.directory, "env": environment, "stdout": log, "stderr": log}
+            self.processes.append(subprocess.Popen(command, **options))
+
+    def run(self, side: str, system: str, *arguments: str, stdin: str = "") -> str:
+        options = ["--timeout", "60"]
+        if "--node" not in arguments:
+            options += ["--endpoints", ",".join(ADDRESSES.values())]
+        command = ["ip", "netns", "exec", side, str(cli.build()), system, *options, *arguments]
+        return topology.run(*command, stdin=stdin)
+
+    def count_logged(self, text: str) -> int:
+        return sum(log.read_text().count(text) for log in self.directory.glob("*.log"))
+
+
+def sent_bytes() -> int:
+    """The traffic on the link so far, in both directions."""
+    [device] = json.loads(topology.run("ip", "-n", NEAR, "-json", "-stats", "link", "show", NEAR))
+    return device["stats64"]["tx"]["bytes"] + device["stats64"]["rx"]["bytes"]
+
+
+@pytest.fixture(params=[0.002, 0.200], ids=["short", "long"])
+def nodes(request, tmp_path):
+    with link.connect(HOSTS, megabits=2, round_trip=request.param):
+        cluster = Cluster(tmp_path)
+        yield cluster
+        for process in cluster.processes:
+            process.kill()
+            process.wait()
+
+
+def test_raft_keeps_its_leader_and_replicates_a_large_value_once(nodes):
+    for node in SIDES:
+        nodes.start("raft-node", node, RAFT_ID=str(node), RAFT_MEMBERS=MEMBERS)
+    wait_until("node 3 leads", lambda: nodes.run(NEAR, "raft", "transfer", "3"))
+    nodes.run(NEAR, "raft", "put", "small", "1")
+    nodes.run(NEAR, "raft", "transfer", "1")
+    nodes.run(NEAR, "raft", "put", "small", "2")
+    elections = nodes.count_logged("became leader")
+    value = "x" * 1_570_000
+    for side, copies in [(NEAR, 3), (FAR, 4)]:
+        before = sent_bytes()
+        nodes.run(side, "raft", "put", side, "-", stdin=value)
+        assert sent_bytes() - before < 1.5 * copies * len(value)
+    assert nodes.run(FAR, "raft", "get", NEAR) == value
+    assert nodes.count_logged("became leader") == elections
+
+
+def test_chord_stores_and_finds_a_large_value_without_suspecting_a_node(nodes):
+    for node, address in ADDRESSES.items():
+        nodes.start("chord-node", node, CHORD_ADDRESS=address, CHORD_JOIN=ADDRESSES[1])
+    wait_until("the ring is stable", lambda: nodes.run(NEAR, "chord", "check"))
+    suspicions = nodes.count_logged("suspects")
+    value = "x" * (1 << 20)
+    # One of these nodes is on the other side of the link from the key's owner.
+    for side, node in [(NEAR, ADDRESSES[1]), (FAR, ADDRESSES[5])]:
+        nodes.run(side, "chord", "put", "--node", node, "key", "-", stdin=value)
+        assert nodes.run(side, "chord", "get", "--node", node, "key") == value
+        assert nodes.run(side, "chord", "get", "key") == value
+    assert nodes.count_logged("suspects") == suspicions
+
+
+def test_multicast_keeps_its_members_during_a_burst_of_large_texts(nodes):
+    for node in SIDES:
+        nodes.start("multicast-node", node, MULTICAST_ID=str(node), MULTICAST_NODES=MEMBERS)
+    wait_until("all have joined", lambda: nodes.count_logged("members 1, 2, 3, 4, 5") >= 5)
+    nodes.run(NEAR, "multicast", "send", "hello")
+    views = nodes.count_logged("installed a view")
+
+    def send(node: int) -> None:
+        nodes.run(SIDES[node], "multicast", "send", "--node", ADDRESSES[node], "x" * 32_000)
+
+    with concurrent.futures.ThreadPoolExecutor(10) as senders:
+        list(senders.map(send, 8 * list(SIDES)))
+    assert nodes.count_logged("installed a view") == views
