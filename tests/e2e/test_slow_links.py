@@ -106,3 +106,19 @@ def test_multicast_keeps_its_members_during_a_burst_of_large_texts(nodes):
     with concurrent.futures.ThreadPoolExecutor(10) as senders:
         list(senders.map(send, 8 * list(SIDES)))
     assert nodes.count_logged("installed a view") == views
+
+
+def test_gossip_keeps_its_members_up_under_many_large_writes(nodes):
+    for node, address in ADDRESSES.items():
+        settings = {"GOSSIP_ID": str(node), "GOSSIP_ADDRESS": address, "GOSSIP_PEERS": MEMBERS}
+        nodes.start("gossip-node", node, **settings)
+    wait_until("all have joined", lambda: "all 5" in nodes.run(NEAR, "gossip", "send", "hello"))
+    failures = nodes.count_logged("down")
+
+    def write(client: int) -> None:
+        puts = "".join(f"put {client}-{key} {'x' * 1024}\n" for key in range(20))
+        nodes.run(NEAR, "gossip", "shell", stdin=puts)
+
+    with concurrent.futures.ThreadPoolExecutor(20) as clients:
+        list(clients.map(write, range(20)))
+    assert nodes.count_logged("down") == failures

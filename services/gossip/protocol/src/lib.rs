@@ -20,6 +20,7 @@
 //! | `membership` (SWIM) | nodes keep sending to a dead member, and never find a new one |
 //! | `reports` | a write returns before any other node has it |
 //! | `shuffle` | random choices skip a member, even in a small group |
+//! | `slow_link` | repeated pushes fill a slow link, and healthy members are declared down |
 //! | `repeat` | under the original spec's rule, a rumor has a single copy |
 //!
 //! With anti-entropy the group is eventually consistent: all live members that can reach each other
@@ -38,6 +39,7 @@ mod repeat;
 mod reports;
 mod rumor_mongering;
 mod shuffle;
+mod slow_link;
 mod store;
 mod view;
 
@@ -66,6 +68,7 @@ use self::repeat::ExtraCopies;
 use self::reports::Reports;
 use self::rumor_mongering::Site;
 pub use self::rumor_mongering::Variation;
+use self::slow_link::SlowLink;
 pub use self::store::{Rumor, Version};
 pub use self::view::{Arrival, MemberView, View};
 
@@ -96,6 +99,7 @@ pub struct Gossip {
     catch_up: Option<CatchUp>,
     reports: Reports,
     extra_copies: ExtraCopies,
+    slow_link: SlowLink,
     /// For observers: see [`Self::newest`].
     newest: Option<Arrival>,
 }
@@ -108,6 +112,8 @@ impl Protocol for Gossip {
     type Record = Infallible;
     type View = View;
 
+    const USES_LINK_MARGIN: bool = true;
+
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         match input {
             Input::Start => self.start(now, out),
@@ -119,15 +125,23 @@ impl Protocol for Gossip {
             Input::Timeout(Timer::AntiEntropy) => self.start_anti_entropy(now, out),
             Input::Timeout(Timer::CatchUp) => self.on_catch_up_timer(now, out),
             Input::Synced(_) => (),
-            Input::Transferring(node) => self.on_transferring(now, node),
+            Input::Transferring(node) => {
+                self.on_transferring(now, node);
+                self.swim(|swim| swim.on_transferring(node));
+            }
             Input::Timeout(Timer::ReportTimeout(version)) => self.reports.respond(version, out),
             Input::Timeout(Timer::Membership(number)) => {
-                self.swim(|swim| swim.on_timeout(number, out))
+                let margin = self.slow_link.margin;
+                self.swim(|swim| swim.on_timeout(number, margin, out))
             }
             Input::Timeout(Timer::Disseminate) => self.swim(|swim| swim.disseminate(out)),
             Input::Unreachable(node) => self.swim(|swim| swim.suspect(node, out)),
         }
         self.send_reports(now, out);
+    }
+
+    fn set_link_margin(&mut self, margin: Duration) {
+        self.slow_link.margin = margin;
     }
 
     fn view(&self) -> View {
@@ -161,6 +175,7 @@ impl Gossip {
             catch_up: can_catch_up.then(CatchUp::default),
             reports: Reports::default(),
             extra_copies: ExtraCopies::new(),
+            slow_link: SlowLink::default(),
             newest: None,
         }
     }
@@ -234,7 +249,9 @@ impl Gossip {
     }
 
     fn on_round(&mut self, now: Duration, out: &mut Outbox<Self>) {
+        let is_due = self.slow_link.try_begin_round(now);
         match self.config.variant {
+            Variant::Demers(_) if !is_due => self.site.schedule_round(now, out), // slow_link.rs
             Variant::Demers(_) => self.site.on_round(now, &mut self.group, out),
             Variant::Course => self.repeat(out),
         }

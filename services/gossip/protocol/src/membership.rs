@@ -110,6 +110,8 @@ struct DriverState {
     /// `foca`'s timers have no usable order, so we number them.
     timers: BTreeMap<u64, foca::Timer<MemberId>>,
     last_timer: u64,
+    /// The suspicion timers that have been extended for a slow link, with their suspects.
+    extended: BTreeMap<u64, NodeId>,
     /// `foca` ignores timers whose token is not the latest.
     token: foca::TimerToken,
     addresses: BTreeMap<NodeId, Arc<str>>,
@@ -259,7 +261,8 @@ impl Membership {
     /// [`PING_TIMEOUT`] without an ack it sends ping-reqs (section 3.1). If the period ends without
     /// an ack, it suspects the member, and after [`SUSPICION_TIMEOUT`] declares it down (section
     /// 4.2).
-    pub(crate) fn on_timeout(&mut self, number: u64, out: &mut Outbox<Gossip>) {
+    pub(crate) fn on_timeout(&mut self, number: u64, margin: Duration, out: &mut Outbox<Gossip>) {
+        let was_extended = self.state.extended.remove(&number).is_some();
         let Some(timer) = self.state.timers.remove(&number) else { return };
         // foca 2.0.0 notifies a member that it is down even if it has refuted the suspicion in
         // time.
@@ -271,7 +274,21 @@ impl Membership {
         {
             return;
         }
+        // The refutation may be waiting for a slow link: see `slow_link.rs`.
+        if let foca::Timer::ChangeSuspectToDown { member_id, .. } = &timer
+            && !was_extended
+            && !margin.is_zero()
+        {
+            self.state.extended.insert(number, member_id.node);
+            self.state.timers.insert(number, timer);
+            return out.arm(Timer::Membership(number), margin);
+        }
         self.run(out, |swim, runtime| swim.handle_timer(timer, runtime));
+    }
+
+    /// Allows a suspect another extension, because its link is still making progress.
+    pub(crate) fn on_transferring(&mut self, node: NodeId) {
+        self.state.extended.retain(|_, suspect| *suspect != node);
     }
 
     /// Suspects a member whose connection broke, without waiting for the next probe.

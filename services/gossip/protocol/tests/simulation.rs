@@ -343,3 +343,22 @@ fn restarted_member_gets_each_rumor_once_over_slow_links() {
         assert!((1.0..1.4).contains(&sent), "the links carried {sent:.2} times the data");
     }
 }
+
+#[test]
+fn margin_keeps_members_up_and_limits_the_copies_on_a_stalled_link() {
+    let mut group = joined_group(0, 3);
+    let start = group.now();
+    group.set_link_margin(SECOND * 8);
+    group.set_fault_profile(FaultProfile { latency: SECOND..=SECOND, ..FaultProfile::reliable() });
+    let rumor_copies = |message: &Message| usize::from(matches!(message, Message::Rumors { .. }));
+    group.set_bandwidth(1_000_000, rumor_copies);
+    publish(&mut group, 1, None, "hello");
+    group.run_until(start + SECOND * 10, |group, step| {
+        assert_eq!(group.node(step.node).unwrap().members_in(State::Down), []);
+    });
+    // Without the margin, each node pushes 40 times before its first feedback arrives.
+    assert!((1..40).contains(&group.counts().bytes), "{} copies", group.counts().bytes);
+    group.pause(NodeId(3));
+    group.run_until(start + SECOND * 25, |_, _| ());
+    assert_eq!(group.node(NodeId(1)).unwrap().members_in(State::Down).len(), 1);
+}

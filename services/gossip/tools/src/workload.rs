@@ -82,8 +82,8 @@ const DEFAULT: Workload = Workload {
         ),
         (
             "gossip/deaths-noticed",
-            "Within 10 s; if two 5 s outages follow each other, a member notices at least one of \
-             them",
+            "Within 10 s on a local network; if two 5 s outages follow each other, a member \
+             notices at least one of them",
         ),
         ("gossip/same-members", "After 10 s without a change"),
         ("gossip/same-rumors", "After 10 s without a change"),
