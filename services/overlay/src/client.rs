@@ -18,7 +18,7 @@ use tonic_types::StatusExt as _;
 const RESPONSE_LIMIT: usize = 4 << 20;
 /// A process returns a partial result at the deadline, so a call must last slightly longer: this
 /// much, plus a round trip.
-const RESPONSE_MARGIN: Duration = Duration::from_millis(200);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(250);
 
 pub use overlay_protocol::Range as Part;
 pub use proto::compat::MetricsResponse as CompatMetrics;

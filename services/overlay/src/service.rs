@@ -40,6 +40,9 @@ use crate::{PAYLOAD_LIMIT, work};
 const MESSAGE_LIMIT: usize = PAYLOAD_LIMIT + (64 << 10);
 /// How often a stopping process checks whether its requests have completed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The part of a gRPC deadline that is reserved for the client's link, which a server can't
+/// measure. A client cancels its call at that deadline, and would never see a partial result.
+const CLIENT_ROUND_TRIP: Duration = Duration::from_millis(250);
 /// How long a rejection is delayed.
 const REJECTION_DELAY: Duration = Duration::from_millis(20);
 /// The maximum number of delayed rejections. Any others are sent immediately.
@@ -108,7 +111,9 @@ impl Service {
     /// is shorter. A payload takes seconds on a slow link, and the client is waiting all along.
     fn remaining_time<T>(&self, call: &tonic::Request<T>, timeout: Option<Duration>) -> Duration {
         let upload = call.extensions().get().map(|Arrival(arrived)| arrived.elapsed());
-        let timeout = timeout.into_iter().chain(time_left(call.metadata())).min();
+        let call_timeout =
+            time_left(call.metadata()).map(|left| left - CLIENT_ROUND_TRIP.min(left / 3));
+        let timeout = timeout.into_iter().chain(call_timeout).min();
         timeout.map_or(self.timeout, |timeout| timeout.saturating_sub(upload.unwrap_or_default()))
     }
 

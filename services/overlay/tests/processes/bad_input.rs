@@ -142,7 +142,7 @@ async fn idle_connections_and_garbage_do_not_affect_clients() {
 }
 
 #[tokio::test]
-async fn grpc_deadline_limits_the_request() {
+async fn grpc_deadline_limits_the_request_and_leaves_time_for_the_way_back() {
     let cluster = Overlay::start(&[LONG_FAILURE_TIMEOUT]).await;
     cluster.nodes['F'].signal(rustix::process::Signal::STOP);
     let mut client = OverlayNodeClient::new(cluster.channel('A').await);
@@ -151,7 +151,8 @@ async fn grpc_deadline_limits_the_request() {
     until(&cluster.nodes['A'], async || {
         let mut request = tonic::Request::new(Request { payload: "x".into(), hops: Vec::new() });
         request.set_timeout(Duration::from_millis(700));
-        let response = client.forward(request).await.ok()?;
+        let early = tokio::time::timeout(Duration::from_millis(600), client.forward(request));
+        let response = early.await.ok()?.ok()?;
         (response.get_ref().result == WITHOUT_F).then_some(())
     })
     .await;
