@@ -246,7 +246,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         is_textbook,
         lab_service: LabService::new(Some(&settings.lab_service))?,
     };
-    let service = Service::new(&chassis, inbox.clone(), node, &protocol).await;
+    let service = Service::new(&chassis, inbox.clone(), node, &protocol).await?;
     let rights = Rights::new(&settings.peers, &settings.admins, &settings.clients);
     let check_rights =
         move |name: &str, path: &str| rights.check(name, &usual_path(&settings.lab_service, path));

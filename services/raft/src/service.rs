@@ -77,7 +77,6 @@ const MESSAGE_LIMIT: usize = 4 << 20;
 const SCANS_LIMIT: usize = 2;
 /// How long a stopping leader waits for another node to take over, and then for its requests.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
-const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -112,6 +111,8 @@ struct Shared {
     peers: Peers<Raft>,
     membership: Arc<Membership>,
     connector: Connector,
+    /// Calls the other members as any client would.
+    client: client::Client,
     faults: InjectedFaults,
     is_disk_stalled: watch::Sender<bool>,
     event_log: EventLog,
@@ -153,13 +154,15 @@ impl Service {
         inbox: Inbox<Raft>,
         node: Node,
         raft: &Raft,
-    ) -> Self {
+    ) -> anyhow::Result<Self> {
+        let seeds = node.initial_members.0.values();
+        let client = client::Client::new(chassis.connector.clone(), seeds, <_>::default())?;
         let node = Arc::new(node);
         let stats = raft.stats();
         // A textbook leader appends no entry of its own, so a complete log may be empty.
         let has_caught_up = node.is_textbook && stats.last == Index(0);
         let membership = Membership::new(node.clone(), stats.last).await;
-        Self(Arc::new(Shared {
+        Ok(Self(Arc::new(Shared {
             peers: membership.open_links(chassis, inbox.clone()),
             membership,
             campaigns: Arc::default(),
@@ -169,6 +172,7 @@ impl Service {
             telemetry: chassis.telemetry.clone(),
             node,
             connector: chassis.connector.clone(),
+            client,
             faults: chassis.faults.clone(),
             is_disk_stalled: watch::Sender::new(false),
             event_log: EventLog::new(raft.state()),
@@ -183,7 +187,7 @@ impl Service {
             has_caught_up: watch::Sender::new(has_caught_up),
             is_ready: watch::Sender::new(false),
             is_cut_off: watch::Sender::new(false),
-        }))
+        })))
     }
 
     /// Registers the services. All but etcd's `KV` are always ready.
@@ -304,12 +308,6 @@ impl Service {
     async fn join(self, is_initial: bool, learner: bool) {
         let id = self.0.node.id;
         let address = self.0.node.address.clone();
-        let options = client::Options { deadline: JOIN_TIMEOUT, ..<_>::default() };
-        let seeds = self.0.node.initial_members.0.values();
-        let client = match client::Client::new(self.0.connector.clone(), seeds, options) {
-            Ok(client) => client,
-            Err(error) => return tracing::error!(%error, "cannot reach the cluster to join it"),
-        };
         let mut is_listed = false;
         while self.view().await.is_ok_and(|view| view.last == Index(0)) {
             if is_initial && !self.0.membership.is_accepted_latecomer() {
@@ -317,7 +315,7 @@ impl Service {
                 // was lost. It must ask again after an operator has removed that member.
                 is_listed = false;
             } else if !is_listed {
-                match client.send(client::members::add(id.0, &address, learner)).await {
+                match self.0.client.send(client::members::add(id.0, &address, learner)).await {
                     Ok(_) => {
                         tracing::info!(%address, "the cluster lists this node as a member");
                         is_listed = true;

@@ -18,6 +18,8 @@ use crate::service::{ResponseStream, Service, shutting_down, unexpected_response
 const TTL_LIMIT: i64 = 9_000_000_000;
 /// The limit on concurrent renewals per stream. A client renews all its leases on one stream.
 const RENEWALS_LIMIT: usize = 128;
+/// See [`Service::renew_past_transfer`].
+const DIRECT_RENEWAL_DELAY: Duration = Duration::from_millis(250);
 
 impl Service {
     /// Renews a lease for each request, and responds in their order.
@@ -63,7 +65,10 @@ impl Service {
 
     async fn renew(&self, id: i64, routing: Routing) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let options = CallOptions { routing, session_sequence: None };
-        let response = self.propose(Action::KeepAlive(LeaseId(id)), options).await?;
+        let response = tokio::select! {
+            response = self.propose(Action::KeepAlive(LeaseId(id)), options) => response?,
+            response = self.renew_past_transfer(id) => return Ok(response),
+        };
         let header = Some(self.header(response.revision));
         if let Err(StoreError::NoLease(_)) = response.outcome {
             return Ok(pb::LeaseKeepAliveResponse { header, id, ttl: 0 });
@@ -72,6 +77,25 @@ impl Service {
             return Err(unexpected_response());
         };
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl: seconds(ttl).max(1) })
+    }
+
+    /// A follower responds once it has applied the renewal, which may wait behind a large entry on
+    /// a slow link until the client gives its lease up. In that case, this asks the leader over
+    /// another connection. Renewing twice does no harm.
+    async fn renew_past_transfer(&self, id: i64) -> pb::LeaseKeepAliveResponse {
+        loop {
+            tokio::time::sleep(DIRECT_RENEWAL_DELAY).await;
+            let leader = self.0.leadership.borrow().leader;
+            // A node has no link to itself, so the leader finds no address here.
+            if self.0.peers.is_transferring()
+                && let Some(address) = leader.and_then(|leader| self.0.peers.address(leader))
+                && let Ok(response) =
+                    self.0.client.send_to(&address, pb::LeaseKeepAliveRequest { id }).await
+            {
+                let header = response.header.map(|header| self.header(header.revision));
+                return pb::LeaseKeepAliveResponse { header, ..response };
+            }
+        }
     }
 }
 

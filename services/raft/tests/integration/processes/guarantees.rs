@@ -7,6 +7,7 @@ use chassis::client::health::{self, Status};
 use chassis::client::inject::{Direction, Injection};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
+use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 use raft::client::{Client, Error, Options};
 use rustix::process::Signal;
 use testing::wait::{until, until_logged};
@@ -102,6 +103,21 @@ async fn write_that_waits_for_a_slow_link_enters_the_log_once() {
     slow.inject(&connector, cluster.nodes.address(follower)).await.unwrap();
     session.send(put("large", vec![7; 60_000])).await.unwrap();
     assert_eq!(cluster.nodes[leader].log().matches("large").count(), 1);
+}
+
+#[tokio::test]
+async fn lease_is_renewed_through_a_follower_that_is_receiving_a_large_entry() {
+    let variables = [&[("ENSEMBLE_FAULTS", "on")][..], &LONG_ELECTION_TIMEOUTS].concat();
+    let cluster = RaftCluster::start(3, &variables).await;
+    let client = cluster.client();
+    client.session().send(LeaseGrantRequest { id: 1, ttl: 600 }).await.unwrap();
+    let (leader, follower) = cluster.leader_and_follower().await;
+    let follower = cluster.nodes.address(follower);
+    // The entry needs longer than the test may take.
+    let slow = Injection::Bandwidth { kilobits_per_second: 30 };
+    slow.inject(&Connector::new(None), follower).await.unwrap();
+    client.send_to(cluster.nodes.address(leader), put("large", vec![7; 300_000])).await.unwrap();
+    assert_eq!(client.send_to(follower, LeaseKeepAliveRequest { id: 1 }).await.unwrap().ttl, 600);
 }
 
 #[tokio::test]
