@@ -1,8 +1,9 @@
 //! Finds problems in a configuration file.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
-use chassis::client::channel::is_address;
+use chassis::client::channel::is_loopback;
 use overlay_protocol::{Role, Teams, Topology};
 use protocol::NodeId;
 
@@ -20,12 +21,18 @@ pub fn lint(config: &Config) -> Vec<String> {
     };
     let mut problems = Vec::new();
     let mut address_owners = BTreeMap::new();
+    let has_remote_host = config.processes.values().any(|process| !is_loopback(&process.address()));
     for (key, process) in &config.processes {
         let address = process.address();
-        if !is_address(&address) {
+        if !is_host(&process.host) || process.port == 0 {
             problems.push(format!(
                 "{key}: its address '{address}' is invalid; expected a host name or an IP address, \
                  and a port from 1 to 65535"
+            ));
+        }
+        if has_remote_host && is_loopback(&address) {
+            problems.push(format!(
+                "{key}: other machines cannot reach {address}; use its machine's network address"
             ));
         }
         if let Some(other) = address_owners.insert(address.clone(), key) {
@@ -43,6 +50,15 @@ pub fn lint(config: &Config) -> Vec<String> {
     check_ids(config, &mut problems);
     check_routes(&topology, &mut problems);
     problems
+}
+
+/// Whether this is a host name, or an IP address that can be connected to.
+fn is_host(host: &str) -> bool {
+    if let Ok(ip) = host.parse::<IpAddr>() {
+        return !ip.is_unspecified();
+    }
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    host.chars().all(is_allowed) && host.contains(char::is_alphabetic)
 }
 
 /// Checks that each id can be part of a service name and of a variable name.
@@ -133,6 +149,8 @@ mod tests {
     fn problems_name_their_process() {
         for (from, to, expected) in [
             ("[\"E\"]", "[]", "E: the edge to F is one-sided"),
+            ("192.168.1.2", "192.168.1.300", "C: its address '192.168.1.300:50053' is invalid"),
+            ("192.168.1.2", "127.0.0.1", "C: other machines cannot reach 127.0.0.1:50053"),
             ("50056", "0", "F: its address '192.168.1.2:0' is invalid"),
             ("50056", "50055", "F: its address 192.168.1.2:50055 is already used by E"),
             ("\"role\": \"leader\"", "\"role\": \"worker\"", "there is no leader"),
