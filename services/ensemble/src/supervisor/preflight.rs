@@ -167,9 +167,9 @@ pub(crate) fn host(number: u32, address: &str) -> Result<()> {
     match UdpSocket::bind((parsed, 0)) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => bail!(
-            "host {number} has the address {address}, which does not belong to this machine; pass \
-             the addresses of all hosts with --addresses, in the same order on every machine, or \
-             add this address with `{}`",
+            "host {number} has the address {address}, which does not belong to this machine; \
+             check --host, and pass the addresses of all hosts with --addresses, in the same order \
+             on every machine. If no other machine has this address, add it with `{}`",
             add_address_command(address)
         ),
         Err(error) => Err(error).with_context(|| format!("host {number}: address {address}")),

@@ -246,10 +246,15 @@ impl Environment {
     /// A variable is unknown, missing, malformed or out of range.
     pub fn read<S: Settings>(&self) -> anyhow::Result<S> {
         let known: Vec<_> = S::VARIABLES.iter().map(|variable| variable.name(S::PREFIX)).collect();
+        // Kubernetes sets variables such as RAFT_PORT for a Service that is named `raft`.
+        let hint = self.get("KUBERNETES_SERVICE_HOST").map_or(
+            "",
+            |_| "; if Kubernetes has set this variable, give the pod `enableServiceLinks: false`",
+        );
         for name in self.0.keys().filter(|name| name.starts_with(S::PREFIX)) {
             ensure!(
                 known.contains(name) || CommonSettings::is_for_another_program(name),
-                "{name} is not a setting; the valid settings are {}",
+                "{name} is not a setting; the valid settings are {}{hint}",
                 known.join(", ")
             );
         }
