@@ -66,8 +66,8 @@ const DEFAULT: Workload = Workload {
         ("multicast/integrity", "None"),
         (
             "multicast/availability",
-            "After a pause of at most 10 s; the majority must include an initial member, and a \
-             restarted node counts only once it has rejoined",
+            "After a pause of at most 10 s on a local network; the majority must include an \
+             initial member, and a restarted node counts only once it has rejoined",
         ),
         (
             "multicast/progress",
