@@ -82,7 +82,8 @@ impl Client {
     async fn exchange(&mut self, line: Bytes, span: &Span) -> anyhow::Result<Vec<Bytes>> {
         let reply = match &mut self.sockets {
             Sockets::Service(connection) => {
-                let mut envelope = Vec::from_iter(span.traceparent().map(Bytes::from));
+                let mut envelope =
+                    Vec::from_iter(span.to_text().filter(|_| span.is_sampled()).map(Bytes::from));
                 // An empty delimiter frame separates the envelope from the body.
                 envelope.push(Bytes::new());
                 connection.send(&envelope, &[line]).await?;

@@ -534,7 +534,7 @@ impl Router {
         let mut context = None;
         let _entered = self.measurements.span(id).map(|span| {
             let sent = SentRequest::start(span, PROTOCOL, traces::method(body));
-            context = sent.span().traceparent().filter(|_| connection.accepts_context);
+            context = sent.span().to_text().filter(|_| connection.accepts_context);
             connection.traced.insert(id, sent);
             span.enter()
         });

@@ -35,8 +35,8 @@ pub(crate) fn method(body: &[Bytes]) -> &'static str {
 /// Returns the sender's span, which is empty if the envelope has no context.
 pub(crate) fn parent(envelope: &[Bytes]) -> Span {
     match envelope {
-        [.., context, _] if context.len() == TRACEPARENT_BYTES => {
-            Span::from_traceparent(&String::from_utf8_lossy(context))
+        [.., context, _] if (TRACEPARENT_BYTES..=Span::TEXT_LIMIT).contains(&context.len()) => {
+            Span::from_text(&String::from_utf8_lossy(context))
         }
         _ => Span::default(),
     }

@@ -487,7 +487,7 @@ async fn third_party_worker_gets_no_trace_context_and_its_death_fails_the_hop() 
     worker.send(&ready[..2], &["gcd".into()]).await.expect("sent");
     let mut client = broker::Connection::open(address, "REQ").await.expect("it listens");
     let (span, trace, _) = caller(1);
-    let envelope = [span.traceparent().expect("it is sampled").into(), Bytes::new()];
+    let envelope = [span.to_text().expect("it is sampled").into(), Bytes::new()];
     client.send(&envelope, &["gcd 12 18".into()]).await.expect("sent");
     let request = worker.receive().await.expect("the request");
     assert_eq!(request, [&1_u64.to_be_bytes()[..], b"", b"gcd 12 18"]);

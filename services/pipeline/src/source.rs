@@ -25,7 +25,7 @@ use crate::{IO_TIMEOUT, Server, tls};
 /// The maximum number of digits of a number from a source.
 const DIGITS_LIMIT: usize = 10_000;
 /// The maximum size of the line with a client's trace context.
-const CONTEXT_BYTES: u64 = 128;
+const CONTEXT_BYTES: u64 = 64 + Span::SHORT_TEXT_LIMIT as u64;
 /// How long the source waits for that line, unless the client disconnects first.
 const CONTEXT_TIMEOUT: Duration = Duration::from_secs(1);
 

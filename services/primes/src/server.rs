@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use chassis::telemetry::log_limit::LogLimit;
-use chassis::telemetry::{RequestRate, Requests, split_context};
+use chassis::telemetry::{RequestRate, Requests, Span, split_context};
 use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, excerpt, log_limited};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -23,7 +23,7 @@ use crate::view::{ConnectionId, View};
 /// once nothing more has arrived for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(10);
 /// The maximum size of a line, and of one read.
-const MAX_LINE_BYTES: usize = MAX_DIGITS + 100;
+const MAX_LINE_BYTES: usize = MAX_DIGITS + 64 + Span::SHORT_TEXT_LIMIT;
 
 /// The server. Clones share everything.
 #[derive(Clone, Debug)]

@@ -58,7 +58,7 @@ use crate::database::state::{READY, RUNNING};
 use crate::task::{
     Assignment, AttemptId, NOT_FOR_LEGACY, SCHEDULE_VARIABLES, Spec, check_name, timestamp,
 };
-use crate::traces::{self, Period, PeriodKind};
+use crate::traces::{Period, PeriodKind};
 
 /// The maximum number of tasks or schedules in one step of a transaction.
 const BULK_LIMIT: usize = 500;
@@ -470,7 +470,7 @@ fn assignment(row: &AnyRow) -> Result<Assignment> {
     let variables =
         SCHEDULE_VARIABLES.into_iter().zip(values).filter(|(_, value)| !value.is_empty());
     spec.env.extend(variables.map(|(name, value)| (name.to_owned(), value)));
-    let parent_span = traces::restore(&row.get::<String, _>("traceparent"));
+    let parent_span = Span::from_text(&row.get::<String, _>("traceparent"));
     Ok(Assignment { attempt_id, spec, parent_span })
 }
 

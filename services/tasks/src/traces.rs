@@ -29,11 +29,6 @@ const WORKER: &str = "ensemble.tasks.worker";
 /// Attribute: the name of a schedule.
 const SCHEDULE: &str = "ensemble.tasks.schedule";
 
-/// Restores a span from a database column or a message. An untraced task has an empty text.
-pub(crate) fn restore(traceparent: &str) -> Span {
-    if traceparent.is_empty() { Span::default() } else { Span::from_traceparent(traceparent) }
-}
-
 /// Adds a task's id to a span, so that a search for the id finds the trace.
 pub(crate) fn set_task(span: &Span, task: i64) {
     if span.is_sampled() {

@@ -608,7 +608,8 @@ impl Worker {
             let stop_mode = state.stop_mode.subscribe();
             let span = traces::process(&parent_span, attempt_id);
             let running = self.runner.clone().run(attempt_id, spec, stop_mode);
-            tokio::spawn(running.instrument(span.clone()));
+            // An untraced attempt has no span, but may have its parent's baggage.
+            tokio::spawn(parent_span.scope(running.instrument(span.clone())));
             let _entered = span.enter();
             let AttemptId { task, attempt } = attempt_id;
             let started = now_ms();

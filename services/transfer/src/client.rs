@@ -193,7 +193,7 @@ impl Client {
             let request = SentRequest::to(&address.to_string(), PROTOCOL, method(&action));
             let mut connection = Connection::new(0, peer, name.clone(), transfer, content);
             connection.traceparent =
-                request.span().traceparent().filter(|_| self.sends_trace_context);
+                request.span().without_baggage().to_text().filter(|_| self.sends_trace_context);
             endpoint.start(connection);
             let outcome = drive(&mut endpoint, address, on_progress, open_destination);
             let outcome = outcome.with_context(|| subject.to_owned())?;

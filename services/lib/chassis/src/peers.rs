@@ -86,6 +86,7 @@ use self::slow_link::Reader;
 use self::typed::AnyInbox;
 pub use self::typed::Peers;
 use crate::base::shutdown::Shutdown;
+use crate::base::span::Span;
 use crate::base::status::{invalid, status_with_reason};
 use crate::client::channel::{Connector, connect_remedy, reason};
 use crate::driver::faults::InjectedFaults;
@@ -99,7 +100,7 @@ pub const MESSAGE_LIMIT: usize = 10 << 20;
 /// The metadata key of the encoded [`pb::Handshake`].
 const HANDSHAKE_KEY: &str = "ensemble-peer-bin";
 /// The longest message plus its protobuf field number, length, timing and trace contexts, in bytes.
-const FRAME_LIMIT: usize = MESSAGE_LIMIT + 64 + CAUSES_LIMIT * 80;
+const FRAME_LIMIT: usize = MESSAGE_LIMIT + 64 + CAUSES_LIMIT * (Span::TEXT_LIMIT + 16);
 const LINKS_LIMIT: usize = 1024;
 // On a busy machine, tests need more time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });

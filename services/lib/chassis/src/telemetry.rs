@@ -170,8 +170,10 @@ impl Telemetry {
         let span = if !self.samples_by_rate || is_admitted() {
             let builder = SpanBuilder::from_name(method.to_owned()).with_kind(SpanKind::Server);
             parent.start(builder.with_start_time(SystemTime::now() - arrived.elapsed()))
+        } else if is_root {
+            Span::unsampled().with_baggage_of(&parent)
         } else {
-            Span::unsampled()
+            parent
         };
         if is_root && !span.is_sampled() {
             self.sampler.skip();

@@ -29,6 +29,8 @@ pub struct ReceivedSpan {
     pub id: String,
     /// The id of the parent span. Empty for the first span of a trace.
     pub parent: String,
+    /// The W3C `tracestate`.
+    pub state: String,
     /// The name.
     pub name: String,
     /// Client, server or internal.
@@ -117,11 +119,11 @@ pub fn children_named<'a>(
 }
 
 /// Returns an imaginary caller's sampled span, with its trace id and span id. Each nonzero number
-/// gives a different trace.
+/// gives a different trace. The span has a `tracestate`, which [`hops`] expects on both sides.
 pub fn caller(number: u8) -> (chassis::telemetry::Span, String, String) {
     let trace = hexadecimal(&[number; 16]);
     let id = hexadecimal(&[number; 8]);
-    (chassis::telemetry::Span::from_traceparent(&format!("00-{trace}-{id}-01")), trace, id)
+    (chassis::telemetry::Span::from_text(&format!("00-{trace}-{id}-01\ttest={id}")), trace, id)
 }
 
 /// Returns the sending and the receiving node of each hop with this name, sorted. A hop is a CLIENT
@@ -132,6 +134,7 @@ pub fn hops(spans: &[ReceivedSpan], name: &str) -> Vec<(String, String)> {
     for sender in spans.iter().filter(|span| span.name == name) {
         for receiver in children_named(spans, &sender.id, name) {
             if pairs.contains(&(sender.kind, receiver.kind)) {
+                assert_eq!(sender.state, receiver.state, "the trace state of {name}");
                 hops.push((sender.node().to_owned(), receiver.node().to_owned()));
             }
         }
@@ -169,6 +172,7 @@ fn received(span: &Span, service: &str, headers: &BTreeMap<String, String>) -> R
         trace: hexadecimal(&span.trace_id),
         id: hexadecimal(&span.span_id),
         parent: hexadecimal(&span.parent_span_id),
+        state: span.trace_state.clone(),
         name: span.name.clone(),
         kind: span.kind(),
         service: service.to_owned(),

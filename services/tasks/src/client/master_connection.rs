@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::client::channel::{Channel, Connector, Progress, reason};
+use chassis::telemetry::Span;
 use chassis::{Flow, NetworkFaults, Traffic};
 use proto::compat::core as compat;
 use proto::compat::core::node_service_client::NodeServiceClient;
@@ -19,7 +20,6 @@ use super::{MESSAGE_LIMIT, authorized, wire};
 use crate::access::TokenSource;
 use crate::network::transmit_each;
 use crate::task::{Assignment, AttemptId};
-use crate::traces;
 
 /// The maximum number of messages that wait to be sent.
 const OUTGOING_LIMIT: usize = 4;
@@ -132,7 +132,7 @@ fn read_message(message: pb::WorkResponse) -> anyhow::Result<Incoming> {
         let attempt_id = assignment.attempt_id.context("the master sent a task without an id")?;
         let spec = assignment.spec.context("the master sent a task without a specification")?;
         let spec = wire::read_spec(spec)?;
-        let parent_span = traces::restore(&assignment.traceparent);
+        let parent_span = Span::from_text(&assignment.traceparent);
         anyhow::Ok(Assignment { attempt_id: wire::read_attempt_id(attempt_id), spec, parent_span })
     };
     let attempt_ids = |attempt_ids: Vec<pb::AttemptId>| {

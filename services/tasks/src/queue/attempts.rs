@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chassis::telemetry::Span;
 use const_format::formatcp;
 use sqlx::any::AnyRow;
 use sqlx::{FromRow as _, Row as _};
@@ -17,7 +18,7 @@ use crate::database::state::{LOST, READY, RUNNING, SUCCEEDED, WAITING};
 use crate::task::{
     Assignment, AttemptId, AttemptResult, Chunk, Labels, Report, ReportKind, SENT, State,
 };
-use crate::traces::{self, Period, PeriodKind};
+use crate::traces::{Period, PeriodKind};
 
 /// A task fails after losing this many workers, because it may be what is killing them.
 const MAX_LOST_WORKERS: i64 = 20;
@@ -218,7 +219,7 @@ impl Transaction<'_> {
 
     /// Notes that the attempt in this row has ended without a result, if its task is traced.
     fn note_lost_attempt(&mut self, row: &AnyRow, reason: &str) {
-        let parent = traces::restore(&row.get::<String, _>("traceparent"));
+        let parent = Span::from_text(&row.get::<String, _>("traceparent"));
         if parent.is_sampled() {
             let kind = PeriodKind::Lost { worker: row.get("worker"), reason: reason.to_owned() };
             let duration_ms = self.now - row.get::<i64, _>("started_at");

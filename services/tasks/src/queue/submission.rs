@@ -68,7 +68,7 @@ impl NewTask {
 
     /// Makes this span the parent of the task's spans.
     pub(crate) fn with_parent_span(self, span: &Span) -> Self {
-        Self { traceparent: span.traceparent(), ..self }
+        Self { traceparent: span.to_text(), ..self }
     }
 
     /// Whether the task needs no other row: it has no key and no dependencies.

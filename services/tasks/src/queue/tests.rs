@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::env;
 use std::process::Command;
 
+use chassis::telemetry::Span;
 use sqlx::{AnyConnection, Connection as _};
 use tempfile::TempDir;
 use testing::process::free_address;
@@ -202,7 +203,7 @@ async fn each_wait_of_a_traced_task_starts_when_it_entered_the_queue() {
     let mut queue = Queue::new().await;
     let traceparent = format!("00-{}-{}-01", "07".repeat(16), "07".repeat(8));
     let task = NewTask::new(Spec { cmd: "x".into(), attempts: 2, ..Spec::default() }).unwrap();
-    let task = task.with_parent_span(&traces::restore(&traceparent));
+    let task = task.with_parent_span(&Span::from_text(&traceparent));
     let id = queue.change(async |txn| txn.submit(&task).await).await;
     for (attempt, wait_ms) in (1..).zip([100, 200, 300, 400]) {
         queue.advance(wait_ms).await;
@@ -214,7 +215,7 @@ async fn each_wait_of_a_traced_task_starts_when_it_entered_the_queue() {
         let effect = queue.change(lease).await;
         let Some(Effect::PeriodEnded(wait)) = effect else { panic!("{effect:?}") };
         assert_eq!((wait.attempt_id.attempt, wait.duration_ms), (attempt, wait_ms));
-        assert_eq!(wait.parent.traceparent().as_ref(), Some(&traceparent));
+        assert_eq!(wait.parent.to_text().as_ref(), Some(&traceparent));
         queue.advance(1_000).await;
         // The task returns to the queue after a lost worker, a failure, and a manual retry.
         if attempt == 1 {

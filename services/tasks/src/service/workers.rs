@@ -147,7 +147,8 @@ fn write_message(message: WorkerMessage) -> Result<pb::WorkResponse, Status> {
         attempt_id: Some(wire::write_attempt_id(attempt_id)),
         spec: Some(wire::write_spec(spec)),
         traceparent: Span::of(&traces::send(&parent_span, attempt_id))
-            .traceparent()
+            .with_baggage_of(&parent_span)
+            .to_text()
             .unwrap_or_default(),
     };
     match message {

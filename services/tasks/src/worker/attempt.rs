@@ -73,9 +73,8 @@ impl Runner {
             ("TASK_ATTEMPT", attempt_id.attempt.to_string()),
             ("TASK_WORKER", self.worker.clone()),
         ];
-        // An untraced command gets no TRACEPARENT, so that it can start a trace of its own. One in
-        // the task's `env` takes precedence, like any other variable.
-        variables.extend(span.traceparent().map(|context| ("TRACEPARENT", context)));
+        // The task's `env` takes precedence, as with any other variable.
+        variables.extend(span.to_variables());
         let semantics = spec.semantics();
         let (result, has_timed_out) = match self.launch(spec, variables) {
             Ok((launch, secrets)) => {

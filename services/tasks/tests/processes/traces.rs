@@ -30,7 +30,7 @@ fn traceparent(trace: &str, span: &str) -> String {
 
 /// Submits a task over gRPC, within the trace [`TRACE`].
 async fn submit(cluster: &JobRunner, spec: Spec) -> i64 {
-    let caller = Span::from_traceparent(&traceparent(TRACE, CALLER));
+    let caller = Span::from_text(&traceparent(TRACE, CALLER));
     caller.scope(cluster.client().submit(spec)).await.unwrap()
 }
 
@@ -123,6 +123,17 @@ async fn command_keeps_its_own_traceparent_and_gets_none_if_untraced() {
     assert_eq!(output(&cluster, id).await, "own");
     let id = Span::unsampled().scope(cluster.client().submit(print)).await.unwrap();
     assert_eq!(output(&cluster, id).await, "unset");
+}
+
+#[tokio::test]
+async fn command_gets_the_trace_state_and_the_baggage_of_its_caller() {
+    let (_collector, cluster) = start(1);
+    for (flags, expected) in [("01", "ot=th:8 user=ann"), ("00", "user=ann")] {
+        let caller = Span::from_text(&format!("00-{TRACE}-{CALLER}-{flags}\tot=th:8\tuser=ann"));
+        let print = shell_command("echo $TRACESTATE $BAGGAGE");
+        let id = caller.scope(cluster.client().submit(print)).await.unwrap();
+        assert_eq!(output(&cluster, id).await, expected);
+    }
 }
 
 #[tokio::test]

@@ -98,7 +98,7 @@ impl Server {
             // A legacy client can only upload.
             "Put"
         };
-        let parent = incoming.traceparent.as_deref().map(Span::from_traceparent);
+        let parent = incoming.traceparent.as_deref().map(Span::from_text);
         self.requests.start(method).traced(parent.unwrap_or_default(), &RequestRate::default())
     }
 

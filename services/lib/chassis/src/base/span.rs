@@ -1,34 +1,32 @@
-//! Spans, and the propagation of their context. Within a process, each task carries the context.
-//! Between processes, the context travels as a W3C `traceparent`.
+//! Spans. Within a process, each task carries their context, and `propagation.rs` takes it to other
+//! processes.
 //!
 //! Services open their spans with `tracing`, and `tracing-opentelemetry` turns them into children
 //! of the task's context. [`Span`] holds such a context as data, for what `tracing` cannot express:
 //! a span in another process, a span that began in the past, and the spans of messages and
 //! requests, which the chassis keeps in queues and tables.
 
+mod propagation;
+
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::fmt::Debug;
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::SystemTime;
 
-use http::{HeaderMap, HeaderName, HeaderValue};
 use opentelemetry::context::FutureExt as _;
 use opentelemetry::global::{BoxedSpan, BoxedTracer};
-use opentelemetry::propagation::{Extractor, Injector, TextMapPropagator as _};
 use opentelemetry::trace::noop::NoopTracer;
 use opentelemetry::trace::{
     Span as _, SpanBuilder, SpanContext, SpanId, SpanKind, Status, TraceContextExt as _,
     TraceFlags, TraceId, TraceState, Tracer,
 };
 use opentelemetry::{Context, ContextGuard, Key, KeyValue, Value};
-use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
+pub(crate) use self::propagation::inject_context;
 use super::names;
 
-const TRACEPARENT: &str = "traceparent";
 /// The trace id that all spans of [`Span::unsampled`] share.
 const NO_TRACE: TraceId = TraceId::from_bytes(1_u128.to_be_bytes());
 
@@ -162,7 +160,7 @@ impl Span {
         // A sampler that ignores the parent would gather all background work into one trace.
         let is_suppressed = self.0.span().span_context().trace_id() == NO_TRACE;
         let Some(tracer) = TRACER.get().filter(|_| !is_suppressed) else { return self.clone() };
-        Self(Context::new().with_span(start_with(tracer, builder, &self.0)))
+        Self(Context::new().with_span(start_with(tracer, builder, &self.0))).with_baggage_of(self)
     }
 
     /// Creates a span that only propagates the context of a span elsewhere. It is empty if an id is
@@ -177,35 +175,13 @@ impl Span {
 
     /// Returns a span that can be a parent in place of this one, but does not keep it open.
     pub(crate) fn detached(&self) -> Self {
+        self.without_baggage().with_baggage_of(self)
+    }
+
+    /// Returns only this span's ids and trace state, for a server that calls no one else.
+    #[must_use]
+    pub fn without_baggage(&self) -> Self {
         Self(Context::new().with_remote_span_context(self.0.span().span_context().clone()))
-    }
-
-    /// Reads the `traceparent` of a call.
-    pub(crate) fn from_headers(headers: &HeaderMap) -> Self {
-        struct Headers<'a>(&'a HeaderMap);
-        impl Extractor for Headers<'_> {
-            fn get(&self, key: &str) -> Option<&str> {
-                self.0.get(key)?.to_str().ok()
-            }
-            fn keys(&self) -> Vec<&str> {
-                self.0.keys().map(HeaderName::as_str).collect()
-            }
-        }
-        let headers = Headers(headers);
-        Self(TraceContextPropagator::new().extract_with_context(&Context::new(), &headers))
-    }
-
-    /// Parses a W3C `traceparent`. The span is empty if the text is malformed.
-    pub fn from_traceparent(traceparent: &str) -> Self {
-        let fields = HashMap::from([(TRACEPARENT.to_owned(), traceparent.to_owned())]);
-        Self(TraceContextPropagator::new().extract_with_context(&Context::new(), &fields))
-    }
-
-    /// Returns the W3C `traceparent` that makes this span the parent of another process's work, or
-    /// `None` if the trace is not sampled.
-    pub fn traceparent(&self) -> Option<String> {
-        let (trace_id, span_id) = self.ids()?;
-        Some(format!("00-{trace_id}-{span_id}-01"))
     }
 
     /// Creates a span that suppresses traces of all calls in its scope. Use it for periodic
@@ -278,53 +254,5 @@ impl Span {
     /// Marks the span as failed.
     pub fn fail(&self, reason: String) {
         self.0.span().set_status(Status::error(reason));
-    }
-}
-
-/// Adds the `traceparent` of a span to the headers of a call.
-pub(crate) fn inject_context(span: &Span, headers: &mut HeaderMap) {
-    struct Headers<'a>(&'a mut HeaderMap);
-    impl Injector for Headers<'_> {
-        fn set(&mut self, key: &str, value: String) {
-            let name = HeaderName::from_bytes(key.as_bytes());
-            // The propagator also sets an empty `tracestate`.
-            if let (Ok(name), Ok(value)) = (name, HeaderValue::from_str(&value))
-                && !value.is_empty()
-            {
-                self.0.insert(name, value);
-            }
-        }
-    }
-    TraceContextPropagator::new().inject_context(&span.0, &mut Headers(headers));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-
-    fn headers() -> HeaderMap {
-        let mut headers = HeaderMap::new();
-        inject_context(&Span::current(), &mut headers);
-        headers
-    }
-
-    #[tokio::test]
-    async fn calls_propagate_the_current_span() {
-        assert_eq!(headers(), HeaderMap::new());
-        let inside = Span::from_traceparent(PARENT).scope(async { headers() }).await;
-        assert_eq!(inside["traceparent"], PARENT);
-        assert_eq!(inside.len(), 1);
-        assert_eq!(Span::from_headers(&inside).traceparent().as_deref(), Some(PARENT));
-        assert_eq!(headers(), HeaderMap::new(), "the scope has ended");
-    }
-
-    #[test]
-    fn invalid_contexts_are_ignored() {
-        assert_eq!(Span::unsampled().traceparent(), None, "its trace is not exported");
-        for invalid in ["", "00", "00-zz-07-01", "00-00000000000000000000000000000000-07-01"] {
-            assert!(Span::from_traceparent(invalid).is_none(), "{invalid}");
-        }
     }
 }

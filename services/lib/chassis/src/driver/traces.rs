@@ -47,7 +47,7 @@ impl Cause {
     /// Reads the trace contexts that have arrived with a message.
     pub(crate) fn received(traces: &[TraceContext]) -> Vec<Self> {
         let causes = traces.iter().take(CAUSES_LIMIT).map(|trace| Self {
-            span: Span::from_traceparent(&trace.traceparent),
+            span: Span::from_text(&trace.traceparent),
             item: trace.item,
             is_local: false,
         });
@@ -71,7 +71,7 @@ impl HopSpans {
         let contexts = self.0.iter().filter_map(|Cause { span, item, .. }| {
             span.set_attribute(names::PEER, name.to_owned());
             span.set_server(address);
-            Some(TraceContext { traceparent: span.traceparent()?, item: *item })
+            Some(TraceContext { traceparent: span.to_text()?, item: *item })
         });
         contexts.collect()
     }

@@ -94,7 +94,7 @@ mod tests {
         let ids = TraceIds::default();
         let provider = SdkLoggerProvider::builder().with_simple_exporter(ids.clone()).build();
         let subscriber = tracing_subscriber::registry().with(LogExport::new(&provider));
-        let sampled = Span::from_traceparent(&format!("00-{:032x}-{:016x}-01", 7, 7));
+        let sampled = Span::from_text(&format!("00-{:032x}-{:016x}-01", 7, 7));
         tracing::subscriber::with_default(subscriber, || {
             info!(target: PRIVATE_TARGET, "a secret");
             info!(target: "h2::codec", "a frame");

@@ -273,7 +273,7 @@ mod tests {
     async fn line_has_the_ids_of_its_span() {
         let logs = Logs::default();
         let mut subscription = logs.watch(LogLevel::Info);
-        let span = Span::from_traceparent(&format!("00-{}-{}-01", "01".repeat(16), "01".repeat(8)));
+        let span = Span::from_text(&format!("00-{}-{}-01", "01".repeat(16), "01".repeat(8)));
         span.scope(async { write(&logs, || info!("inside")) }).await;
         let ids = format!(r#"{{"span_id":"{}","trace_id":"{}"}}"#, "01".repeat(8), "01".repeat(16));
         assert_eq!(line(&mut subscription).await.fields, ids);

@@ -43,8 +43,11 @@ impl SentRequest {
     /// Returns the text that adds the context to a line, for [`split_context`] to read. It is empty
     /// unless the trace is sampled and the server `accepts_context`.
     pub fn line_suffix(&self, accepts_context: bool) -> String {
-        let traceparent = self.span.traceparent().filter(|_| accepts_context);
-        traceparent.map(|context| format!("{CONTEXT_PREFIX}{context}")).unwrap_or_default()
+        if !accepts_context || !self.span.is_sampled() {
+            return String::new();
+        }
+        let context = self.span.without_baggage().to_text();
+        context.map(|context| format!("{CONTEXT_PREFIX}{context}")).unwrap_or_default()
     }
 
     /// Ends the request with the status `OK`.
@@ -88,7 +91,7 @@ impl Drop for SentRequest {
 /// Splits a line into the request and the caller's span. A line without a valid context is returned
 /// unchanged, with an empty span.
 pub fn split_context(line: &str) -> (&str, Span) {
-    let split = line.find(' ').and_then(|_| line.rsplit_once(CONTEXT_PREFIX));
-    let parsed = split.map(|(request, context)| (request, Span::from_traceparent(context.trim())));
+    let split = line.find(' ').and_then(|_| line.split_once(CONTEXT_PREFIX));
+    let parsed = split.map(|(request, context)| (request, Span::from_text(context.trim())));
     parsed.filter(|(_, parent)| !parent.is_none()).unwrap_or((line, Span::default()))
 }

@@ -296,7 +296,7 @@ fn problem(name: &str, value: &str) -> Option<String> {
         (None, "METRICS_EXPORTER") => one_of(&["otlp", "prometheus", "none"]),
         (None, "PROPAGATORS") => require(
             value.split(',').any(|name| name.trim() == "tracecontext"),
-            "has no effect, because Ensemble propagates only W3C trace context",
+            "has no effect, because Ensemble always propagates W3C trace context and baggage",
         ),
         (None, "TRACES_SAMPLER") => require(SAMPLERS.contains(&value), &unsupported(&SAMPLERS)),
         (None, "TRACES_SAMPLER_ARG") => require(
