@@ -61,7 +61,7 @@ async fn failed_call_records_its_error_and_health_checks_create_no_spans() {
 }
 
 #[tokio::test]
-async fn missing_collector_is_logged_once() {
+async fn missing_collector_is_logged_once_and_gets_its_spans_later() {
     let address = free_address();
     let collector = free_address();
     let variables = [
@@ -78,6 +78,8 @@ async fn missing_collector_is_logged_once() {
         client.get_metrics(pb::GetMetricsRequest {}).await.unwrap();
     };
     let count_in_log = |process: &Process, text: &str| process.log().matches(text).count();
+    let (span, trace, _) = caller(1);
+    span.scope(send()).await;
     until(&worker, async || {
         send().await;
         (count_in_log(&worker, "cannot export") >= 1).then_some(())
@@ -87,7 +89,7 @@ async fn missing_collector_is_logged_once() {
     until(&worker, async || {
         send().await;
         let is_back = count_in_log(&worker, "exporting traces again") == 1;
-        (is_back && !late_collector.spans().is_empty()).then_some(())
+        (is_back && late_collector.trace(&trace).len() == 1).then_some(())
     })
     .await;
     let log = worker.log();

@@ -3,7 +3,7 @@
 //! destination never delays a request.
 //!
 //! - `connection.rs`: gRPC and HTTP connections to the collector, with or without TLS.
-//! - `outage.rs`: the backoff and the single warning while a destination is down.
+//! - `outage.rs`: the retries and the single warning while a destination is down.
 //! - `own_spans.rs`: how the console receives its own spans.
 //! - `settings.rs`: the standard `OTEL_*` variables.
 
@@ -32,7 +32,7 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
 use self::connection::HttpClient;
-use self::outage::{BackoffExporter, Warnings};
+use self::outage::{BackoffExporter, Outages};
 use self::own_spans::{OwnSpans, Store};
 use self::settings::{Batching, Signal, number_or};
 use super::log_export::Timestamps;
@@ -55,7 +55,7 @@ pub(super) struct Providers {
     /// `None` if logs have no destination.
     pub(super) logs: Option<SdkLoggerProvider>,
     own_spans: Store,
-    warnings: Arc<Warnings>,
+    outages: Arc<Outages>,
 }
 
 impl fmt::Debug for Providers {
@@ -74,7 +74,7 @@ impl Providers {
         mut metrics: MeterProviderBuilder,
     ) -> anyhow::Result<Self> {
         let resource = super::resource::describe(role, common, environment);
-        let exporters = Exporters { environment, warnings: Arc::default() };
+        let exporters = Exporters { environment, outages: Arc::default() };
         let own_spans = Store::default();
         let traces = exporters.tracer_provider(role, common, connector, &own_spans, &resource)?;
         let exporter = exporters.to_collector(Signal::Metrics, |link| match link {
@@ -103,7 +103,7 @@ impl Providers {
             provider.with_log_processor(processor.build()).with_resource(resource.clone()).build()
         });
         let metrics = metrics.with_resource(resource).build();
-        Ok(Self { traces, metrics, pushes_metrics, logs, own_spans, warnings: exporters.warnings })
+        Ok(Self { traces, metrics, pushes_metrics, logs, own_spans, outages: exporters.outages })
     }
 
     pub(super) fn store_own_spans(&self, store: Box<dyn Fn(ResourceSpans) + Send + Sync>) {
@@ -113,7 +113,7 @@ impl Providers {
 
     /// Exports what is still queued. Whatever takes longer than [`FLUSH_TIMEOUT`] is lost.
     pub(super) async fn flush(&self) {
-        self.warnings.mute();
+        self.outages.stop();
         // Each shutdown blocks until its export has ended, and the export needs this runtime.
         let mut shutdowns = JoinSet::new();
         if let Some(traces) = self.traces.clone() {
@@ -131,7 +131,7 @@ impl Providers {
 /// Creates the exporters of one process.
 struct Exporters<'a> {
     environment: &'a Environment,
-    warnings: Arc<Warnings>,
+    outages: Arc<Outages>,
 }
 
 impl Exporters<'_> {
@@ -185,8 +185,8 @@ impl Exporters<'_> {
         let channel = channel.into_inner();
         let grpc = GrpcLink { channel, headers: HeaderMap::new(), timeout: CONSOLE_TIMEOUT };
         let exporter = grpc.apply(SpanExporter::builder().with_tonic()).build()?;
-        let warnings = self.warnings.clone();
-        Ok(BackoffExporter::new(exporter, Signal::Traces, url.to_owned(), None, warnings))
+        let outages = self.outages.clone();
+        Ok(BackoffExporter::new(exporter, Signal::Traces, url.to_owned(), None, outages))
     }
 
     /// Returns the exporter that `build` creates, or `None` if the signal has no collector.
@@ -211,13 +211,13 @@ impl Exporters<'_> {
         // The path differs between signals, and may contain a secret.
         let origin = url.scheme().zip(url.authority());
         let origin = origin.map(|(scheme, address)| format!("{scheme}://{address}"));
-        let warnings = self.warnings.clone();
+        let outages = self.outages.clone();
         Ok(Some(BackoffExporter::new(
             exporter,
             signal,
             origin.unwrap_or_default(),
             client,
-            warnings,
+            outages,
         )))
     }
 }
@@ -268,7 +268,8 @@ impl HttpLink {
     }
 }
 
-/// More retries would delay the exit of a process whose collector is down.
+/// The exporter's own retry waits for as long as an overloaded collector asks. `outage.rs` makes
+/// the further attempts, because a shutdown can't interrupt these.
 fn retry_once() -> RetryPolicy {
     RetryPolicy::recommended().with_max_retries(1)
 }

@@ -130,7 +130,7 @@ pub(super) struct HttpClient {
     /// Exporters run on threads of the SDK, which cannot do asynchronous I/O.
     runtime: Handle,
     idle: Arc<Mutex<Option<SendRequest<Full<Bytes>>>>>,
-    /// Why the last request got no response. The exporter says only `network error`.
+    /// See [`Self::temporary_failure`]. The exporter says only `network error`.
     failure: Arc<Mutex<Option<String>>>,
 }
 
@@ -140,8 +140,8 @@ impl HttpClient {
         Self { dialer, runtime: Handle::current(), idle: Arc::default(), failure: Arc::default() }
     }
 
-    /// Returns why the last request got no response, if it got none.
-    pub(super) fn failure(&self) -> Option<String> {
+    /// Returns why the last request failed, if OTLP allows a retry.
+    pub(super) fn temporary_failure(&self) -> Option<String> {
         self.failure.lock().expect("not poisoned").clone()
     }
 
@@ -185,7 +185,10 @@ impl opentelemetry_http::HttpClient for HttpClient {
             result.with_context(|| format!("the collector did not respond within {timeout:?}"))?
         });
         let result = result.await?;
-        let failure = result.as_ref().err().map(|error| format!("{error:#}"));
+        let failure = match result.as_ref().map(Response::status) {
+            Ok(status) => matches!(status.as_u16(), 429 | 502..=504).then(|| status.to_string()),
+            Err(error) => Some(format!("{error:#}")),
+        };
         *self.failure.lock().expect("not poisoned") = failure;
         Ok(result?)
     }

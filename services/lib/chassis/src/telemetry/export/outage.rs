@@ -1,9 +1,10 @@
-//! What happens while a destination is unavailable: data for that destination is dropped, export
-//! attempts back off exponentially, and a single warning covers traces, metrics and logs.
+//! Keeps telemetry while its destination is unavailable, as during a collector's restart.
+//!
+//! An exporter retries its batch, and newer data waits in the SDK's bounded queue meanwhile. Data
+//! that the destination rejects is dropped. A single warning covers traces, metrics and logs.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use opentelemetry_sdk::Resource;
@@ -20,36 +21,56 @@ use super::connection::HttpClient;
 use super::settings::Signal;
 use crate::client::Backoff;
 
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+/// The delay stays short, because the queue may be full, and then new traces lose spans until the
+/// next attempt.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+/// How long one batch is retried.
+const RETRY_LIMIT: Duration = Duration::from_secs(300);
+/// The gRPC failures that are worth retrying. The exporter reports them only as text.
+const TEMPORARY_ERRORS: [&str; 5] =
+    ["Unavailable", "Cancelled", "DeadlineExceeded", "Aborted", "transport error"];
 
-/// The warnings of all exporters of a process.
+/// What all exporters of a process share.
 #[derive(Debug, Default)]
-pub(super) struct Warnings {
+pub(super) struct Outages {
     /// The destinations that have accepted nothing since their last warning.
     warned: Mutex<BTreeSet<String>>,
-    is_muted: AtomicBool,
+    is_stopping: Mutex<bool>,
+    stopped: Condvar,
 }
 
-impl Warnings {
-    /// Ends all warnings, so that the last line of the log says why the process has stopped.
-    pub(super) fn mute(&self) {
-        self.is_muted.store(true, Ordering::Relaxed);
+impl Outages {
+    /// Ends the retries, which would delay the exit, and the warnings, so that the last line of the
+    /// log says why the process has stopped.
+    pub(super) fn stop(&self) {
+        *self.is_stopping.lock().expect("not poisoned") = true;
+        self.stopped.notify_all();
+    }
+
+    fn is_stopping(&self) -> bool {
+        *self.is_stopping.lock().expect("not poisoned")
+    }
+
+    /// Blocks the thread, which the SDK has started for one exporter.
+    fn wait_unless_stopping(&self, delay: Duration) {
+        let is_stopping = self.is_stopping.lock().expect("not poisoned");
+        drop(self.stopped.wait_timeout_while(is_stopping, delay, |is_stopping| !*is_stopping));
     }
 
     /// Records a failure. Returns whether it deserves a warning.
     fn add(&self, url: &str) -> bool {
         let is_new = self.warned.lock().expect("not poisoned").insert(url.to_owned());
-        is_new && !self.is_muted.load(Ordering::Relaxed)
+        is_new && !self.is_stopping()
     }
 
     /// Records a success. Returns whether there was a warning before it.
     fn clear(&self, url: &str) -> bool {
         let had_warning = self.warned.lock().expect("not poisoned").remove(url);
-        had_warning && !self.is_muted.load(Ordering::Relaxed)
+        had_warning && !self.is_stopping()
     }
 }
 
-/// An exporter that backs off while its destination is unavailable.
+/// An exporter that retries with backoff while its destination is unavailable.
 #[derive(Debug)]
 pub(super) struct BackoffExporter<E> {
     exporter: E,
@@ -57,16 +78,10 @@ pub(super) struct BackoffExporter<E> {
     /// The scheme, host and port of the destination.
     url: String,
     http_client: Option<HttpClient>,
-    warnings: Arc<Warnings>,
-    /// Each signal has its own, because a backend such as Jaeger accepts only one of them.
-    outage: Mutex<Option<Outage>>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Outage {
-    since: Instant,
-    backoff: Backoff,
-    until: Instant,
+    outages: Arc<Outages>,
+    /// When the exports began to fail. Each signal has its own time, because a backend such as
+    /// Jaeger accepts only one of them.
+    failing_since: Mutex<Option<Instant>>,
 }
 
 impl<E> BackoffExporter<E> {
@@ -75,62 +90,61 @@ impl<E> BackoffExporter<E> {
         signal: Signal,
         url: String,
         http_client: Option<HttpClient>,
-        warnings: Arc<Warnings>,
+        outages: Arc<Outages>,
     ) -> Self {
-        Self { exporter, signal, url, http_client, warnings, outage: Mutex::default() }
+        Self { exporter, signal, url, http_client, outages, failing_since: Mutex::default() }
     }
 
-    /// Exports data unless the backoff is active. Always returns `Ok` because it logs errors
-    /// itself.
-    async fn attempt(
+    /// Exports a batch, and retries it while the destination is unavailable. Always returns `Ok`,
+    /// because it logs errors itself.
+    async fn retry<F: Future<Output = OTelSdkResult>>(
         &self,
-        now: Instant,
-        export: impl Future<Output = OTelSdkResult>,
+        export: impl Fn() -> F,
     ) -> OTelSdkResult {
-        let outage = *self.outage.lock().expect("not poisoned");
-        if outage.is_some_and(|outage| now < outage.until) {
-            return Ok(());
+        let deadline = Instant::now() + RETRY_LIMIT;
+        let mut backoff = BACKOFF;
+        loop {
+            // An attempt that began before the shutdown is not yet the last one.
+            let is_last = self.outages.is_stopping() || deadline <= Instant::now();
+            let Err(error) = export().await else { break };
+            let is_temporary = self.on_failure(error.to_string());
+            if is_last || !is_temporary {
+                return Ok(());
+            }
+            self.outages.wait_unless_stopping(backoff.next_delay());
         }
-        let signal = self.signal.name();
-        let url = &self.url;
-        let new_outage = match export.await {
-            Ok(()) => {
-                if self.warnings.clear(url)
-                    && let Some(Outage { since, .. }) = outage
-                {
-                    let lost_for = now.saturating_duration_since(since);
-                    info!(%url, ?lost_for, "exporting {signal} again");
-                }
-                None
-            }
-            Err(error) => {
-                if outage.is_none() && self.warnings.add(url) {
-                    let failure = self.http_client.as_ref().and_then(HttpClient::failure);
-                    let error = failure.unwrap_or_else(|| error.to_string());
-                    warn!(
-                        %url, %error,
-                        "cannot export {signal}; data is dropped until the collector accepts it"
-                    );
-                }
-                Some(Outage::after(outage, now))
-            }
-        };
-        *self.outage.lock().expect("not poisoned") = new_outage;
+        let failing_since = self.failing_since.lock().expect("not poisoned").take();
+        if self.outages.clear(&self.url)
+            && let Some(outage) = failing_since.map(|since| since.elapsed())
+        {
+            info!(url = %self.url, ?outage, "exporting {} again", self.signal.name());
+        }
         Ok(())
     }
-}
 
-impl Outage {
-    fn after(before: Option<Self>, now: Instant) -> Self {
-        let mut backoff = before.map_or(BACKOFF, |before| before.backoff);
-        let until = now + backoff.next_delay();
-        Self { since: before.map_or(now, |before| before.since), backoff, until }
+    /// Logs the first failure of an outage. Returns whether a retry may succeed.
+    fn on_failure(&self, error: String) -> bool {
+        let temporary = match &self.http_client {
+            Some(client) => client.temporary_failure(),
+            None => TEMPORARY_ERRORS.iter().any(|text| error.contains(text)).then(|| error.clone()),
+        };
+        let mut failing_since = self.failing_since.lock().expect("not poisoned");
+        if failing_since.is_none() && self.outages.add(&self.url) {
+            let signal = self.signal.name();
+            let url = &self.url;
+            match &temporary {
+                Some(error) => warn!(%url, %error, "cannot export {signal}; retrying"),
+                None => warn!(%url, %error, "cannot export {signal}; dropping what is rejected"),
+            }
+        }
+        failing_since.get_or_insert_with(Instant::now);
+        temporary.is_some()
     }
 }
 
 impl<E: SpanExporter> SpanExporter for BackoffExporter<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        self.attempt(Instant::now(), self.exporter.export(batch)).await
+        self.retry(|| self.exporter.export(batch.clone())).await
     }
 
     fn set_resource(&mut self, resource: &Resource) {
@@ -140,7 +154,8 @@ impl<E: SpanExporter> SpanExporter for BackoffExporter<E> {
 
 impl<E: LogExporter> LogExporter for BackoffExporter<E> {
     async fn export(&self, batch: LogBatch<'_>) -> OTelSdkResult {
-        self.attempt(Instant::now(), self.exporter.export(batch)).await
+        let records: Vec<_> = batch.iter().collect();
+        self.retry(|| self.exporter.export(LogBatch::new(&records))).await
     }
 
     fn set_resource(&mut self, resource: &Resource) {
@@ -150,7 +165,7 @@ impl<E: LogExporter> LogExporter for BackoffExporter<E> {
 
 impl<E: PushMetricExporter> PushMetricExporter for BackoffExporter<E> {
     async fn export(&self, metrics: &ResourceMetrics) -> OTelSdkResult {
-        self.attempt(Instant::now(), self.exporter.export(metrics)).await
+        self.retry(|| self.exporter.export(metrics)).await
     }
 
     fn force_flush(&self) -> OTelSdkResult {
@@ -163,46 +178,5 @@ impl<E: PushMetricExporter> PushMetricExporter for BackoffExporter<E> {
 
     fn temporality(&self) -> Temporality {
         self.exporter.temporality()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::atomic::AtomicU64;
-
-    use opentelemetry_sdk::error::OTelSdkError;
-
-    use super::*;
-
-    /// Returns the number of attempts when there is something to export each second.
-    async fn attempts(
-        exporter: &BackoffExporter<()>,
-        from: Instant,
-        seconds: u64,
-        is_available: bool,
-    ) -> u64 {
-        let attempts = AtomicU64::new(0);
-        for second in 0..seconds {
-            let export = async {
-                attempts.fetch_add(1, Ordering::Relaxed);
-                let down = || OTelSdkError::InternalFailure("the collector is down".to_owned());
-                is_available.then_some(()).ok_or_else(down)
-            };
-            assert!(exporter.attempt(from + Duration::from_secs(second), export).await.is_ok());
-        }
-        attempts.into_inner()
-    }
-
-    #[tokio::test]
-    async fn export_backs_off_while_the_collector_is_down() {
-        let url = "http://127.0.0.1:1".to_owned();
-        let exporter = BackoffExporter::new((), Signal::Traces, url, None, Arc::default());
-        let started = Instant::now();
-        // Without jitter: after 0, 1, 3, 7, 15 and 31 seconds, then every 30 seconds.
-        let failed = attempts(&exporter, started, 100, false).await;
-        assert!((8..=11).contains(&failed), "{failed}");
-        // The next attempt is due within 30 seconds, and its success ends the backoff.
-        let exported = attempts(&exporter, started + Duration::from_secs(100), 100, true).await;
-        assert!((70..=100).contains(&exported), "{exported}");
     }
 }
