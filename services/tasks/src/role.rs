@@ -194,7 +194,7 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let (master, writer) = Master::new(database, config, chassis.events.clone(), schedule_traces);
     let mut background = JoinSet::new();
     let metrics = Metrics::new(master.clone());
-    chassis.telemetry.registry().register(Box::new(metrics.clone()))?;
+    metrics.export(&chassis.telemetry.meter());
     background.spawn(writer.run());
     background.spawn(metrics.monitor());
     if let Some(notifier) = notifier {

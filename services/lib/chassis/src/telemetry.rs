@@ -11,6 +11,7 @@
 //! - `log_limit.rs`: the rate limit for frequent log lines.
 //! - `log_output.rs`: installs the `tracing` subscriber, and writes the log to standard output.
 //! - `log_stream.rs`: streams the log to observers.
+//! - `observed.rs`: metrics that are read on demand, such as those of the process.
 //! - `requests.rs`: the span and the duration of each request that a process serves.
 //! - `resource.rs`: the attributes that identify this process to a backend.
 //! - `sampling.rs`: chooses the requests that start a trace.
@@ -28,6 +29,7 @@ mod log_fields;
 pub mod log_limit;
 pub(crate) mod log_output;
 pub(crate) mod log_stream;
+mod observed;
 mod requests;
 mod resource;
 pub(crate) mod sampling;
@@ -45,13 +47,14 @@ use opentelemetry::metrics::{Counter, Meter, MeterProvider as _};
 pub use opentelemetry::trace::SpanKind;
 use opentelemetry::trace::{SpanBuilder, TracerProvider as _};
 use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
-use opentelemetry_sdk::metrics::SdkMeterProvider;
+use opentelemetry_sdk::metrics::{Instrument, InstrumentKind, SdkMeterProvider, Stream};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use self::export::Providers;
 pub use self::export::settings::warnings;
 pub use self::http_requests::record_http_requests;
+pub use self::observed::observe;
 pub use self::requests::{Requests, ServedRequest};
 pub use self::sampling::RequestRate;
 use self::sampling::{Caller, Sampler};
@@ -67,6 +70,14 @@ use crate::client::channel::{Connector, needs_tls};
 pub fn lost_messages(meter: &Meter) -> Counter<u64> {
     let description = "Messages that were dropped because the link's queue was full.";
     meter.u64_counter(names::LINK_LOST).with_description(description).build()
+}
+
+/// The SDK merges an instrument's series beyond 2,000. An observed metric may need more, because it
+/// can have a series for each object that users create.
+fn raise_series_limit(instrument: &Instrument) -> Option<Stream> {
+    let observed = [InstrumentKind::ObservableCounter, InstrumentKind::ObservableGauge];
+    let stream = observed.contains(&instrument.kind()).then(Stream::builder)?;
+    stream.with_cardinality_limit(1_000_000).build().ok()
 }
 
 /// The metrics and traces of this process.
@@ -88,13 +99,14 @@ impl Telemetry {
         connector: &Connector,
     ) -> anyhow::Result<Self> {
         let registry = prometheus::Registry::new();
-        crate::base::platform::register_process_metrics(&registry);
         let exporter = opentelemetry_prometheus::exporter()
             .with_registry(registry.clone())
             .build()
             .context("starting the Prometheus exporter")?;
-        let metrics = SdkMeterProvider::builder().with_reader(exporter);
+        let metrics =
+            SdkMeterProvider::builder().with_reader(exporter).with_view(raise_series_limit);
         let providers = Providers::start(role, common, environment, connector, metrics)?;
+        observed::observe_process(&providers.metrics.meter("ensemble"));
         if let Some(provider) = &providers.traces {
             // A process starts its telemetry only once.
             let _ = span::TRACER.set(BoxedTracer::new(Box::new(provider.tracer("ensemble"))));
@@ -111,12 +123,6 @@ impl Telemetry {
     /// Returns the meter that creates a role's instruments.
     pub fn meter(&self) -> Meter {
         self.providers.metrics.meter("ensemble")
-    }
-
-    /// Returns the registry behind `/metrics`, for metrics with more series than the 2,000 that an
-    /// instrument of the meter may have. They are not pushed to a collector.
-    pub fn registry(&self) -> &prometheus::Registry {
-        &self.registry
     }
 
     /// Exports the numbers of a view, such as `ensemble_view{field="requests"}`.

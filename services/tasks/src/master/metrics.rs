@@ -1,12 +1,12 @@
 //! Metrics for the queue and for each schedule. `alerts.yaml` has alerting rules for them.
 
 use std::convert::Infallible;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::MetricFamily;
-use prometheus::{CounterVec, GaugeVec, Opts};
+use chassis::telemetry::observe;
+use opentelemetry::KeyValue;
+use opentelemetry::metrics::Meter;
 use tokio::time::{Instant, sleep};
 
 use super::{DEADLINE, Master};
@@ -32,13 +32,6 @@ const QUEUE: [Metric<Counts>; 5] = [
     ("running", "Running tasks.", |counts| counts.running as f64),
     ("notifications_pending", "Notifications to deliver.", |counts| counts.notifications as f64),
 ];
-
-/// The other metrics freeze when the database stops responding, but this one keeps updating.
-const SCHEDULER: Metric<Duration> = (
-    "scheduler_age_seconds",
-    "How long ago this master last ran its scheduler.",
-    Duration::as_secs_f64,
-);
 
 const SCHEDULE: [Metric<ScheduleStatistics>; 6] = [
     (
@@ -66,48 +59,34 @@ pub(crate) struct Metrics {
     last_read: Arc<Mutex<(Counts, Vec<ScheduleStatistics>)>>,
 }
 
-/// Builds one metric with these labels, with a series for each item and its label values.
-fn family<'a, T: 'a>(
-    (name, help, value): Metric<T>,
-    labels: &[&str],
-    series: impl Iterator<Item = (&'a T, Vec<&'a str>)>,
-) -> Vec<MetricFamily> {
-    let options = Opts::new(name, help).namespace("ensemble_tasks");
-    if name.ends_with("_total") {
-        let counter = CounterVec::new(options, labels).expect("the names are valid");
-        series.for_each(|(item, labels)| counter.with_label_values(&labels).inc_by(value(item)));
-        return counter.collect();
-    }
-    let gauge = GaugeVec::new(options, labels).expect("the names are valid");
-    series.for_each(|(item, labels)| gauge.with_label_values(&labels).set(value(item)));
-    gauge.collect()
-}
-
-impl Collector for Metrics {
-    fn desc(&self) -> Vec<&Desc> {
-        // The registry identifies collectors by their descriptions, and another one has none.
-        static NAME: LazyLock<Desc> = LazyLock::new(|| {
-            let name = "ensemble_tasks".to_owned();
-            let help = "The job runner.".to_owned();
-            Desc::new(name, help, Vec::new(), Default::default()).expect("the name is valid")
-        });
-        vec![&NAME]
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let (counts, schedules) = &*self.last_read.lock().expect("no holder panics");
-        let queue = QUEUE.map(|metric| family(metric, &[], [(counts, Vec::new())].into_iter()));
-        let series = || schedules.iter().map(|stats| (stats, vec![&*stats.name]));
-        let schedules = SCHEDULE.map(|metric| family(metric, &["schedule"], series()));
-        let age = self.master.0.health.scheduler_age();
-        let scheduler = family(SCHEDULER, &[], [(&age, Vec::new())].into_iter());
-        queue.into_iter().chain(schedules).chain([scheduler]).flatten().collect()
-    }
-}
-
 impl Metrics {
     pub(crate) fn new(master: Master) -> Self {
         Self { master, last_read: Arc::default() }
+    }
+
+    pub(crate) fn export(&self, meter: &Meter) {
+        for (name, description, value) in QUEUE {
+            let last_read = self.last_read.clone();
+            observe(meter, &format!("ensemble.tasks.{name}"), description, move |metric| {
+                let (counts, _) = &*last_read.lock().expect("no holder panics");
+                metric.observe(value(counts), &[]);
+            });
+        }
+        for (name, description, value) in SCHEDULE {
+            let last_read = self.last_read.clone();
+            observe(meter, &format!("ensemble.tasks.{name}"), description, move |metric| {
+                let (_, schedules) = &*last_read.lock().expect("no holder panics");
+                for stats in schedules {
+                    metric.observe(value(stats), &[KeyValue::new("schedule", stats.name.clone())]);
+                }
+            });
+        }
+        // The other metrics freeze when the database stops responding, but this one keeps updating.
+        let master = self.master.clone();
+        let description = "How long ago this master last ran its scheduler.";
+        observe(meter, "ensemble.tasks.scheduler_age_seconds", description, move |metric| {
+            metric.observe(master.0.health.scheduler_age().as_secs_f64(), &[]);
+        });
     }
 
     /// Keeps the metrics, the counts in the view and the readiness current, until the future is

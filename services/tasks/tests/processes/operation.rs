@@ -88,9 +88,13 @@ async fn failure_and_recovery_of_a_schedule_reach_a_command_the_log_and_the_metr
         wait::until(master, read).await;
     }
     assert_eq!(master.log().matches("a task has ended").count(), 2);
-    let expected = r#"ensemble_tasks_schedule_failures_total{schedule="backup"} 1"#;
+    let expected =
+        r#"ensemble_tasks_schedule_failures_total{schedule="backup",otel_scope_name="ensemble"} 1"#;
     let metrics = || http::request(&cluster.addresses[0], "GET", "/metrics", None).unwrap().1;
     wait::until(master, async || metrics().contains(expected).then_some(())).await;
+    // A series that outlived its schedule would keep an alert firing.
+    shell.succeed("schedule remove backup").await;
+    wait::until(master, async || (!metrics().contains("backup")).then_some(())).await;
 }
 
 #[tokio::test]

@@ -62,12 +62,10 @@ pub(crate) const CAN_REUSE_ADDRESS: bool = cfg!(unix);
 /// Windows let `127.0.0.1:8080` be bound beside `*:8080`.
 pub(crate) const BIND_DETECTS_OVERLAP: bool = cfg!(target_os = "linux");
 
-/// Adds the metrics `process_*` to a new registry. Only Linux has them, because they come from
-/// `/proc`.
-#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "nothing is added"))]
-pub(crate) fn register_process_metrics(registry: &prometheus::Registry) {
+/// Returns the source of the `process_*` metrics. Only Linux has one, because it reads `/proc`.
+pub(crate) fn process_collector() -> Option<std::sync::Arc<dyn prometheus::core::Collector>> {
     #[cfg(target_os = "linux")]
-    registry
-        .register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))
-        .expect("a new registry has none of these names");
+    return Some(std::sync::Arc::new(prometheus::process_collector::ProcessCollector::for_self()));
+    #[cfg(not(target_os = "linux"))]
+    None
 }
