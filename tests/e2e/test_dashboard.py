@@ -82,7 +82,8 @@ def test_every_query_of_the_dashboard_returns_data(prometheus, tmp_path):
     def request_and_query() -> bool:
         assert ensemble("raft put city Kazan") == 0
         assert ensemble("tasks list") == 0
-        assert ensemble("tasks cancel 999") != 0
+        # The master lacks this method, and UNIMPLEMENTED counts as an error of the server.
+        assert ensemble("text --endpoints 127.0.0.1:50061 reverse abc") != 0
         shown = dashboard(prometheus)
         assert_shows_five_raft_nodes(shown)
         requests, errors = shown["Requests per role"], shown["Errors per role"]

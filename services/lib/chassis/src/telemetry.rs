@@ -53,6 +53,7 @@ use tokio::time::Instant;
 
 use self::export::Providers;
 pub use self::export::settings::warnings;
+pub(crate) use self::http_requests::OverTls;
 pub use self::http_requests::record_http_requests;
 pub use self::observed::observe;
 pub use self::requests::{Requests, ServedRequest};

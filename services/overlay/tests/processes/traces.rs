@@ -41,17 +41,17 @@ async fn each_request_is_one_trace_of_all_processes_even_if_it_is_queued() {
 }
 
 #[tokio::test]
-async fn failed_call_records_its_error_and_health_checks_create_no_spans() {
+async fn invalid_call_records_its_status_and_health_checks_create_no_spans() {
     let collector = Collector::start();
     let cluster = Overlay::start(&[(TRACES, &collector.url())]).await;
     let mut client = OverlayServiceClient::new(cluster.channel('A').await);
     let (span, trace, root) = caller(8);
     let invalid = pb::ForwardRequest { operation: 99, ..<_>::default() };
-    let status = span.scope(client.forward(invalid)).await.expect_err("no such operation");
+    span.scope(client.forward(invalid)).await.expect_err("no such operation");
     let enough = |spans: &[_]| (!spans.is_empty()).then_some(());
     let (_, spans) = collector.until(&trace, enough).await;
     let [failed] = children_named(&spans, &root, FORWARD)[..] else { panic!("{spans:#?}") };
-    assert_eq!(failed.error.as_deref(), Some(status.message()));
+    assert_eq!(failed.error, None, "the server is not at fault");
     assert_eq!(failed.attributes["rpc.response.status_code"], "INVALID_ARGUMENT");
     // A request without a trace starts one. The cluster sent such requests at the start.
     let spans = collector.spans();

@@ -94,14 +94,17 @@ impl Service {
         let address = hint.and_then(|leader| self.address(leader));
         let id = hint.map(|leader| ("leader_id", leader.0.to_string()));
         let metadata = id.into_iter().chain(address.clone().map(|value| ("leader_address", value)));
-        let message = match (route, address) {
+        let (code, message) = match (route, address) {
             (Route::Forward, _) => return no_leader(metadata),
-            (Route::Redirect, Some(address)) => {
-                format!("this node is not the leader; the leader is at {address}")
+            (Route::Redirect, Some(address)) => (
+                Code::FailedPrecondition,
+                format!("this node is not the leader; the leader is at {address}"),
+            ),
+            (Route::Redirect, None) => {
+                (Code::Unavailable, "there is no leader at the moment".to_owned())
             }
-            (Route::Redirect, None) => "there is no leader at the moment".to_owned(),
         };
-        status_with_reason(Code::FailedPrecondition, "NOT_LEADER", message, metadata)
+        status_with_reason(code, "NOT_LEADER", message, metadata)
     }
 
     pub(super) fn address(&self, node: NodeId) -> Option<String> {

@@ -144,15 +144,16 @@ async fn rest_requests_continue_a_trace_and_are_counted_by_route() {
     send(&cluster, "POST /tasks", &headers, r#"{"cmd":"true"}"#).await;
     let root = child(&collector, TRACE, CALLER, "POST /tasks").await;
     assert_eq!(root.kind, SpanKind::Server);
+    let names = ["http.request.method", "http.route", "url.scheme"];
+    assert_eq!(names.map(|name| &root.attributes[name]), ["POST", "/tasks", "http"]);
     attempt(&collector, &root, 1).await;
 
     send(&cluster, "GET /tasks/99", "", "").await;
     let (_, metrics) = http::request(&cluster.addresses[0], "GET", "/metrics", None).unwrap();
     let counts = || metrics.lines().filter(|line| line.contains("call_duration_seconds_count"));
-    for (route, error) in [("POST /tasks", None), ("GET /tasks/{id}", Some("NOT_FOUND"))] {
+    for (route, status) in [("POST /tasks", "OK"), ("GET /tasks/{id}", "NOT_FOUND")] {
         let line = counts().find(|line| line.contains(route)).expect(&metrics);
-        let error_type = line.split("error_type=\"").nth(1).and_then(|rest| rest.split('"').next());
-        assert_eq!(error_type, error, "{line}");
+        assert!(line.contains(status) && !line.contains("error_type"), "{line}");
     }
 }
 

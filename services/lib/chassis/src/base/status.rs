@@ -112,6 +112,13 @@ impl Outcome {
     }
 }
 
+/// Whether OpenTelemetry's conventions for gRPC count this code as an error of the server. The
+/// other codes are errors only in the client's span, because the client has caused them.
+pub(crate) fn is_server_error(code: Code) -> bool {
+    use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
+    matches!(code, DataLoss | DeadlineExceeded | Internal | Unavailable | Unimplemented | Unknown)
+}
+
 /// Returns the name of a code in the gRPC specification.
 pub(crate) fn code_name(code: Code) -> &'static str {
     match code {

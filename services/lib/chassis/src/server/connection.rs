@@ -33,6 +33,7 @@ use crate::server::overload::PortKind;
 use crate::server::rights::{Rights, common_name, denial};
 use crate::server::routes::{ResponseFuture, Routes};
 use crate::server::services::OtherUser;
+use crate::telemetry::OverTls;
 use crate::telemetry::sampling::RequestRate;
 
 /// A connection is closed if its TLS handshake or first request takes longer.
@@ -140,12 +141,16 @@ impl Port {
             let has_request = has_request.clone();
             let closing = closing.clone();
             let health = self.health;
+            let uses_tls = self.tls.is_some();
             let rights = self.rights.zip(client.name);
             let rate = RequestRate::default();
             let slots = Arc::new(Semaphore::new(STREAM_LIMIT as usize));
             move |mut request: Request<Incoming>| {
                 if client.is_other_user {
                     request.extensions_mut().insert(OtherUser);
+                }
+                if uses_tls {
+                    request.extensions_mut().insert(OverTls);
                 }
                 has_request.store(true, Ordering::Relaxed);
                 let call = calls.begin(&request, &rate, active);

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::base::status::{Outcome, code_name};
+use crate::base::status::{Outcome, code_name, is_server_error};
 use crate::server::body_limits::{BufferPool, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
 use crate::server::gzip::{self, DecompressedBody};
@@ -281,6 +281,7 @@ impl Call {
     fn record_status(&mut self, headers: &HeaderMap) -> bool {
         let Some(Outcome { code, failure }) = Outcome::from_headers(headers) else { return false };
         self.count_end(if failure.is_some() { code } else { Code::Ok });
+        let failure = failure.filter(|_| is_server_error(code));
         self.request.end(code_name(code), failure.as_ref().map(|reason| reason as _));
         true
     }

@@ -7,11 +7,18 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::Response;
+use opentelemetry_semantic_conventions::attribute::{
+    ERROR_TYPE, HTTP_REQUEST_METHOD, HTTP_RESPONSE_STATUS_CODE, HTTP_ROUTE, URL_PATH, URL_SCHEME,
+};
 
 use super::{RequestRate, Requests, Span, Telemetry};
 
 /// The methods that get their own label. Clients can invent others, which share one.
 const METHODS: [&str; 5] = ["GET", "HEAD", "POST", "PUT", "DELETE"];
+
+/// An extension that marks a request as having arrived over TLS.
+#[derive(Clone, Copy)]
+pub(crate) struct OverTls;
 
 /// The state of [`record`].
 #[derive(Clone)]
@@ -39,13 +46,27 @@ async fn record(
     next: Next,
 ) -> Response {
     let method = METHODS.into_iter().find(|method| request.method() == *method);
-    let name = format!("{} {}", method.unwrap_or("_OTHER"), route.as_str());
+    let name = format!("{} {}", method.unwrap_or("HTTP"), route.as_str());
     let parent = Span::from_headers(request.headers());
-    let served = recorder.requests.start(name).traced(parent, &recorder.rate);
-    let response = served.span().scope(next.run(request)).await;
-    match response.status() {
-        status if status.is_success() => served.succeed(),
-        status => served.fail(closest_grpc_code(status), status),
+    let mut served = recorder.requests.start(name).traced(parent, &recorder.rate);
+    let span = served.take_span();
+    if span.is_sampled() {
+        let scheme = if request.extensions().get::<OverTls>().is_some() { "https" } else { "http" };
+        span.set_attribute(HTTP_REQUEST_METHOD, method.unwrap_or("_OTHER"));
+        span.set_attribute(HTTP_ROUTE, route.as_str().to_owned());
+        span.set_attribute(URL_PATH, request.uri().path().to_owned());
+        span.set_attribute(URL_SCHEME, scheme);
+    }
+    let response = span.scope(next.run(request)).await;
+    let status = response.status();
+    span.set_attribute(HTTP_RESPONSE_STATUS_CODE, i64::from(status.as_u16()));
+    // By OpenTelemetry's conventions for HTTP, a 4xx status is an error only for the client.
+    if status.is_server_error() {
+        span.set_attribute(ERROR_TYPE, status.as_str().to_owned());
+        span.fail(status.to_string());
+        served.fail(closest_grpc_code(status), status);
+    } else {
+        served.end(closest_grpc_code(status), None);
     }
     response
 }
@@ -59,6 +80,7 @@ fn closest_grpc_code(status: StatusCode) -> &'static str {
         StatusCode::CONFLICT => "ALREADY_EXISTS",
         StatusCode::SERVICE_UNAVAILABLE => "UNAVAILABLE",
         _ if status.is_client_error() => "INVALID_ARGUMENT",
-        _ => "INTERNAL",
+        _ if status.is_server_error() => "INTERNAL",
+        _ => "OK",
     }
 }

@@ -91,6 +91,11 @@ impl ServedRequest {
         &self.span
     }
 
+    /// Takes the span, for a protocol whose spans don't follow the conventions for RPCs.
+    pub(super) fn take_span(&mut self) -> Span {
+        std::mem::take(&mut self.span)
+    }
+
     /// Notes that the response is complete, for a server that learns the caller's span only
     /// afterwards. The time until the request ends then does not count.
     pub fn stop_clock(&mut self) {

@@ -61,18 +61,23 @@ async fn concurrent_writes_through_a_follower_are_each_traced_on_all_members() {
 }
 
 #[tokio::test]
-async fn redirect_is_no_error_in_a_trace_but_an_invalid_request_is() {
-    let (collector, cluster) = start(3, &LONG_ELECTION_TIMEOUTS).await;
+async fn redirect_is_no_error_in_a_trace_but_a_missing_leader_is() {
+    let (collector, mut cluster) = start(3, &LONG_ELECTION_TIMEOUTS).await;
     let (_, follower) = cluster.leader_and_follower().await;
     let mut client = KvClient::new(cluster.channel(follower).await);
     // After a forwarded write, the follower certainly knows the leader.
     client.put(put("k", "v")).await.unwrap();
-    for (id, route, code, is_error) in
-        [(7, "redirect", Code::FailedPrecondition, false), (8, "?", Code::InvalidArgument, true)]
+    for (id, code, is_error) in [(7, Code::FailedPrecondition, false), (8, Code::Unavailable, true)]
     {
+        if is_error {
+            (1..=3).filter(|id| *id != follower).for_each(|id| cluster.nodes.kill(id));
+            let has_no_leader =
+                async || cluster.status(follower).await.leader.is_none().then_some(());
+            testing::wait::until(&cluster.nodes[follower], has_no_leader).await;
+        }
         let (span, trace, _) = caller(id);
         let mut request = Request::new(put("k", "v"));
-        request.metadata_mut().insert("ensemble-route", route.parse().unwrap());
+        request.metadata_mut().insert("ensemble-route", "redirect".parse().unwrap());
         assert_eq!(span.scope(client.put(request)).await.unwrap_err().code(), code);
         let any = |spans: &[_]| (!spans.is_empty()).then_some(());
         let (_, spans) = collector.until(&trace, any).await;
