@@ -21,7 +21,7 @@ use crate::shrink::shrink;
 use crate::words::list;
 
 /// After the first counterexample of a bug, this many more seeds are tried for an earlier one.
-pub(crate) const MORE_SEEDS: u64 = 100;
+const MORE_SEEDS: u64 = 100;
 /// A counterexample with at most this many actions lists them all.
 const SHORT_SCRIPT_ACTIONS: usize = 12;
 
@@ -87,6 +87,14 @@ pub struct Counterexample {
     pub reason: String,
     /// The events that have led to it, with their times since the start.
     pub events: Vec<(Duration, String)>,
+}
+
+/// A run that has caught an injected bug, before it is shrunk.
+pub(crate) struct FailedRun {
+    test: TestSummary,
+    seed: u64,
+    attempts: u64,
+    run: Attempt,
 }
 
 impl Simulation {
@@ -232,16 +240,18 @@ impl Simulation {
     ///
     /// There is no such bug, or no run has caught it.
     pub fn catch_bug(&self, name: &str, seed: Option<u64>) -> Result<Counterexample> {
-        self.search_for_bug(name, seed, MORE_SEEDS)
+        let FailedRun { test, seed, attempts, run } =
+            self.search_for_bug(name, seed, MORE_SEEDS)?;
+        self.counterexample(test, seed, attempts, run)
     }
 
-    /// Like [`Self::catch_bug`], but tries only `more_seeds` after the first violation.
+    /// Finds a run that catches a bug, and then tries `more_seeds` for an earlier violation.
     pub(crate) fn search_for_bug(
         &self,
         name: &str,
         seed: Option<u64>,
         more_seeds: u64,
-    ) -> Result<Counterexample> {
+    ) -> Result<FailedRun> {
         let bug = self.bugs().into_iter().find(|bug| bug.name == name).with_context(|| {
             let known = list(self.bugs().iter().map(|bug| bug.name));
             format!("unknown bug '{name}' (available: {known})")
@@ -265,7 +275,7 @@ impl Simulation {
             }
         }
         match (best.zip(first_catch), seed) {
-            (Some(((seed, best), attempts)), _) => self.counterexample(test, seed, attempts, best),
+            (Some(((seed, run), attempts)), _) => Ok(FailedRun { test, seed, attempts, run }),
             (None, Some(seed)) => bail!("{name} caused no violation with seed {seed}; try another"),
             (None, None) => {
                 bail!("{name} caused no violation in {} runs of test {}", test.seeds, test.name)

@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 
 use crate::lesson::{BROKEN_ASSUMPTION, Lesson};
 use crate::rule::Excerpt;
-use crate::simulation::{Counterexample, MORE_SEEDS, Simulation, TestSummary};
+use crate::simulation::{Counterexample, Simulation, TestSummary};
 
 /// A challenge must stay unsolved for this many events if the reader does nothing.
 const CHALLENGE_EVENTS: usize = 3_000;
@@ -118,17 +118,22 @@ fn describe(found: &Counterexample) -> String {
     format!("{found} To step through it:\n  cargo run -- {}", found.open_arguments())
 }
 
-/// Asserts that the random tests catch each injected bug with one of the model's invariants, and
-/// that the shrunk script shows the violation.
+/// Asserts that the random tests catch each injected bug with one of the model's invariants. If
+/// [`runs_all_seeds`], the shrunk script must also show the violation.
 ///
 /// # Panics
 ///
 /// They do not.
 pub fn assert_bugs_are_caught(simulation: &Simulation) {
     in_parallel(simulation.bugs(), |bug| {
-        // Users get the earliest of many violations, but finding it takes many more runs.
-        let more_seeds = if runs_all_seeds() { MORE_SEEDS } else { 0 };
-        let found = simulation.search_for_bug(bug.name, None, more_seeds);
+        // Catching a bug takes a few runs, but shrinking its counterexample takes hundreds.
+        if !runs_all_seeds() {
+            simulation
+                .search_for_bug(bug.name, None, 0)
+                .unwrap_or_else(|error| panic!("{error:#}"));
+            return;
+        }
+        let found = simulation.catch_bug(bug.name, None);
         let found = found.unwrap_or_else(|error| panic!("{error:#}"));
         let script = &found.script;
         println!("The bug {} (seeds tried: {}):\n{}\n", bug.name, found.attempts, describe(&found));

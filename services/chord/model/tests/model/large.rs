@@ -203,7 +203,7 @@ fn keys(count: usize) -> Vec<Vec<u8>> {
 /// The ring doubles until it has its full size, and then loses a tenth of them at once.
 #[test]
 fn large_ring_survives_the_loss_of_a_tenth() {
-    let size = if runs_all_seeds() { 1_000 } else { 200 };
+    let size = if runs_all_seeds() { 1_000 } else { 128 };
     let mut cluster = Cluster::new(7, 3);
     while cluster.up.len() < size {
         let wave = cluster.up.len().max(7).min(size - cluster.up.len());

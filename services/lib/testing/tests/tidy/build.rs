@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::{PACKAGES, SYSTEMS, assert_none, cargo, dependencies, text};
+use crate::{PACKAGES, SYSTEMS, all_sources, assert_none, cargo, dependencies, relative, text};
 
 /// Each crate that a build compiles, with its features.
 fn crates(selection: &[&str]) -> BTreeSet<String> {
@@ -60,6 +60,26 @@ fn build_has_all_systems_or_only_the_chosen_one() {
     assert_eq!(systems(&[]), *SYSTEMS, "add the system to `default` in the catalog's Cargo.toml");
     let feature = format!("--features=catalog/{}", SYSTEMS[0]);
     assert_eq!(systems(&["--no-default-features", &feature]), [SYSTEMS[0]]);
+}
+
+/// rustdoc needs almost half a second to find out that a library has no examples.
+#[test]
+fn doctests_are_on_only_for_libraries_with_examples() {
+    let has_example = |source: &str| {
+        let comments = source.lines().filter(|line| line.trim_start().starts_with("//"));
+        let fences = comments.filter_map(|line| line.split_once("```"));
+        fences.step_by(2).any(|(_, language)| matches!(language, "" | "rust" | "no_run"))
+    };
+    let mut sources = all_sources();
+    sources.retain(|(_, source)| has_example(source));
+    let targets = PACKAGES.iter().flat_map(|package| package["targets"].as_array()).flatten();
+    let problems = targets.filter(|target| target["kind"][0] == "lib").filter_map(|library| {
+        let directory = relative(Path::new(text(&library["src_path"])).parent()?);
+        let is_needed = sources.iter().any(|(path, _)| path.starts_with(&directory));
+        let remedy = format!("{directory}: set `doctest = {is_needed}` under [lib] in Cargo.toml");
+        (library["doctest"] != is_needed).then_some(remedy)
+    });
+    assert_none(&problems.collect::<Vec<_>>());
 }
 
 /// Whether a package needs another one of this workspace, directly or not, outside its tests.
