@@ -70,6 +70,9 @@ impl Schedule {
     };
 }
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let Cli { options, baseline } = Cli::parse();
     let schedule = if options.quick { Schedule::QUICK } else { Schedule::THOROUGH };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::NodeId;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// The maximum size of a payload, in bytes.
 pub const PAYLOAD_LIMIT: usize = 8 << 20;
@@ -190,6 +190,7 @@ pub struct Task {
     /// The part of the payload.
     pub part: Part,
     /// The time until the deadline.
+    #[serde(serialize_with = "as_pair")]
     pub timeout: Duration,
 }
 
@@ -242,6 +243,12 @@ pub enum WorkResult {
     Subtrees(Vec<SubtreeHash>),
 }
 
+/// Leaves out the names of a duration's fields, which take longer to decode than its numbers. serde
+/// reads either form.
+fn as_pair<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    (duration.as_secs(), duration.subsec_nanos()).serialize(serializer)
+}
+
 /// The contribution of a process to a result.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Visit {
@@ -250,8 +257,10 @@ pub struct Visit {
     /// The process that forwarded the request. `None` for a client.
     pub parent: Option<NodeId>,
     /// Time in its queue.
+    #[serde(serialize_with = "as_pair")]
     pub queued: Duration,
     /// Time from request to response, including the queue.
+    #[serde(serialize_with = "as_pair")]
     pub total: Duration,
     /// The part that it processed. `None` if it only forwarded the request.
     pub part: Option<Range>,

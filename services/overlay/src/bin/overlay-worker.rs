@@ -1,5 +1,8 @@
 //! The entry point of `overlay-worker`. The code is in the `overlay` library.
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> std::process::ExitCode {
     chassis::run(&overlay::WORKER)
 }
